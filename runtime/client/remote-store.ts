@@ -1,7 +1,19 @@
 /**
- * The store of a node in another process. A call is one request, built from the operation's declaration.
- * Functions of the caller (`condition`, transaction functions) run here, and send requests. Calls are checked
- * here as on a node, so that invalid ones are not sent.
+ * The store that `connect()` returns. It has the same methods as an in-process store, but the data lives on a node in
+ * another process, so this file turns calls into requests to that node. `EndpointClient` owns the connection, and
+ * `RemoteCalls` sends the requests. Processes that share a data directory (`shared`) use this class too.
+ *
+ * There are three kinds of calls:
+ * - A built-in operation, such as `get` or `put`, arrives at `[INVOKE]`. Its declaration, a `StoreOperation`, says how
+ *   to encode the arguments and decode the result. Most of these calls are one request. A function of the caller, such
+ *   as a `condition` or a transaction function, cannot be sent. It runs here, and its reads and writes become requests.
+ * - An operation of a plugin, such as `watch`, arrives at `[INVOKE_PLUGIN]`. It runs on the node, and returns either
+ *   one result or a stream of records.
+ * - A method of a plugin arrives at `[INVOKE_METHOD]`. It runs in this process, in a `MethodRunner`, and reaches the
+ *   node through this store.
+ *
+ * The "hello" is what a node tells a client that connects: its limits, its defaults and the operations of its plugins.
+ * With the hello, this store checks the options of a call as the node would, so that it does not send invalid calls.
  */
 import { isRegExp } from 'node:util/types'
 import { firstBatchMs } from '../../core/base/first-batch.ts'
@@ -78,7 +90,10 @@ export interface Remote extends Store, AsyncDisposable {
   close(): Promise<void>
 }
 
-/** For the span of a spread read, which another node than the main one may have answered. */
+/**
+ * Records which node has answered a call, for the call's tracing span. A client with several endpoints can spread its
+ * `eventual` reads over them, so that node may not be the one of the main connection.
+ */
 interface Served {
   by?: Pick<Reply, 'endpoint'>
 }
@@ -91,7 +106,10 @@ export class RemoteStore extends StoreMethods implements Remote {
   #current: { readonly hello: NodeHello; readonly calls: RemoteCalls } | undefined
   override readonly with: (defaults: StoreDefaults) => RemoteStore
 
-  /** @param hello applies unless the client has a `knownHello`. */
+  /**
+   * @param hello is used as long as the client has no `knownHello`. That field combines the hellos of all nodes that
+   *   the client has reached.
+   */
   constructor(
     client: EndpointClient,
     hello: NodeHello,
@@ -115,7 +133,10 @@ export class RemoteStore extends StoreMethods implements Remote {
     return this.#hello.operations
   }
 
-  /** Renewed with the hello, because a later node may have the options of further plugins. */
+  /**
+   * Checks calls and sends them. The object is created again whenever the hello changes, because the client may have
+   * reached a node with further plugins, which allow further options.
+   */
   get #calls(): RemoteCalls {
     const hello = this.#hello
     if (this.#current?.hello !== hello) {
@@ -130,12 +151,12 @@ export class RemoteStore extends StoreMethods implements Remote {
     return this.#current.calls
   }
 
-  /** Most keys in one call, by the node's config. */
+  /** The maximum number of keys in one call, as set in the config of the node. */
   get [BATCH_LIMIT](): number {
     return this.#hello.batch
   }
 
-  /** Cluster of the node; undefined until it belongs to one. */
+  /** The id of the node's cluster. It is undefined until the node belongs to a cluster. */
   get [CLUSTER_ID](): string | undefined {
     return this.#hello.clusterId
   }
@@ -151,8 +172,9 @@ export class RemoteStore extends StoreMethods implements Remote {
   }
 
   /**
-   * Like `close`, but does not wait for calls. A verb has awaited those that it needs, and others, such as the renewal of a lock,
-   * must not delay its exit when the node hangs.
+   * Like `close`, but does not wait for calls in progress. The command line uses this when a command has finished. The
+   * command has already awaited the calls that it needs. Other calls, such as the renewal of a lock, must not delay its
+   * exit if the node hangs.
    */
   async [DISCONNECT](): Promise<void> {
     await this.#methods?.close()
@@ -190,7 +212,8 @@ export class RemoteStore extends StoreMethods implements Remote {
     given: readonly unknown[],
     served: Served | undefined,
   ): Promise<unknown> {
-    // For an error that comes later, when the caller may have changed its objects.
+    // An error must describe the arguments as they were at the time of the call. The caller may have changed its
+    // objects by the time the error arrives, so `asCalled` is replaced with copies once they have been encoded.
     let asCalled = given
     let sending: Sending | undefined
     const { calls } = this.#client
@@ -200,7 +223,8 @@ export class RemoteStore extends StoreMethods implements Remote {
       const options = given[arity] as object | undefined
       const remote = this.#calls
       const checked = remote.check(options, operation.options)
-      // The node could not tell a default from an option of the call.
+      // `status` obeys a `consistency` that the call itself passes, but ignores the store's default. Do not send the
+      // default, because the node could not tell the two apart.
       const isDefaultIgnored = operation.options === OPTIONS.status && checked.ownConsistency === undefined
       const call = isDefaultIgnored ? withoutOption(checked, 'consistency') : checked
       if (operation === runTxn)
@@ -232,7 +256,12 @@ export class RemoteStore extends StoreMethods implements Remote {
     return this.#client.values.encode(value)
   }
 
-  /** @param value encoded already, like `expected` here: the call may wait for a lock, or send it several times. */
+  /**
+   * Runs `putIf` or `deleteIf`. The write may wait for a lock or be sent several times, while the caller changes its
+   * objects. So the option `expected` is encoded here at once.
+   *
+   * @param value has been encoded already, for the same reason.
+   */
   #writeIf(name: ReadsFor, key: Key, value: unknown, call: Call): Promise<unknown> {
     const { ttl, expected } = call.options
     const write = name === 'putIf' ? { op: 'put', key, value, ttl } : { op: 'delete', key }
@@ -275,7 +304,8 @@ export class RemoteStore extends StoreMethods implements Remote {
       return this.#afterConnecting().invokePlugin(name, method, given)
     if (this.#methods?.order.mustWait === true && isOrdered(this.#operations?.[name]))
       return this.#afterMethods(this.#methods).invokePlugin(name, method, given)
-    // Another node in this process may have a plugin with an operation of that name, and of the other kind.
+    // The hello takes precedence over `method` on whether the operation is a stream. All stores of a process share
+    // their plugin methods, so `method` may describe an operation of the same name that another node has.
     if (!(this.#operations?.[name] ?? method).isStream)
       return mayTrace()
         ? this.#traced(name, undefined, () => this.#result(name, method, given))
@@ -295,7 +325,8 @@ export class RemoteStore extends StoreMethods implements Remote {
         return { source: async () => records }
       }
       const first = await this.#calls.send({ ...sending, call: { ...call, signal } })
-      // Created now, so that an end before the first read closes the node's iterator. Records may arrive at any time.
+      // Create the reader now, so that the node's iterator is closed even if the stream ends before its first read. The
+      // reader has no deadline, because the next record may arrive at any time.
       const records = this.#records(first, { ...call, signal, deadlineMs: Infinity })
       return { source: async () => records }
     }
@@ -303,12 +334,18 @@ export class RemoteStore extends StoreMethods implements Remote {
     return stream
   }
 
-  /** For a write that must not overtake a method whose code is loading. */
+  /**
+   * Returns a store that holds a call back until the earlier calls of plugin methods have started. The code of a method
+   * may still be loading, and a later write must not overtake that method.
+   */
   #afterMethods({ order }: MethodRunner): DeferredStore {
     return this.#deferred((deadline, held, run) => order.inTurn(deadline, held, run))
   }
 
-  /** For an operation that the last node lacked: the next one may have its plugin. */
+  /**
+   * Returns a store that holds a call back until the client is connected again. This is for an operation that none of
+   * the nodes so far has offered, because the next node may have its plugin.
+   */
   #afterConnecting(): DeferredStore {
     return this.#deferred((deadline, held, run) => this.#client.whenConnected(deadline, held, run))
   }
@@ -324,7 +361,11 @@ export class RemoteStore extends StoreMethods implements Remote {
     })
   }
 
-  /** Undefined where the stream is not resumed, or the caller says where it begins. */
+  /**
+   * Asks the node for its current revision, so that a stream that is first read later still begins at the time of its
+   * call. Returns undefined if the stream is not resumable (see `ResumableStream`), or if the caller has said where it
+   * begins.
+   */
   #revisionOf(name: string, method: PluginMethod, given: unknown): CallRevision | undefined {
     if (this.#operations?.[name]?.isResumable !== true) return undefined
     try {
@@ -333,16 +374,19 @@ export class RemoteStore extends StoreMethods implements Remote {
         ? new CallRevision(this.#calls, sending)
         : undefined
     } catch {
-      // The first `next` reports the error: a call never throws.
+      // A call that returns a stream never throws. The stream's first `next` builds the request again, and reports the
+      // error.
       return undefined
     }
   }
 
+  /** Calls a plugin's operation that returns one result. */
   async #result(name: string, method: PluginMethod, given: unknown): Promise<unknown> {
     const { calls } = this.#client
     calls.admit()
     const { sending } = this.#buildRequest(name, method, given)
-    // A read with a deadline of its own may wait for long, and must not delay `close`.
+    // `close` waits for the calls between `calls.begin` and `calls.end`. A read whose operation declares its own
+    // timeout (`isLong`) may wait for a long time, so it is not counted.
     const isAwaited = sending.isWrite === true || sending.isLong !== true
     if (isAwaited) calls.begin()
     try {
@@ -353,7 +397,10 @@ export class RemoteStore extends StoreMethods implements Remote {
     }
   }
 
-  /** The options of the call are given together with the fields of the input, which the node checks. */
+  /**
+   * Builds the request for a plugin's operation. The caller passes one object, which mixes call options such as
+   * `timeoutMs` with the operation's input. The options are split off and checked here. The node validates the input.
+   */
   #buildRequest(
     name: string,
     method: PluginMethod,
@@ -387,6 +434,7 @@ export class RemoteStore extends StoreMethods implements Remote {
     }
   }
 
+  /** Returns what the hello says about a plugin's operation. If the hello lacks it, throws an error that says why. */
   #offered(name: string, method: PluginMethod): OfferedOperation {
     const offered = this.#operations?.[name]
     if (offered !== undefined) return offered
@@ -406,7 +454,11 @@ export class RemoteStore extends StoreMethods implements Remote {
     return remoteRecords(this.#calls, { ...first, head: page }, call)
   }
 
-  /** The verbs of the node's plugins. @throws `INVALID_ARGUMENT` - the node's version does not describe them. */
+  /**
+   * Fetches the descriptions of the commands ("verbs") that the node's plugins add to the command line.
+   *
+   * @throws `INVALID_ARGUMENT` - the node runs a version that cannot describe them.
+   */
   async [DESCRIBE_VERBS](): Promise<readonly VerbDescription[]> {
     const call = this.#calls.check({}, OPTIONS.call)
     const reply = await this.#calls.send({ method: 'verbs', fields: {}, call, isWrite: false })
@@ -414,8 +466,9 @@ export class RemoteStore extends StoreMethods implements Remote {
   }
 
   /**
-   * Runs a command of a plugin on the node. A stream there becomes a stream here. Has no deadline, unless the
-   * store has a `timeoutMs` of its own. With a `format`, the node returns `FormattedResult`s.
+   * Runs one of a plugin's command-line commands on the node. If the command returns a stream there, this returns a
+   * stream too. The call has no deadline, unless this store has a default `timeoutMs` of its own. With a `format`, the
+   * node returns `FormattedResult`s.
    */
   async [RUN_COMMAND](
     name: string,
@@ -432,7 +485,10 @@ export class RemoteStore extends StoreMethods implements Remote {
   }
 }
 
-/** Whether the calls of an operation keep their place among the writes of their store. */
+/**
+ * Whether calls of a plugin's operation must stay in order with the other writes of their store. That holds for a write
+ * with one result, unless its operation is declared to overtake all waiting calls (`passes`).
+ */
 export const isOrdered = (offered: OfferedOperation | undefined): boolean =>
   offered?.effect === 'write' && !offered.isStream && offered.passes !== 'all'
 
@@ -449,11 +505,14 @@ interface Item {
 type Limits = Pick<NodeHello, 'frameBytes' | 'valueBytes'>
 
 /**
- * Completes the error of a call that was not sent, so that it is the one that the node would give: it names
- * the key. A value that exceeds a limit of the connection is reported with the node's own limit,
- * which is lower. The client checks that only here, because it may have been raised since the hello.
+ * Adds the key to the error of a call, so that a call that the client has refused fails as it would on the node. For an
+ * invalid or oversized value, this encodes the call's values again, one by one, to find the key at fault.
  *
- * @param given the parameters of the call.
+ * A value that is too large for the connection is reported with the node's limit for values, `valueBytes`, which is
+ * lower. The client does not check `valueBytes` before it sends, because that limit may have been raised since the
+ * hello.
+ *
+ * @param given the arguments of the call.
  */
 function withRefusedKey(
   error: unknown,
@@ -481,6 +540,7 @@ function itemsOf({ params }: StoreOperation, [first, second]: readonly unknown[]
   )
 }
 
+/** Returns the error that encoding the value throws, or undefined if there is none. */
 function refusalOf(value: unknown, maxBytes: number | undefined): unknown {
   try {
     if (value !== undefined) encodeValue(new Writer(64), openRequestValue(value), maxBytes)

@@ -1,7 +1,15 @@
 /**
- * The values of a request, encoded when the call is made: the request may be sent much later, and more than once, while the
- * caller changes its objects. The connection is not known yet, so they have the newest formats. A connection to a node that
- * lacks one of these encodes the value again.
+ * Protects a client's requests from later changes to the caller's objects. After `db.put('k', user)`, the request may
+ * wait for a connection, or be sent again after a failure. If the caller changes `user` meanwhile, the node must still
+ * get the original. So values are encoded to bytes as soon as the call is made. Each client has one `RequestValues` for
+ * this, which also limits the memory that those bytes take.
+ *
+ * At the time of the call, it is not known which node will get the request, so values are encoded in the newest
+ * formats. A node may lack two of these:
+ * - the format that tells a `Buffer` from another `Uint8Array`
+ * - the "record", a container for the input of a plugin's operation, which may be larger and deeper than a stored value
+ *
+ * The connection therefore passes each value through `forFormats`, and encodes it again if its node could not read it.
  */
 import { Writer } from '../../core/codec/bytes.ts'
 import { decodeRecord, decodeValue, encodeValue } from '../../core/codec/index.ts'
@@ -9,6 +17,7 @@ import { ConcordError } from '../../core/errors.ts'
 import type { Formats } from '../protocol/encoder.ts'
 import { EncodedValue, RECORD_BYTES, writeRecord } from '../protocol/frames.ts'
 
+/** An encoded value, with flags that say which of the two formats it uses. */
 class RequestValue extends EncodedValue {
   readonly isRecord: boolean
   readonly hasBuffer: boolean
@@ -20,13 +29,16 @@ class RequestValue extends EncodedValue {
   }
 }
 
-/** The value that `RequestValues.encode` was given, as a copy. */
+/** Decodes a result of `RequestValues.encode` into a copy of the original. Returns any other value as it is. */
 export function openRequestValue(value: unknown): unknown {
   if (!(value instanceof RequestValue)) return value
   return value.isRecord ? decodeRecord(value.bytes.subarray(1)) : decodeValue(value.bytes)
 }
 
-/** The value itself if the node can decode it, otherwise one that the connection has to encode. */
+/**
+ * Prepares a value for a node that supports the given formats. If that node can read the encoded bytes, the value is
+ * returned as it is. Otherwise it is decoded, so that the connection can encode it again for that node.
+ */
 export function forFormats(value: unknown, { keepsBuffers, recordBytes = 0 }: Formats): unknown {
   if (!(value instanceof RequestValue)) return value
   const isKnown = (keepsBuffers || !value.hasBuffer) && (!value.isRecord || value.bytes.length <= recordBytes)
@@ -42,14 +54,14 @@ export class RequestValues {
   #heldBytes = 0
 
   /**
-   * Primitives cannot change: they are returned as they are, like values that are encoded already.
+   * Encodes an object. A primitive cannot change, so it is returned as it is. So is a value that is encoded already.
    *
-   * @param isRecord it is the input of a plugin's operation.
+   * @param isRecord whether the value is the input of a plugin's operation.
    * @throws `INVALID_VALUE`, `VALUE_TOO_LARGE`
    */
   encode(value: unknown, isRecord = false): unknown {
     if (!needsEncoding(value)) return value
-    // A getter of a value may make a call of its own in the middle of that value.
+    // Encoding runs the object's getters, and a getter may call the store. That nested call needs its own writer.
     const writer = this.#writer.busy ? new Writer(256) : this.#writer
     writer.keepsBuffers = true
     writer.metBuffer = false
@@ -58,15 +70,16 @@ export class RequestValues {
     return new RequestValue(writer.take(), isRecord, writer.metBuffer)
   }
 
-  /** Like `encode`. Returns the list itself if that changes none of them. */
+  /** Applies `encode` to each value. Returns the same array if no value needs encoding. */
   encodeAll(values: readonly unknown[], isRecord = false): readonly unknown[] {
     return values.some(needsEncoding) ? values.map((value) => this.encode(value, isRecord)) : values
   }
 
   /**
-   * Counts the values of a request until it has settled.
+   * Calls `send`, and counts the encoded bytes in `values` as held until its promise has settled. The limit is checked
+   * before these bytes are added, so one request can exceed it.
    *
-   * @throws `OVERLOADED` - earlier requests hold more than `limitBytes`; `send` was not called.
+   * @throws `OVERLOADED` - earlier requests hold more than `limitBytes`. In that case `send` is not called.
    */
   holdDuring<R>(values: readonly unknown[], limitBytes: number, send: () => Promise<R>): Promise<R> {
     let bytes = 0

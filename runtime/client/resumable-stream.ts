@@ -1,8 +1,20 @@
 /**
- * A stream that the client resumes. When the connection breaks, the node closes or has no leader, or a proxy
- * ends the response, the client opens it again, at another endpoint if there is one, after the last record
- * that the reader has received. It ends when the reader ends it, when its node announces that it starts again, when a
- * restored cluster replaces its own, when the next node has another history, or with an error that another attempt cannot resolve.
+ * Keeps a client's stream, such as a `watch`, going when its node is lost. The connection may break, the node may close
+ * or have no leader, or a proxy may end the response. The client then opens the stream again, at another endpoint (node
+ * address) if it has one. `RemoteStore` uses this for every operation that the node declares as resumable.
+ *
+ * A stream consists of records, which the node sends in pages. The "reader" is the code that iterates over the stream,
+ * and a "link" is one connection to a node. Records carry a revision, a number that grows with the changes to the
+ * store. If the last record had revision 120, the stream is opened again with `after: 120`, so no record is missed or
+ * repeated. `StreamPosition` tracks that position, and `Outage` tells the reader when the stream has no node. A node
+ * with nothing to send sends heartbeats, so that the client can tell a quiet stream from a lost node.
+ *
+ * The stream ends in these cases:
+ * - The reader ends it, or the client is closed.
+ * - The node announces that it has failed and will restart.
+ * - The cluster has been replaced by one that was restored from a backup.
+ * - The next node has another history, which means that its revision 120 is not the one that the reader has seen.
+ * - An error occurs that another attempt cannot resolve.
  */
 import type { Revision } from '../../core/api/types.ts'
 import { inMicrotask } from '../../core/base/deferred.ts'
@@ -25,29 +37,38 @@ import {
   type StreamPosition,
 } from '../protocol/stream-position.ts'
 
-/** A node that has had no leader for this long is left, if there is another endpoint: it gets no changes. */
+/**
+ * A node without a leader gets no changes. If it has had no leader for this long, the stream moves to another endpoint,
+ * provided that there is one.
+ */
 const LEADERLESS_MS = 10_000
 const FIRST_PAUSE_MS = 200
 const MAX_PAUSE_MS = 5000
 /**
- * Errors that may be temporary, or limited to one node: this many in a row, without a record between them,
- * are final.
+ * A "refusal" is an error that may be temporary or limited to one node, but may also be permanent. The stream fails at
+ * this many refusals. The count starts again whenever a record moves the stream's position.
  */
 const MAX_REFUSALS = 5
 
 /**
- * Temporary, like `retryable` errors: reading twice is harmless. Of the errors of an unavailable node, only `STOPPED` is
- * never `retryable`.
+ * Errors after which the stream is opened again even if they are not `retryable`, because reading twice is harmless.
+ * `STOPPED` is listed because it is the only error of an unavailable node that is never `retryable`.
  */
 export const LOST = codesOf(['connectionLost', 'timedOut'], { also: ['STOPPED'] })
-/** The plugin is off at this node, or the node is of a version without it; or a snapshot took too long to read. */
+/**
+ * Errors that count as refusals. They mean that the plugin is off at this node, that the node's version lacks the
+ * plugin, or that a snapshot of the data took too long to read.
+ */
 const REFUSING: ReadonlySet<ErrorCode> = new Set(['PLUGIN_NOT_ENABLED', 'UNSUPPORTED', 'SNAPSHOT_TOO_OLD'])
 
 const pageIn = (head: unknown): Page => (head as { readonly page: Page }).page
 
 /**
- * Makes a watch ask for marks, by which the next node checks that it has the same history. Their options go into the head of the
- * request: nodes of earlier versions ignore them there, but would refuse them in the input. COMPAT(wire, e996b295)
+ * Makes a watch ask for marks. A mark identifies the history up to a revision. When the client resumes the watch, it
+ * sends the last mark as `afterMark`, so that the next node can check that it has the same history.
+ *
+ * Both options go into the head of the request instead of the operation's input. Nodes of earlier versions ignore them
+ * in the head, but would refuse them in the input. COMPAT(wire, e996b295)
  */
 function withMarks(sending: Sending): Sending {
   if (sending.fields?.['name'] !== 'watch') return sending
@@ -67,18 +88,18 @@ export class ResumableStream {
   readonly #outage: Outage
   /** A node that sends no record for this long, not even a heartbeat, is reported as lost. */
   #silenceMs = Infinity
-  /** The connection over which it was last opened. */
+  /** The connection over which the client has last opened the stream, or tried to. */
   #link: Link | undefined
-  /** The pause before the stream is opened again; progress resets it. */
+  /** The growing pause before each attempt to open the stream again. It is reset once records flow again. */
   readonly #backoff = new Backoff(FIRST_PAUSE_MS, MAX_PAUSE_MS)
   #refusals = 0
-  /** The last error after which the stream was to be opened again. */
+  /** The last error that led to another attempt to open the stream. */
   lastFailure: ConcordError | undefined
 
   /**
-   * @param sending the request that opens the stream, without its input.
-   * @param call its `signal` ends the stream, its deadline is that of the first opening.
-   * @param position where it begins.
+   * @param sending the request that opens the stream. Each attempt replaces its input with the input from `position`.
+   * @param call has the `signal` that ends the stream, and the deadline for opening it the first time.
+   * @param position says where the stream begins.
    */
   constructor(calls: RemoteCalls, sending: Sending, call: Call, position: StreamPosition) {
     this.#calls = calls
@@ -89,7 +110,10 @@ export class ResumableStream {
     this.#outage = new Outage(calls.client.clock, position)
   }
 
-  /** Rejects when the stream cannot be opened the first time. Awaits nothing before it sends, so that later writes follow it. */
+  /**
+   * Opens the stream for the first time and returns its records, or rejects if that fails. This method awaits nothing
+   * before it sends the request, so that the caller's later writes are sent after the request.
+   */
   async open(): Promise<AsyncGenerator<unknown, void, undefined>> {
     const first = await this.#requestOpen(this.#call)
     this.#link = first.from
@@ -97,6 +121,7 @@ export class ResumableStream {
     return this.#records(first, closeIfUnread(open, this.#call.signal))
   }
 
+  /** Yields the records of the stream, and opens the stream again after each interruption. */
   async *#records(first: Reply, beginReading: () => void): AsyncGenerator<unknown, void, undefined> {
     beginReading()
     let reply: Reply | undefined = first
@@ -109,7 +134,8 @@ export class ResumableStream {
         if (restored !== undefined) throw this.#withPosition(restored)
         if (reply?.from.restartError === undefined) this.#handleFailure(error, reply !== undefined)
       }
-      // The next node may know the reader's revision from another history.
+      // The node has announced a restart. Do not resume, because the restarted node may have another history, in which
+      // the reader's revision stands for other data.
       if (reply?.from.restartError !== undefined) throw reply.from.restartError
       reply = undefined
       const pause = this.#calls.client.pause(this.#backoff.next(), this.#call.signal, this.#link)
@@ -117,7 +143,10 @@ export class ResumableStream {
     }
   }
 
-  /** One attempt to open the stream again, in the cluster of its first link. */
+  /**
+   * Makes one attempt to open the stream again, in the same cluster as the link `first`. While it waits, it yields the
+   * reports that tell the reader of the outage.
+   */
   async *#reopened(first: Link): AsyncGenerator<unknown, Reply, undefined> {
     const calls = this.#calls
     const call = { ...this.#call, deadlineMs: calls.client.nowMs() + this.#timeoutMs }
@@ -133,7 +162,8 @@ export class ResumableStream {
       reply = opened
       return reply
     } finally {
-      // The reader may have left at a report of the outage, after the node had opened the stream.
+      // The attempt was given up, for example because the reader stopped at a report of the outage. The node may have
+      // opened the stream all the same, so close it there.
       if (reply === undefined) {
         opening.then(
           ({ head, from }) => closeIterator({ calls, link: from, iterator: pageIn(head).iterator }),
@@ -143,12 +173,17 @@ export class ResumableStream {
     }
   }
 
+  /** Makes `link` the current link. Throws if it leads to another cluster than `first`, which means a restored one. */
   #use(link: Link, first: Link): void {
     this.#link = link
     const restored = restoredBetween(first, link)
     if (restored !== undefined) throw restored
   }
 
+  /**
+   * Asks the node to open the stream at the current position, with heartbeats. If the node refuses the field
+   * `heartbeatMs`, and the reader has not asked for heartbeats itself, this asks again without them.
+   */
   async #requestOpen(call: Call): Promise<Reply> {
     const ask = (hasHeartbeats: boolean): Promise<Reply> => {
       const beatMs = Math.min(this.#position.heartbeatMs ?? Infinity, HEARTBEAT_MS)
@@ -167,8 +202,9 @@ export class ResumableStream {
   }
 
   /**
-   * Returns when the stream has ended without an error, which such a stream never does by itself, or when its
-   * node must be left.
+   * Yields the records from one opening of the stream, starting with the page in `reply`. It returns in two cases, and
+   * the stream then has to be opened again. Either the response has ended without an error, which a resumable stream
+   * never does by itself, or the node has had no leader for too long.
    */
   async *#readFrom(reply: Reply): AsyncGenerator<unknown, void, undefined> {
     const { client } = this.#calls
@@ -187,7 +223,7 @@ export class ResumableStream {
             return client.leave(reply.from)
           }
           const delivered = this.#take(record)
-          // The first record only repeats where the stream was resumed.
+          // The first record only repeats where the stream was resumed, so it does not count as progress.
           if (!isFirst) this.#backoff.reset()
           isFirst = false
           if (delivered !== undefined) yield delivered
@@ -198,7 +234,10 @@ export class ResumableStream {
     }
   }
 
-  /** The record as the reader gets it; undefined for one without news. */
+  /**
+   * Updates the position from a record, and returns what the reader should get. Returns undefined if there is nothing
+   * new for the reader, as with a heartbeat that only the client has asked for.
+   */
   #take(record: ResumableRecord): ResumableRecord | undefined {
     const { after } = this.#position
     const delivered = this.#position.take(record)
@@ -207,15 +246,19 @@ export class ResumableStream {
     return this.#outage.end(delivered)
   }
 
-  /** Throws an error that another attempt cannot resolve. */
+  /**
+   * Decides what follows an error. Returns if the stream should be opened again, and throws if it must end.
+   *
+   * @param wasOpen whether the node had opened the stream before the error occurred.
+   */
   #handleFailure(error: unknown, wasOpen: boolean): void {
     const { client } = this.#calls
     if (client.isClosed) throw new ConcordError('STOPPED', 'this client has been closed', { cause: error })
     if (!ConcordError.is(error)) throw error
     const { code, cause, retryable } = error
     const isMalformed = cause instanceof MalformedError
-    // A node has accepted this input before: one that refuses it is of a version that does not know the
-    // method.
+    // A node has accepted this input before, so the input is valid. If this node refuses it, its version does not know
+    // the method.
     const isUnknown = code === 'INVALID_ARGUMENT' && !wasOpen
     const isOtherCluster = code === 'CANNOT_CONNECT' && !retryable
     if (isMalformed || isUnknown || isOtherCluster || REFUSING.has(code)) this.#refusals++
@@ -238,7 +281,10 @@ export class ResumableStream {
   }
 }
 
-/** The node's own message gives advice for calls with keys. */
+/**
+ * Rewords a `BATCH_TOO_LARGE` error for a stream, because the node's own message gives advice that only fits calls with
+ * keys. Returns undefined for other errors.
+ */
 function tooLarge({ code, details }: ConcordError): string | undefined {
   if (code !== 'BATCH_TOO_LARGE') return undefined
   const { found, limit } = details as { readonly found: number; readonly limit: number }
@@ -246,10 +292,15 @@ function tooLarge({ code, details }: ConcordError): string | undefined {
 }
 
 /**
- * A resumable stream begins at the revision of its call, although the first `next` opens it: what this client
- * writes between the two belongs to it. The client requests that revision ahead of all later
- * requests, and the node keeps nothing for it. A loop calls `next` in the same turn as the method. Then
- * nothing is sent, because the request that opens the stream determines where it begins.
+ * Finds the revision at which a resumable stream was called. The stream must begin at that revision, although only its
+ * first `next` opens it. If the application calls `db.watch()`, then writes a key, and only then reads the stream, the
+ * stream must contain that write.
+ *
+ * So the client sends a "probe" at the time of the call, ahead of all later requests. The node answers with its
+ * revision, and keeps nothing open.
+ *
+ * Usually a `for await` loop calls `next` right after the call, before any microtask runs. The probe is then aborted
+ * before it is sent, because the request that opens the stream comes early enough to fix where the stream begins.
  */
 export class CallRevision {
   readonly #opened = new AbortController()
@@ -261,15 +312,17 @@ export class CallRevision {
     this.#answer = this.#ask(calls, withMarks(sending))
     // The first `next` reports the error, if it is called.
     this.#answer.catch(() => undefined)
-    // A request is sent in a microtask, like those of all calls that follow in this turn.
+    // The client sends each request in a microtask, so the probe can be aborted until then. The requests of later calls
+    // follow the probe.
     inMicrotask(() => {
       this.#isSent = true
     })
   }
 
   /**
-   * To be called by the first `next`, before it awaits anything. Returns undefined when the stream is opened in the turn of
-   * its call; rejects when the node could not be reached.
+   * Returns a promise of the revision, which rejects if the node could not be reached. If the probe has not been sent
+   * yet, this aborts it and returns undefined instead. The first `next` must call this method before it awaits
+   * anything.
    */
   take(): Promise<Revision | undefined> | undefined {
     if (this.#isSent) return this.#answer

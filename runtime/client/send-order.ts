@@ -1,7 +1,17 @@
 /**
- * Keeps the writes of one client in the order of their calls. A node applies the writes of a connection in their order, so
- * they are held back only around a failure: behind an earlier write that is to be repeated, and while writes are in flight on
- * another connection. No sockets here.
+ * Keeps the writes of one client in the order of their calls, even when the client has to repeat some of them. Suppose
+ * that an application calls `put('k', 1)` and then `put('k', 2)`, without awaiting the first. If the first write fails
+ * and is repeated at another node, it must not overwrite the second.
+ *
+ * A node applies the writes of one connection in the order in which they arrive, so normally a write is sent at once.
+ * It is held back only around a failure:
+ * - while an earlier write still has to be sent or repeated
+ * - while writes are in flight on another connection. "In flight" means handed to a connection, and not yet answered.
+ * - while a later write is in flight, if this write is to be repeated
+ *
+ * Each write has a "turn", which is its numbered place in a linked list. A "link" is one connection to a node. This
+ * file only keeps the books. `sendWithFailover` does the sending. It calls `begin`, then `wait` until `isDue`, then
+ * `sent` and `answered` for each attempt, and finally `end`.
  */
 import { assert } from '../../core/base/assert.ts'
 import { within } from '../../core/base/deadline.ts'
@@ -9,17 +19,20 @@ import { ConcordError } from '../../core/errors.ts'
 import type { Clock, Timer } from '../../core/ports.ts'
 import { type ClientRequest, type Link, late } from './request.ts'
 
-/** How long writes in flight may hold back others, before their node is asked to give them up. A closing node needs less. */
+/**
+ * How long writes in flight may hold back other writes. After this time, their node is asked to give them up. A node
+ * that is closing needs less time than this to answer them.
+ */
 const PATIENCE_MS = 1500
 const MAX_HELD = 262_144
 
-/** The place of a write in the list of those that have not ended. */
+/** The place of a write in the list of the writes that have not ended. Later calls have higher numbers. */
 export interface Turn {
   readonly number: number
   earlier: Turn | undefined
   later: Turn | undefined
   isInFlight: boolean
-  /** Defined while it is held back. */
+  /** Ends the pending `wait`. It is defined only while the write is held back. */
   wake: (() => void) | undefined
 }
 
@@ -27,20 +40,25 @@ export class SendOrder {
   readonly #clock: Clock
   #count = 0
   #last: Turn | undefined
-  /** The earliest write that is not in flight. No other may be sent. */
+  /** The earliest write that still has to be sent or repeated. It is the only write that may be sent next. */
   #next: Turn | undefined
   /**
-   * A failed write that has just become `#next`, and the previous one. If it ends at once, as the surplus of a burst does,
-   * `#next` returns there without passing all writes in flight. Any other change of the list clears this.
+   * A shortcut for `#advance`. `by` is a write that has just failed and so become `#next`, and `next` is the value that
+   * `#next` had before. A failed write often ends at once, as when the excess writes of a burst are refused. `#next`
+   * can then jump back, instead of walking past all the writes in flight. Any other change to the list clears this
+   * field.
    */
   #displaced: { readonly by: Turn; readonly next: Turn | undefined } | undefined
+  /** The number of writes that are held back in `wait`. */
   #held = 0
   #inFlight = 0
-  /** The connection of all writes in flight, and the number of the latest. */
+  /** All writes in flight use this one connection. It is undefined exactly when `#inFlight` is 0. */
   #link: Link | undefined
+  /** The number of the write that was sent last. */
   #sent = 0
-  /** The number of the latest write that has succeeded, and of the latest that may have. */
+  /** The highest number of a write that has succeeded. */
   #applied = 0
+  /** The highest number of a write that has succeeded or has had an unknown outcome. Never below `#applied`. */
   #perhapsApplied = 0
   #recallTimer: Timer | undefined
 
@@ -70,14 +88,23 @@ export class SendOrder {
   }
 
   /**
-   * Whether a repetition could take effect after a later write. Writes that were lost together are all repeated: their node
-   * had them in their order, and their request ids keep it.
+   * Whether a failed write must not be repeated, because it could then take effect after a later write.
+   *
+   * A write that certainly had no effect is overtaken as soon as a later write may have been applied. A write with an
+   * unknown outcome (`isUnknown`) is overtaken only by a later write that is known to have succeeded. That allows the
+   * client to repeat all the writes that were lost together with one connection. Their node received them in order, and
+   * their request ids keep those that it has applied from being applied again.
    */
   isOvertaken({ number }: Turn, isUnknown: boolean): boolean {
     return number < (isUnknown ? this.#applied : this.#perhapsApplied)
   }
 
-  /** Resolves when the write may have become due. @throws `TIMEOUT`, `OVERLOADED`, `AbortError` */
+  /**
+   * Holds a write back until it may have become due. The caller must then check `isDue` again. If the write is `#next`,
+   * only writes in flight are in its way, so this also starts the timer for `PATIENCE_MS`.
+   *
+   * @throws `TIMEOUT`, `OVERLOADED`, `AbortError`
+   */
   async wait(turn: Turn, request: ClientRequest): Promise<void> {
     if (this.#held >= MAX_HELD)
       throw new ConcordError('OVERLOADED', `${MAX_HELD} writes wait for earlier ones already; slow down`)
@@ -98,7 +125,7 @@ export class SendOrder {
     if (this.#held > 0) this.#link?.recallWrites?.()
   }
 
-  /** The write is due, and is sent now. `answered` must follow. */
+  /** Records that a write, which must be due, is being sent now. A call of `answered` must follow. */
   sent(turn: Turn, link: Link): void {
     assert(!turn.isInFlight, 'a write has one attempt in flight at a time')
     turn.isInFlight = true
@@ -108,6 +135,10 @@ export class SendOrder {
     this.#advance(turn)
   }
 
+  /**
+   * Records the outcome of an attempt. A failed write may be repeated, so it becomes `#next` unless an earlier write is
+   * waiting. When no write is in flight any more, this wakes `#next`.
+   */
   answered(turn: Turn, outcome: 'applied' | 'not-applied' | 'unknown'): void {
     assert(turn.isInFlight, 'only a write in flight is answered')
     const { number } = turn
@@ -124,6 +155,7 @@ export class SendOrder {
     this.#next?.wake?.()
   }
 
+  /** Removes a write from the list, once it has succeeded or failed for good. */
   end(turn: Turn): void {
     const { earlier, later } = turn
     assert(later !== undefined || turn === this.#last, 'a write leaves the list once')
@@ -134,6 +166,7 @@ export class SendOrder {
     turn.earlier = turn.later = this.#displaced = undefined
   }
 
+  /** Moves `#next` from `turn` to the first later write that is not in flight, and wakes that write. */
   #advance(turn: Turn): void {
     let later = this.#displaced?.by === turn ? this.#displaced.next : turn.later
     this.#displaced = undefined

@@ -1,8 +1,14 @@
 /**
- * Limits the bytes of the requests that a connection has sent and that are not answered yet. The rest of a burst waits here,
- * in its order. A write that has been sent has an unknown outcome at its deadline; one that is still here certainly has no
- * effect. So a request is sent only while it has time for its answer, and is refused otherwise: as soon as
- * the rate of the answers shows that its turn will come too late.
+ * Keeps a client from sending a burst of requests faster than its node can answer them. The "window" is a budget of 8
+ * MiB for requests that have been sent but not answered. While the window is full, further requests wait here in their
+ * order. Each `Connection` has three windows: for reads, for writes and for urgent operations.
+ *
+ * Waiting here gives the caller a clearer error. If a write has been sent and then times out, the caller cannot know
+ * whether it took effect. A write that never left the client certainly had no effect.
+ *
+ * So a request is sent only while enough time remains for its answer. If it has 3 s left when it begins to wait, it may
+ * wait for 2 s. It is then "due", and is refused, normally with `OVERLOADED`. A request is refused even earlier if
+ * `DrainRate`, which measures how fast the queue moves, shows that it cannot be sent before it is due.
  */
 import { assert } from '../../core/base/assert.ts'
 import { decodedBytes } from '../../core/base/to-array.ts'
@@ -15,13 +21,19 @@ import { type ClientRequest, type Reply, late } from './request.ts'
 import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 
 const WINDOW_BYTES = 8 * 1024 * 1024
-/** What a request costs the node in addition to its frame. So the window has room for 2048 requests at most. */
+/**
+ * What a request costs the node in addition to its frame, which is the encoded message. Each request is charged this
+ * much extra, so the window has room for at most 2048 requests.
+ */
 const REQUEST_BYTES = 4096
-/** The share of its time that a request may wait. The rest is for the node, which has a full window to answer before it. */
+/**
+ * The share of its remaining time that a request may spend waiting here. The rest is left for the node, which has to
+ * answer a full window of earlier requests first.
+ */
 const WAITING_SHARE = 2 / 3
-/** A new estimate is applied to all requests that wait at most once in this time. */
+/** A new estimate of the rate makes `take` check all waiting requests again, but at most once in this time. */
 const RECHECK_MS = 100
-/** The shortest wait that is reported to the node. A request with `waitedMs` takes longer to encode. */
+/** Shorter waits are not reported to the node, because a request with `waitedMs` takes longer to encode. */
 const REPORTED_WAIT_MS = 500
 
 export interface Unsent {
@@ -32,7 +44,7 @@ export interface Unsent {
 interface Waiting extends Unsent {
   readonly bytes: number
   readonly sinceMs: number
-  /** It is refused from this time on. */
+  /** The time from which the request is refused instead of sent. */
   readonly dueMs: number
   readonly onAbort: () => void
 }
@@ -40,13 +52,17 @@ interface Waiting extends Unsent {
 export class SendWindow {
   readonly #refuse: (unsent: Unsent, error: Error) => void
   readonly #waiting = new Fifo<Waiting, Waiting>()
+  /** The used part of the window: the requests in flight plus the abandoned ones, each with `REQUEST_BYTES` added. */
   #sentBytes = 0
-  /** The part of `#sentBytes` whose callers have given up. */
+  /** The part of `#sentBytes` that belongs to requests for which the client has stopped waiting. See `abandoned`. */
   #abandonedBytes = 0
-  /** Of the current backlog: an earlier one may have had other kinds of calls. */
+  /**
+   * Estimates how fast the waiting requests are sent. It starts afresh with each new backlog, because an earlier
+   * backlog may have had other kinds of calls.
+   */
   #rate = new DrainRate(WINDOW_BYTES)
   #checkedAtMs = -Infinity
-  /** Estimated size of the requests that wait. */
+  /** The estimated size of the waiting requests, which is the sum of `bytes` over `#waiting`. */
   waitingBytes = 0
 
   /** @param refuse ends the call of a request that was never sent. */
@@ -64,7 +80,7 @@ export class SendWindow {
     return this.#sentBytes < WINDOW_BYTES && this.#waiting.size === 0
   }
 
-  /** None of its requests is in flight. */
+  /** Whether the whole window is free, with no request in flight or abandoned. */
   get isEmpty(): boolean {
     return this.#sentBytes === 0
   }
@@ -73,27 +89,35 @@ export class SendWindow {
     this.#sentBytes += frameBytes + REQUEST_BYTES
   }
 
+  /** Frees the room that `sent` has taken for a request. */
   settled(frameBytes: number): void {
     this.#sentBytes -= frameBytes + REQUEST_BYTES
     assert(this.#sentBytes >= this.#abandonedBytes, 'no more bytes are settled than were sent')
   }
 
   /**
-   * Keeps the room of a request that has been settled without an answer, until `heard`. It may still be in the buffer of the
-   * socket, which would grow with each failed call while the node hangs.
+   * Keeps the room of a request occupied although the client has given up on its answer. The connection also calls
+   * `settled` for the request, so this method takes the room a second time, until `heard` frees it.
+   *
+   * The request may still be in the socket's buffer. If its room were freed, that buffer would grow with each failed
+   * call while the node hangs.
    */
   abandoned(frameBytes: number): void {
     this.sent(frameBytes)
     this.#abandonedBytes += frameBytes + REQUEST_BYTES
   }
 
-  /** The node has sent something. */
+  /** Frees the room of the abandoned requests. Called when the node has sent something, and so no longer hangs. */
   heard(): void {
     this.#sentBytes -= this.#abandonedBytes
     this.#abandonedBytes = 0
   }
 
-  /** @returns the time at which `refuseDue` has to be called for it; infinite if it was refused. */
+  /**
+   * Queues a request, or refuses it at once if the requests ahead of it will take too long.
+   *
+   * @returns the time at which `refuseDue` has to be called for the request, or `Infinity` if it was refused.
+   */
   add({ request, resolve }: Unsent, nowMs: number): number {
     const dueMs = nowMs + (request.deadlineMs - nowMs) * WAITING_SHARE
     if (this.size === 0) this.#rate = new DrainRate(WINDOW_BYTES)
@@ -109,16 +133,20 @@ export class SendWindow {
     return dueMs
   }
 
-  /** Removes the next request, if there is room for it. */
+  /**
+   * Removes and returns the next request to send, if the window has room. On the way, it refuses requests that are
+   * aborted or due.
+   */
   take(clock: Clock): Unsent | undefined {
     while (this.#sentBytes < WINDOW_BYTES) {
       const next = this.#waiting.shift()
       if (next === undefined) break
       this.#forget(next)
       const { signal } = next.request
-      // The time is read for each, because refusing thousands of requests takes long.
+      // Read the clock again for each request, because refusing thousands of requests takes a long time.
       const nowMs = clock.monotonicMs()
-      // The listener of a request in flight has made this room, before the listener of those that wait.
+      // A waiting request can share its signal with a request in flight. The abort listener of the request in flight
+      // may have made this room before the listener of the waiting request has run.
       if (signal?.aborted === true) this.#refuse(next, new AbortError(signal.reason, 'not-applied'))
       else if (next.dueMs <= nowMs) this.#refuse(next, this.#tooLate(next.request))
       else {
@@ -131,9 +159,9 @@ export class SendWindow {
   }
 
   /**
-   * Refuses the requests that are due, or will be before their turn.
+   * Refuses the waiting requests that are due, or that will be due before they can be sent.
    *
-   * @returns the time at which the next request is due; infinite if none waits.
+   * @returns the time at which the next request is due, or `Infinity` if no request waits.
    */
   refuseDue(nowMs: number): number {
     this.#checkedAtMs = nowMs
@@ -154,7 +182,11 @@ export class SendWindow {
     for (const waiting of this.#waiting.values()) this.#drop(waiting, errorFor(waiting.request))
   }
 
-  /** If failed calls fill the window, the node hangs, and making fewer calls would not help. */
+  /**
+   * Returns the error for a request that cannot be sent in time. Normally that is `OVERLOADED`, which advises making
+   * fewer calls. But if abandoned requests fill at least half of the window, the node hangs and fewer calls would not
+   * help, so the request times out instead.
+   */
   #tooLate(request: ClientRequest): ConcordError {
     return this.#abandonedBytes >= WINDOW_BYTES / 2 ? late(request, 'not-applied') : notInTime()
   }
@@ -171,7 +203,10 @@ export class SendWindow {
   }
 }
 
-/** Adds the time that an operation has waited here, which the node needs for `CallOrder.joinBacklog`. */
+/**
+ * Adds `waitedMs` to a write by a plugin's operation that has waited here for long. The node needs that time to
+ * recognize the write as part of a burst that it has already seen (`CallOrder.joinBacklog`).
+ */
 function withWait(waiting: Waiting, nowMs: number): Unsent {
   const { request, resolve, sinceMs } = waiting
   const waitedMs = Math.floor(nowMs - sinceMs)
@@ -179,7 +214,10 @@ function withWait(waiting: Waiting, nowMs: number): Unsent {
   return { request: { ...request, head: { ...request.head, waitedMs } }, resolve }
 }
 
-/** About the size of its frame, which is written only when the time left is known. */
+/**
+ * Estimates the size of a request's frame. The frame itself cannot be encoded yet, because it contains the time that is
+ * left when the request is sent.
+ */
 function bytesOf({ head, values }: ClientRequest): number {
   let bytes = 0
   try {
@@ -187,7 +225,7 @@ function bytesOf({ head, values }: ClientRequest): number {
     for (const value of values)
       bytes += value instanceof EncodedValue ? value.bytes.length : decodedBytes(value)
   } catch {
-    // An option that contains itself. Writing the frame reports it.
+    // An option has a circular reference. The error is reported later, when the frame is encoded.
   }
   return bytes
 }

@@ -1,6 +1,21 @@
 /**
- * Builds the config that a node runs with from an object, a mode and an environment: merges the layers, validates them,
- * fills in defaults and makes paths absolute. All problems are reported together.
+ * Turns the config that a user has written into the config that a node runs with: validated, with defaults filled in
+ * and paths made absolute. `loadConfig` and `resolveConfig` collect the input, and call `resolveRaw`.
+ *
+ * Values come from "layers", and a later layer overrides an earlier one:
+ * - the config object itself
+ * - its section for the active "mode", such as `env.production`
+ * - the `CONCORD_*` environment variables, each of which is a layer of its own
+ *
+ * For example, `CONCORD_TIMEOUT_MS=9000` overrides a `timeoutMs: 2000` in the file. The map `sources` remembers the
+ * layer of each value, so that errors can say where a value came from.
+ *
+ * "Core" is Concord without its plugins. Core's options are described by `configSchema`, and each plugin has a schema
+ * of its own. A plugin is available if it is built in or listed under `use`. Its "switch", `plugins.<name>`, turns it
+ * on or off. Its "definition" is the object that its module exports.
+ *
+ * Problems are collected and thrown together, so that the user can fix many at once. There are two rounds. The first
+ * checks each option by itself. If that passes, the second checks paths and combinations of options.
  */
 import { hostname } from 'node:os'
 import { isAbsolute, resolve } from 'node:path'
@@ -59,7 +74,10 @@ import { checkVariables, validateCore, validatePartial, validatePlugin } from '.
 export const NO_FILE = 'no concord.config.* found'
 
 export interface ResolvedConfig extends Omit<CoreConfig, 'storage'>, WithStorage {
-  /** Options by name of every plugin that is on, validated and with defaults; false for one that is off. */
+  /**
+   * Maps the name of each plugin that is on to its options, validated and with defaults. A plugin that the config turns
+   * off has `false`.
+   */
   readonly plugins: { readonly [name: string]: Readonly<Record<string, unknown>> | false }
   /** Names of the plugins from `use`. */
   readonly use: readonly string[]
@@ -67,13 +85,19 @@ export interface ResolvedConfig extends Omit<CoreConfig, 'storage'>, WithStorage
   readonly known: readonly string[]
   /** The application's own logger, if it is set. */
   readonly logger: Logger | undefined
-  /** What is known of the plugins that are off. */
+  /** The call options and operations of the plugins that are off, so that an error can name the missing plugin. */
   readonly offPlugins: OffPlugins
-  /** The plugin, on or off, whose space holds the cluster's tokens; see `BuiltinPlugin.holdsTokens`. */
+  /**
+   * The built-in plugin that stores the cluster's access tokens, whether it is on or off. See
+   * `BuiltinPlugin.holdsTokens`.
+   */
   readonly tokenPlugin: string | undefined
-  /** The plugin that is on and has `managesMembers`; undefined without a `cluster` section. */
+  /**
+   * The plugin that adds and removes the members of the cluster (`managesMembers`). It is undefined if no such plugin
+   * is on, or if the config has no `cluster` section.
+   */
   readonly membershipPlugin: string | undefined
-  /** Of the plugins that are on. */
+  /** The kinds of records that running plugins keep among the users' keys, such as the tickets of locks. */
   readonly records: readonly DeclaredRecords[]
   /** The definition of every plugin that is on. */
   readonly definitions: { readonly [name: string]: AnyDefinition }
@@ -85,25 +109,29 @@ export interface ResolvedConfig extends Omit<CoreConfig, 'storage'>, WithStorage
   /** What relative paths in the config are relative to. */
   readonly baseDir: string
   readonly warnings: readonly string[]
-  /** By path, the layer that each value comes from. Values without an entry are defaults. */
+  /**
+   * Maps the path of an option, such as `log.level`, to the layer that has set it. Values without an entry are
+   * defaults.
+   */
   readonly sources: ReadonlyMap<string, Layer>
 }
 
+/** The input of `resolveRaw`. `values` is the config as the user has written it. */
 export interface Raw {
   readonly values: Tree
   readonly file: string | undefined
   readonly baseDir: string
-  /** What paths in variables are relative to. */
+  /** The directory against which relative paths in environment variables are resolved. */
   readonly cwd: string
   readonly mode: string | undefined
-  /** Undefined: variables are ignored. */
+  /** The environment variables. If this is undefined, no variables apply. */
   readonly env: Environment | undefined
   readonly builtins: BuiltinPlugins
-  /** There is no config at all, which causes a warning. */
+  /** True if no config file was found. The result then contains a warning. */
   readonly noConfig: boolean
 }
 
-/** What a resolved config was built from, for `explain`. */
+/** The layers and option descriptions from which a config was resolved. `concord config explain` shows them. */
 export interface Origin {
   readonly layers: readonly ConfigLayer[]
   readonly options: readonly Option[]
@@ -183,6 +211,7 @@ export async function resolveRaw(raw: Raw): Promise<ResolvedConfig> {
 const managersIn = (definitions: ReadonlyMap<string, AnyDefinition>): string[] =>
   [...definitions].flatMap(([name, { managesMembers }]) => (managesMembers === true ? [name] : []))
 
+/** Reports a problem if more than one plugin that is on wants to manage the members of the cluster. */
 function problemsOfManagers(definitions: ReadonlyMap<string, AnyDefinition>): Problem[] {
   const [first, ...others] = managersIn(definitions)
   return others.map((name) => ({
@@ -208,7 +237,11 @@ interface Gathered {
   readonly warnings: readonly string[]
 }
 
-/** Collects all layers, in two steps: the variables of a plugin are known only once it is imported. */
+/**
+ * Imports the plugins that are on, and collects all layers. The environment is read in two steps. The variables for
+ * core and for the switches come first, because they help to decide which plugins are on. The variables for a plugin's
+ * options come second, because their names are known only once the plugin has been imported.
+ */
 async function gather(raw: Raw): Promise<Gathered> {
   const { env = {}, mode } = raw
   const parts = split(raw.values)
@@ -246,7 +279,10 @@ async function gather(raw: Raw): Promise<Gathered> {
   }
 }
 
-/** After a failed import in `use` some names are unknown: reporting them too would repeat the same problem. */
+/**
+ * Returns the problems with the switches of plugins. Unknown plugin names are left out if `use` has a problem. A plugin
+ * that could not be imported also has an unknown name, so the same mistake would be reported twice.
+ */
 const problemsOfSwitches = ({ problems, unknown }: Switched, known: KnownPlugins): Problem[] =>
   known.problems.length === 0 ? [...problems, ...unknown] : [...problems]
 
@@ -266,7 +302,10 @@ function offPluginsIn({ names, known, definitions }: Gathered): OffPlugins {
   return { options, silent, operations: methods }
 }
 
-/** The options of plugins, with the variables that their schemas name, or with derived ones. */
+/**
+ * Lists the options of the given plugins, each with its environment variable. If the plugin's schema names no variable,
+ * the name is derived from the option's path, and begins with `CONCORD_PLUGINS_`.
+ */
 function optionsOfPlugins(definitions: ReadonlyMap<string, AnyDefinition>): Option[] {
   const found: Option[] = []
   for (const [name, definition] of definitions) {
@@ -286,15 +325,18 @@ function optionsOfPlugins(definitions: ReadonlyMap<string, AnyDefinition>): Opti
 const variablesOf = (options: readonly Option[]) => new Set(options.flatMap(({ variable }) => variable ?? []))
 
 /**
- * The part that core's schema checks: without `plugins`, which are checked one by one, and without the logger, which
- * is code.
+ * Returns the part of the config that core's schema checks. It leaves out `plugins`, because each plugin is checked
+ * against its own schema. It also leaves out the logger, which is code and not data.
  */
 function coreOf(values: Tree): Tree {
   const { plugins: _, ...core } = ownCopy(values)
   return withoutLogger(core)
 }
 
-/** Checks inactive modes too, as far as possible without their environment. */
+/**
+ * Checks the sections of the modes that are not active, so that a mistake in `env.production` already shows during
+ * development. The check is partial, because the environment variables of those modes are not known here.
+ */
 function problemsOfOtherModes({ parts, names, known }: Gathered, mode: string | undefined): Problem[] {
   const problems: Problem[] = []
   for (const [other, section] of parts.modes) {
@@ -334,7 +376,10 @@ function warningsAround({ noConfig, cwd, mode, env = {} }: Raw, gathered: Gather
 
 // --------------------------------------------------------------------------------------------- the result
 
-/** Fills in core's defaults, and makes all paths absolute. */
+/**
+ * Returns core's config with defaults filled in and paths made absolute. The paths in `plugins` are made absolute in
+ * place. Paths that look like mistakes are added to `oddPaths`.
+ */
 function finish(
   raw: Raw,
   values: Tree,
@@ -358,7 +403,10 @@ function finish(
   return listen === undefined ? finished : { ...finished, cluster: { ...finished.cluster!, listen } }
 }
 
-/** With `storage.postgres`, the defaults for a directory do not apply, and each process names itself. */
+/**
+ * Adjusts a config that has `storage.postgres`. It drops the other storage options, whose defaults are meant for a data
+ * directory. Unless `node.id` is set, it also names the node after the host and the process id.
+ */
 function withOneStorage(
   config: CoreConfig,
   sources: ReadonlyMap<string, Layer>,
@@ -374,7 +422,10 @@ function withOneStorage(
 
 const nameOfProcess = (): string => nodeIdFrom(`${hostname().split('.')[0]!}-${process.pid}`)
 
-/** Plain objects and arrays only: buffers cannot be frozen, and instances belong to the application. */
+/**
+ * Freezes plain objects and arrays recursively. Other objects are left alone, because buffers cannot be frozen, and
+ * instances of classes belong to the application.
+ */
 function deepFreeze<T>(value: T): T {
   if (Array.isArray(value)) {
     value.forEach(deepFreeze)
@@ -385,14 +436,22 @@ function deepFreeze<T>(value: T): T {
   return Object.freeze(value)
 }
 
-/** Defaults `log.level` to `info`, for a node in a process of its own, where an operator sees only the log. */
+/**
+ * Changes the default of `log.level` to `info`. This is for a node that runs in a process of its own, where the log is
+ * all that an operator sees.
+ */
 export const withOperatorLog = (config: ResolvedConfig): ResolvedConfig =>
   config.sources.has('log.level') ? config : { ...config, log: { ...config.log, level: 'info' } }
 
 /**
- * A copy of the validated `values` in the order of the schema, with core's defaults filled in. An absent section with
- * required options (`cluster`) stays absent; a union is treated as its object branch. Plugins' defaults are filled in by
- * their validator, because a plugin's schema may be anything.
+ * Returns a copy of the validated `values` with core's defaults filled in, and with its keys in the order of the
+ * schema.
+ *
+ * An absent section is normally created, so that it gets its defaults. It stays absent if it has required options, like
+ * `cluster`, or if it may also be a boolean, like `storage.postgres.tls`. For an option that may be an object or
+ * something else, like `storage`, the defaults come from the schema of the object.
+ *
+ * This function is not used for plugins. A plugin's schema may be anything, so its validator fills in its defaults.
  */
 function withDefaults(root: Schema, schema: Schema, values: Tree): Tree {
   const filled: Tree = {}
@@ -416,7 +475,10 @@ interface PathRules {
   readonly report: (path: string, message: string) => void
 }
 
-/** Makes every `x-path` absolute, in place. */
+/**
+ * Makes the value of every option that the schema marks with `x-path` absolute, in place. Also reports values that are
+ * probably not meant as that path, such as the URL of a database.
+ */
 function resolvePaths(
   root: Schema,
   schema: Schema,
@@ -436,7 +498,7 @@ function resolvePaths(
           keys.join('.'),
           'expected a path, found the URL of a database. That belongs in storage.postgres.url',
         )
-      // It may be a private key, which no message may contain.
+      // PEM text may be a private key, so the message must not quote the value.
       else if (value.includes('-----BEGIN '))
         rules.report(keys.join('.'), 'expected the path of a file, found PEM text. Write it to a file')
       else if (odd !== undefined) rules.report(keys.join('.'), `found ${JSON.stringify(value)}: ${odd}`)

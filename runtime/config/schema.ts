@@ -1,12 +1,23 @@
 /**
- * Every option of core, once: type, bounds, unit, default, environment variable and description.
+ * Describes every config option of Concord's core as a JSON Schema, with its type, bounds, unit, default, environment
+ * variable and description. The options of a plugin are in the plugin's own schema. Each constant below describes one
+ * section of the config, and `configSchema` at the end combines them.
  *
- * The option types, the editor's schema, the reference page and `concord config explain` are made from
- * this object; `npm run schema` writes the files. The options of a plugin are in the plugin's own schema.
+ * This is the one source for those facts, so that code and manual cannot drift apart. Concord uses the schema to
+ * validate a config, to fill in defaults, and for `concord config explain`. After a change, run `npm run schema`. It
+ * generates the TypeScript types in types.ts, the schema for editors, and the reference tables in docs/config.md. A
+ * `title` becomes the name of the generated interface.
  *
- * Concord's own keywords: `x-env` names the variable, `x-secret` hides the value wherever a config is printed,
- * `x-path` marks a path relative to the config file, `x-unit` documents the unit, `x-expected` describes a
- * pattern in words. An object with `required` is a section that is off while it is absent.
+ * The schema has five keywords of Concord's own:
+ * - `x-env` names the environment variable that sets the option.
+ * - `x-secret` hides the value wherever a config is printed.
+ * - `x-path` marks a path. A relative path starts at the directory of the config file, or at the working directory if
+ *   the path comes from an environment variable.
+ * - `x-unit` names the unit of a number.
+ * - `x-expected` describes a `pattern` in words, for error messages.
+ *
+ * A section with `required` options, such as `cluster`, is itself optional. If the config leaves it out, the feature is
+ * off, and the section gets no defaults.
  */
 import { DEFAULT_LISTEN } from './peer-address.ts'
 import { ADDRESS_PATTERN } from '../../core/base/address.ts'

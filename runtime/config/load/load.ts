@@ -1,4 +1,16 @@
-/** Loads a config from a file and the environment, or from exactly one object. */
+/**
+ * The two ways to obtain the config that a node runs with:
+ * - `loadConfig` finds and reads a config file, such as `concord.config.json`, and also applies the `CONCORD_*`
+ *   environment variables. The command line uses it, and so does `open()` without a config.
+ * - `resolveConfig` takes an object, as in `open({ storage: 'memory' })`, and reads no config file and no `CONCORD_*`
+ *   variables.
+ *
+ * Both only collect the input. `resolveRaw` then merges and validates it, and fills in the defaults.
+ *
+ * A "mode" is a name such as `development` or `production`. A config can have a section for each mode under its key
+ * `env`, and the section of the active mode overrides the rest of the config. That key is unrelated to the option `env`
+ * below, which holds environment variables. `builtins` are the plugins that ship with Concord.
+ */
 import { dirname, resolve } from 'node:path'
 import { ConcordError } from '../../../core/errors.ts'
 import type { BuiltinPlugins } from '../../../core/plugin.ts'
@@ -29,13 +41,15 @@ export interface LoadOptions {
 }
 
 /**
- * The config of a directory: its file, the `env` section of the mode, then `CONCORD_*`.
+ * Loads the config that applies in a directory. The file's section for the mode overrides the rest of the file, and the
+ * `CONCORD_*` variables override both.
  *
- * Without a file all options have their defaults, with a warning; in mode `production` that is an error.
+ * If no file is found, the options that no variable sets have their defaults, and the result contains a warning. In the
+ * mode `production`, a missing file is an error instead.
  *
  * @throws `CONFIG_NOT_FOUND` - `file` does not exist, or no file was found in mode `production`.
- * @throws `CONFIG_NOT_LOADED` - the file cannot be read, or there are two.
- * @throws `CONFIG_INVALID` - with every problem, each with its path, in `details.problems`.
+ * @throws `CONFIG_NOT_LOADED` - the file cannot be read, or one directory has two config files.
+ * @throws `CONFIG_INVALID` - `details.problems` lists every problem, each with the path of its option.
  * @throws `PLUGIN_INVALID` - a plugin's definition or schema is broken.
  */
 export async function loadConfig(options: LoadOptions = {}): Promise<ResolvedConfig> {
@@ -49,10 +63,11 @@ export async function loadConfig(options: LoadOptions = {}): Promise<ResolvedCon
     if (mode === 'production') throw noneInProduction(cwd)
     return resolveRaw({ ...shared, values: {}, file, baseDir: cwd, noConfig: true })
   }
-  // Parsers and loaders are only needed when there is something to read.
+  // Imported only now, because the parsers and loaders are not needed without a file.
   const { readConfig } = await import('./read-file.ts')
   const values = await readConfig(file)
-  // A config script may have loaded a .env file.
+  // A config script may have loaded a .env file. If that file begins with a byte order mark, Node.js makes the mark
+  // part of the name of the first variable.
   repairFirstVariable()
   return resolveRaw({ ...shared, values, file, baseDir: dirname(file), noConfig: false })
 }
@@ -66,9 +81,10 @@ export interface ResolveOptions {
 }
 
 /**
- * Exactly this object: no file, no variable, and no section of `env` unless `mode` names one.
+ * Resolves a config that is given as an object. Config files and `CONCORD_*` variables are ignored. A section of the
+ * object's `env` applies only if `options.mode` names it.
  *
- * @throws `CONFIG_INVALID` - with every problem, each with its path, in `details.problems`.
+ * @throws `CONFIG_INVALID` - `details.problems` lists every problem, each with the path of its option.
  * @throws `PLUGIN_INVALID` - a plugin's definition or schema is broken.
  */
 export async function resolveConfig(config: Config, options: ResolveOptions = {}): Promise<ResolvedConfig> {
@@ -89,6 +105,7 @@ export async function resolveConfig(config: Config, options: ResolveOptions = {}
   })
 }
 
+/** Suggests a value for `storage` to a caller who has passed a string instead of a config object. */
 function storageFor(text: string): string {
   if (isConnectionString(text)) return '{ postgres: { url } }'
   return text === 'memory' ? "'memory'" : `{ dir: ${JSON.stringify(text)} }`
