@@ -1,6 +1,11 @@
 /**
- * Generated from schema.ts by `npm run schema`; edit that file. `…Options` is what a config may contain, `…Config` what
- * is in force: defaults filled in, paths absolute.
+ * The TypeScript types of the config of Concord's core, which is everything but the plugins. `npm run schema` generates
+ * this file from schema.ts, so make changes there.
+ *
+ * Each section of the config has two interfaces. The one whose name ends in "Options", such as `RaftOptions`, describes
+ * what a user may write, so most of its fields are optional. The one whose name ends in "Config", such as `RaftConfig`,
+ * describes what the node runs with, after defaults have been filled in and paths made absolute. `CoreOptions` and
+ * `CoreConfig` describe the top level.
  */
 
 export interface CoreOptions {
