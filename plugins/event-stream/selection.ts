@@ -92,12 +92,12 @@ const parsed = new WeakMap<SelectionInput, Selected>()
 export function selectionOf(input: SelectionInput): Selected {
   const before = parsed.get(input)
   if (before !== undefined) return before
-  const selected = read(input)
+  const selected = parseInput(input)
   parsed.set(input, selected)
   return selected
 }
 
-function read({
+function parseInput({
   selections,
   except,
   prefix,

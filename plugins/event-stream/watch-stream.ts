@@ -97,7 +97,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
       const batch = reading.take()
       return batch && this.#deliverChanges(batch)
     } catch (error) {
-      this.#restart(error)
+      this.#restartOrThrow(error)
       return undefined
     }
   }
@@ -114,13 +114,13 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
   async next(): Promise<Result> {
     for (;;) {
       try {
-        if (this.#reading !== undefined) return await this.#wait()
+        if (this.#reading !== undefined) return await this.#waitForBatch()
         const { done, value } = await this.#beginning.next()
         if (done !== true) return { done: false, value: await this.#marked(this.#deliver(value)) }
         this.#interrupted = 0
         this.#readChanges(value)
       } catch (error) {
-        this.#restart(error)
+        this.#restartOrThrow(error)
       }
     }
   }
@@ -150,7 +150,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     this.#reader = new TimedReader(this.#reading, watching.clock)
   }
 
-  async #wait(): Promise<Result> {
+  async #waitForBatch(): Promise<Result> {
     const { clock } = this.#parts.watching
     const { heartbeatMs = Infinity } = this.#parts.options
     this.#waitingSinceMs ??= clock.monotonicMs()
@@ -215,7 +215,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
    *
    * @throws the error that ended the watch, if it does not.
    */
-  #restart(error: unknown): void {
+  #restartOrThrow(error: unknown): void {
     const { watching, options, snapshot } = this.#parts
     const code = ConcordError.is(error) ? error.code : undefined
     const isReading = this.#reading !== undefined

@@ -66,7 +66,7 @@ export class Server {
   readonly #idOf: TokenIdOf | undefined
   #isStarted = false
   #isDraining = false
-  #renewal: Timer | undefined
+  #certificateTimer: Timer | undefined
 
   constructor(ctx: Context, config: HttpConfig, peers: Peers) {
     this.#ctx = ctx
@@ -218,7 +218,7 @@ export class Server {
     log.info({ url: this.#url }, 'HTTP API')
     if (config.tls === undefined) return
     this.#reportCertificate(readTls(config.tls))
-    this.#renew(config.tls, stampOf(config.tls))
+    this.#watchCertificate(config.tls, stampOf(config.tls))
   }
 
   /** A node without peers must not share its port: another process on it would serve different data. */
@@ -234,9 +234,9 @@ export class Server {
   }
 
   /** Uses a new certificate as soon as it is valid, and keeps the old one until then. */
-  #renew(files: NonNullable<HttpConfig['tls']>, known: string): void {
+  #watchCertificate(files: NonNullable<HttpConfig['tls']>, known: string): void {
     const { clock, log } = this.#ctx
-    this.#renewal = clock.after(TLS_CHECK_MS, () => {
+    this.#certificateTimer = clock.after(TLS_CHECK_MS, () => {
       const stamp = stampOf(files)
       if (stamp !== known) {
         try {
@@ -248,7 +248,7 @@ export class Server {
           log.warn({ err: error }, 'the certificate has changed and cannot be used; the old one stays')
         }
       }
-      this.#renew(files, stamp)
+      this.#watchCertificate(files, stamp)
     })
   }
 
@@ -269,7 +269,7 @@ export class Server {
   async #drain(): Promise<void> {
     this.#isDraining = true
     this.#closing.abort(new ConcordError('STOPPED', 'the node is closing'))
-    this.#ctx.clock.cancel(this.#renewal)
+    this.#ctx.clock.cancel(this.#certificateTimer)
     this.#listeners.stop()
     const { clock } = this.#ctx
     const timer = clock.after(FINISH_MS, () => this.#late.abort(this.#closing.signal.reason))
@@ -280,7 +280,7 @@ export class Server {
   }
 
   async #close(): Promise<void> {
-    this.#ctx.clock.cancel(this.#renewal)
+    this.#ctx.clock.cancel(this.#certificateTimer)
     this.#upgrades.destroy()
     this.#listeners.close()
     await this.#app?.close()
