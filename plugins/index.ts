@@ -1,15 +1,22 @@
 /**
- * The built-in plugins: name -> how to load it. A plugin that is off in the config is never loaded. `plugins.<name>`
- * in a config, `db.plugin(name)` and the `concord` command look names up in this table; a name that is in neither
- * this table nor `use` is `PLUGIN_UNKNOWN`.
+ * The table of the built-in plugins, `builtins`. It maps each name to a function that imports the plugin, so that a
+ * plugin that is off in the config need not be loaded. `plugins.<name>` in a config, `db.plugin(name)` and the
+ * `concord` command look names up here. A name that is neither here nor among the application's own plugins (the
+ * config's `use`) gives the error `PLUGIN_UNKNOWN`.
  *
- * This file also exports the types of the plugins' services, and the package's entry exports them again: a program
- * that imports `concord-kv` thereby gets the types that each plugin declares, for its options in a config and its
- * service behind `db.plugin`.
+ * Each function also has properties that tell what the plugin adds to the store, without loading it. For example, while
+ * `auth` is off, the error of `db.tokens.list()` can then name the plugin to turn on. These are the main properties
+ * (`BuiltinPlugin` describes all):
  *
- * The methods and call options that a plugin adds to the store are listed here as well as in its definition: while the
- * plugin is off, the error of `db.tokens.list()` can name the plugin to turn on. test/core/host/builtins.test.ts
- * compares the lists with the definitions.
+ *   operations    Calls that run on the node, each with whether it returns a promise or a stream.
+ *   methods       Calls that run in the caller's process, such as `db.lock`, and how to import their code.
+ *   callOptions   Options that the plugin adds to the store's calls, such as `token`.
+ *
+ * These lists repeat the plugins' definitions. test/core/host/builtins.test.ts checks that they agree.
+ *
+ * This file also exports the plugins' public types, and the package's entry exports them again. A program that imports
+ * `concord-kv` thereby gets the types that each plugin declares for its options and for its service, the object that
+ * `db.plugin(name)` returns.
  */
 import type { BuiltinPlugins, OperationNames } from '../core/plugin.ts'
 

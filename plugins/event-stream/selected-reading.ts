@@ -1,4 +1,22 @@
-/** Reads the change log for one watch: batches with only the selected changes, matched in slices of time. */
+/**
+ * Reads the change log for one watch, and leaves out the changes that the watch has not selected. The change log is the
+ * node's history of committed changes. It is read in batches, each with the changes of one revision. `WatchStream`
+ * creates a `SelectedReading` once it has delivered the start of the watch, such as a snapshot.
+ *
+ * Many watches may select the same changes. These "equal watches" can share one reader of the change log
+ * (`EqualWatches`), so that each key is matched only once. A watch that has caught up closes its own reader, and
+ * subscribes to the shared reader. If it is not waiting when the next batch is offered, it opens a reader of its own
+ * again. So a slow watch never holds up the others.
+ *
+ * A batch can be large, so matching may pause in the middle of it, for two reasons:
+ *
+ * - The time is used up. All watches of a node share a few milliseconds in each turn of the event loop.
+ * - There is no room. The values that all calls hold for their results must fit into the node's memory budget for
+ *   reads.
+ *
+ * The class is a `BufferedIterator`: besides `next`, it has `take`, which returns a ready result without a promise, and
+ * `whenMore`, which calls back when `take` is worth trying again.
+ */
 import type {
   BufferedIterator,
   Change,
@@ -14,12 +32,14 @@ import type { WatchBatch, WatchedChange } from './methods.ts'
 import type { Selected } from './selection.ts'
 import { SharedTimeSlice } from './shared-time-slice.ts'
 
-/** Without a regular expression, the clock is read after this many changes. */
+/**
+ * How many changes are matched between two checks of the time. A watch with a regular expression checks before each.
+ */
 const CHANGES_PER_CHECK = 256
 
 /**
- * Bound of the selected values of a batch before compression. `maxBatchBytes` counts them as they are stored, where
- * gigabytes may take a few kilobytes.
+ * The limit on the uncompressed size of the selected values in one batch. The option `maxBatchBytes` is not enough,
+ * because it counts values as they are stored, and gigabytes may compress to a few kilobytes.
  */
 const MAX_UNCOMPRESSED_BYTES = 256 * 1024 * 1024
 
@@ -27,9 +47,10 @@ type Result = IteratorResult<WatchBatch, undefined>
 
 export interface SelectedReadingOptions {
   readonly selected: Selected
-  /** The watches with the same `selected` and `previous`. */
+  /** The group of equal watches to which this watch belongs. They have the same selection and the same `previous`. */
   readonly equals: EqualWatches
   readonly signal: AbortSignal
+  /** Whether each change also carries the value that the key had before. */
   readonly previous: boolean
   readonly maxBatchBytes: number
   readonly clock: Clock
@@ -39,33 +60,43 @@ export interface SelectedReadingOptions {
 }
 
 export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber {
-  /** Undefined while the watch gets its batches from the reader of its equals, and when no reader could be opened. */
+  /** The watch's own reader. Undefined while the watch uses the shared reader, or if opening a reader has failed. */
   #reading: ChangeReading | undefined
-  /** Without a reader of its own: the watch has got all batches up to this revision. */
+  /** While the watch has no reader of its own: it needs only the batches after this revision. */
   #after: Revision
-  /** Without a reader of its own: called once, when there may be more. */
+  /** The callback of `whenMore`, while the watch waits for a batch from the shared reader. It is called once. */
   #waiter: (() => void) | undefined
   readonly #options: SelectedReadingOptions
   readonly #slice: SharedTimeSlice
   readonly #changesPerCheck: number
   #untilCheck: number
-  /** The batch in which the time or the room ran out. The following fields hold the progress in it. */
+  /**
+   * The batch that has been received but not fully matched. The fields down to `#uncompressedBytes` hold the progress
+   * in it, and `#finish` resets them for the next batch.
+   */
   #unfinished: ChangeBatch | undefined
+  /** The index of the next change to match. */
   #at = 0
+  /** For a batch from the shared reader: the results of matching, which the equal watches fill in together. */
   #matches: Matches | undefined
   #found: WatchedChange[] = []
+  /** The size of the values selected so far, as they are stored. */
   #bytes = 0
   #uncompressedBytes = 0
-  /** What `memory` holds for the unfinished batch, or else for the last result. */
+  /** The bytes counted against the memory budget for the unfinished batch, or else for the last result. */
   #heldBytes = 0
-  /** The wait for room for the next change. Never rejects. */
+  /** Set while the next change waits for room in the memory budget. Never rejects: an error goes to `#failure`. */
   #room: Promise<void> | undefined
+  /** A wait for room has just ended, so the change that waited need not ask again. */
   #hasRoom = false
   #isOver = false
   #failure: { readonly error: unknown } | undefined
   /**
-   * The batch of the change log, if the last result has all its changes and no fields that depend on the watch. Otherwise the
-   * matches that it shares with equal watches.
+   * Identifies the content of the last result, so that the node encodes it only once for all watches with the same id.
+   *
+   * If the result has all changes of the batch, without previous values or names of selections, the id is the batch
+   * itself. Otherwise the id is the list of matches that the equal watches share, or undefined if the batch came from
+   * the watch's own reader.
    */
   contentId: ChangeBatch | Matches | undefined
 
@@ -89,6 +120,7 @@ export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber
     return Math.max(this.#after, this.#options.equals.position)
   }
 
+  /** Receives a batch from the shared reader. A watch that is not waiting for it changes to a reader of its own. */
   offer(batch: ChangeBatch, matches: Matches): void {
     // The watch was ahead of the shared reader when it subscribed.
     if (batch.revision <= this.#after) return
@@ -99,6 +131,7 @@ export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber
     this.#wake()
   }
 
+  /** Leaves the shared reader, and continues from the same position with a reader of its own. */
   readAlone(): void {
     const { equals, signal } = this.#options
     this.#after = this.#sharedPosition
@@ -153,6 +186,7 @@ export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber
     return this.#forgetWaiter
   }
 
+  /** Calls `fn` when a paused batch can continue: when the wait for room ends, or else in the next turn. */
   #whenResumable(fn: () => void): () => void {
     if (this.#room === undefined) return this.#slice.whenRenewed(fn)
     let isWanted = true
@@ -160,7 +194,7 @@ export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber
     return () => void (isWanted = false)
   }
 
-  /** The reader asks for more, so it has passed the last result on. */
+  /** Releases the memory of the last result. The consumer is asking for more, so it has passed that result on. */
   #releaseResult(): void {
     if (this.#heldBytes > 0 && this.#unfinished === undefined) this.#release()
   }
@@ -170,7 +204,7 @@ export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber
     this.#heldBytes = 0
   }
 
-  /** Whether values of this size have to wait for room in the read budget of the node. */
+  /** Returns true if the memory budget has no room for values of this size, and then starts the wait in `#room`. */
   #lacksRoom(bytes: number): boolean {
     const room = this.#hasRoom ? undefined : this.#options.memory.wait(bytes)
     this.#hasRoom = false
@@ -187,7 +221,7 @@ export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber
     return true
   }
 
-  /** Ends after one batch of the change log: the result has no changes if that had no selected ones. */
+  /** Reads exactly one batch of the change log. If none of its changes is selected, the result has no changes. */
   async next(): Promise<Result> {
     this.#releaseResult()
     if (this.#reading === undefined && !this.#isOver) this.readAlone()
@@ -211,7 +245,10 @@ export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber
     return { done: true, value: undefined }
   }
 
-  /** Returns false when the time or the room has run out before the last change. */
+  /**
+   * Collects the selected changes of the batch in `#found`, starting at `#at`. Returns false if it has to pause for
+   * time or room before the end of the batch.
+   */
   #match(batch: ChangeBatch): boolean {
     const { changes, clusterTime } = batch
     const { selected, previous, maxBatchBytes, memory } = this.#options
@@ -219,7 +256,8 @@ export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber
     if (this.#room !== undefined) return false
     const matches = this.#matches
     for (; this.#at < changes.length; this.#at++) {
-      // The change log limits the batches of a turn, which covers the first change of each if that is cheap.
+      // The first change of a batch needs no check of the time, because the change log already limits the number of
+      // batches in a turn. That is not enough for a regular expression, which may be slow even for one key.
       if ((this.#at > 0 || selected.hasRegex) && --this.#untilCheck <= 0) {
         if (this.#slice.isOver()) return false
         this.#untilCheck = this.#changesPerCheck
@@ -232,6 +270,7 @@ export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber
       if (this.#lacksRoom(bytes)) return false
       this.#bytes += change.valueBytes + (previous ? change.previousBytes : 0)
       this.#uncompressedBytes += bytes
+      // The batch is too large. Keep no more values, but go on counting, so that the error can tell the full size.
       if (this.#bytes > maxBatchBytes || this.#uncompressedBytes > MAX_UNCOMPRESSED_BYTES) continue
       const before = memory.bytes
       this.#found.push(watchedChangeOf(change, clusterTime, previous, match.selections, memory))
@@ -240,7 +279,10 @@ export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber
     return true
   }
 
-  /** Undefined if no change of the batch is selected. */
+  /**
+   * Builds the result for a fully matched batch, and resets the progress. Returns undefined if no change was selected,
+   * and throws if the selected values are too large.
+   */
   #finish(batch: ChangeBatch): WatchBatch | undefined {
     const { revision, clusterTime, wallTime } = batch
     const changes = this.#found
@@ -295,6 +337,9 @@ function watchedChangeOf(
   return result
 }
 
-/** In seconds. Rounded, because the deadline is a sum of floats: a put with `ttl: 60` must report 60. */
+/**
+ * Returns the seconds that a key has left at `clusterTime`, or null if it never expires. The result is rounded to
+ * milliseconds, because `expiresAt` is a sum of floats, and a put with `ttl: 60` must report exactly 60.
+ */
 export const ttlAt = (clusterTime: number, expiresAt: number | undefined): number | null =>
   expiresAt === undefined ? null : Math.max(1, Math.round(expiresAt - clusterTime)) / 1000

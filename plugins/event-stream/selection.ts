@@ -1,4 +1,17 @@
-/** Decides which changes a watch delivers, and which of its selections each change matches. */
+/**
+ * Validates the options of `db.watch` that say which changes the caller wants, and turns them into a matcher. The
+ * result, a `Selected`, also lists the permissions that the caller needs. watch.ts calls `selectionOf` for each watch.
+ *
+ * A selection is a set of conditions that a change must all meet, such as `{ prefix: 'users/', types: ['delete'] }`. A
+ * watch has either one unnamed selection, given directly in its options, or a list of named ones in `selections`. With
+ * a list, a change is delivered if it matches any selection, and carries the names of all that it matches.
+ *
+ * Two kinds of changes are left out even if they match: changes whose request id starts with the option `except`, and
+ * changes of the internal keys that carry the messages of `db.publish`.
+ *
+ * The "fixed start" of a glob is its text before the first `*`. For `user:*:name` it is `user:`, so the caller needs
+ * permission to read only that prefix.
+ */
 import { SELECTOR_LIMITS } from '../../core/base/key-patterns.ts'
 import { parseMessageKey } from '../../core/base/message-keys.ts'
 import {
@@ -16,11 +29,17 @@ import { invalidInput } from './errors.ts'
 const TYPES: readonly Change['type'][] = ['put', 'delete', 'expire', 'touch']
 const MAX_SELECTIONS = 32
 const MAX_NAME_LENGTH = 64
-/** Keys in all selections of one watch: the permission for each is checked about three times a second. */
+/**
+ * The most keys that one watch may list, in all its selections together. The number is limited because the permission
+ * for each key is checked about three times a second.
+ */
 export const MAX_KEYS = 500
 const MAX_KEY_BYTES = 1024
 const FIELDS: readonly string[] = ['name', 'prefix', 'key', 'keys', 'glob', 'regex', 'pattern', 'types']
-/** Steps of all regular expressions of one watch: a key is matched against all of them without a pause. */
+/**
+ * The most steps that the regular expressions of one watch may have together. A step is an instruction of a compiled
+ * expression, and so a measure of its cost. A key is matched against all the expressions without a pause.
+ */
 const MAX_REGEX_STEPS = 2 * SELECTOR_LIMITS.regexSteps
 
 /** The fields in the input of `watch` that select changes. */
@@ -37,29 +56,32 @@ export interface SelectionInput {
 }
 
 type Selectable = Pick<Change, 'key' | 'type' | 'requestId'> & Partial<Pick<Change, 'revision'>>
-/** The names of the selections that a change matches; absent if the watch has no named selections. */
+/** The result for a selected change: the names of the selections that it matches, if the watch has named selections. */
 export type Match = { readonly selections?: readonly string[] }
 
+/** All selections of one watch, validated and combined. */
 export interface Selected {
   /** The permissions that the caller needs. */
   readonly access: readonly Access[]
   /** All selected keys start with this. */
   readonly prefix: string
-  /** All selected keys are among these; undefined unless every selection has `key` or `keys`. */
+  /** The only keys that can be selected. Undefined unless every selection has `key` or `keys`. */
   readonly keys: readonly Key[] | undefined
-  /** Equal only for selections with the same result of `match` for every change. */
+  /** Lets watches share their work: if two signatures are equal, `match` gives the same result for every change. */
   readonly signature: string
   /** If true, `compile` must have resolved before the first `match`. */
   readonly hasRegex: boolean
   /**
-   * Compiles the regular expressions. This is costly, so it follows the check of the permissions.
+   * Compiles the regular expressions. This is a separate step because it is costly, and should happen only after the
+   * caller's permissions have been checked.
    *
+   * @param pause is awaited after each expression, to let other work run.
    * @throws `INVALID_ARGUMENT`, and `PLUGIN_FAILED` if re2js is needed and not installed.
    */
   compile(pause: () => Promise<void> | undefined): Promise<void>
   /** Whether a selected key may start with this prefix. */
   readonly overlaps: (prefix: string) => boolean
-  /** Undefined: the change is not selected. */
+  /** Tests one change. Returns undefined if the change is not selected. */
   match(change: Selectable): Match | undefined
 }
 
@@ -67,10 +89,13 @@ interface ParsedSelection {
   /** The permissions that the caller needs: `read` on each listed key, or on a prefix. */
   readonly access: readonly Access[]
   readonly keys: ReadonlySet<Key> | undefined
-  /** All selected keys start with this: the prefix, the longer fixed start of a glob, or the common start of the keys. */
+  /**
+   * All selected keys start with this text. If the selection lists keys, it is their common start. Otherwise it is the
+   * prefix, or the fixed start of `glob` or `pattern` if that extends the prefix.
+   */
   readonly beginning: string
   readonly regex: RegexField | undefined
-  /** The checked fields on which `matches` depends, for JSON. */
+  /** The validated fields on which `matches` depends. Their JSON goes into the `signature`. */
   readonly fields: readonly unknown[]
   matches(change: Selectable): boolean
 }
@@ -84,8 +109,9 @@ interface RegexField {
 const parsed = new WeakMap<SelectionInput, Selected>()
 
 /**
- * Parses the selection. It is read once for each call, before the permissions are checked: if the caller changes its
- * list of selections later, this cannot select keys that were not checked.
+ * Parses the selections in the input of a watch, and remembers the result for that input object. The check of the
+ * permissions and the watch itself thus use the same result. Otherwise a caller could change its list of selections
+ * after the check, and watch keys that it may not read.
  *
  * @throws `INVALID_ARGUMENT` - names the field, the value found and the value expected.
  */
@@ -186,7 +212,7 @@ async function compileAll(
   }
 }
 
-/** All selections, by name. */
+/** Parses the option `selections`, and returns the selections by name. */
 function parseAll(selections: unknown): ReadonlyMap<string, ParsedSelection> {
   if (!Array.isArray(selections) || selections.length === 0 || selections.length > MAX_SELECTIONS) {
     const found = Array.isArray(selections) ? `${selections.length} selections` : describe(selections)
@@ -206,7 +232,7 @@ function parseAll(selections: unknown): ReadonlyMap<string, ParsedSelection> {
     const { name } = copy
     for (const [field, value] of Object.entries(copy)) {
       if (!FIELDS.includes(field)) throw invalidInput(at, describe(field), FIELDS.join(', '))
-      // If a prefix is undefined by mistake, the selection would contain all keys.
+      // Refuse an explicit undefined. If `prefix` were undefined by mistake, the selection would contain all keys.
       if (value === undefined) throw invalidInput(`${at}.${field}`, 'undefined', 'a value, or no such field')
     }
     if (typeof name !== 'string' || name === '' || name.length > MAX_NAME_LENGTH)
@@ -217,12 +243,14 @@ function parseAll(selections: unknown): ReadonlyMap<string, ParsedSelection> {
   return all
 }
 
+/** Parses one selection. In error messages, `at` goes before the name of a field, as in "selections[2].prefix". */
 function parseOne(at: string, fields: Readonly<Record<string, unknown>>): ParsedSelection {
   const { prefix: given = '' } = fields
   const prefix = checkText(`${at}prefix`, given)
   const wanted = typesOf(`${at}types`, fields['types'])
   const glob = globOf(`${at}glob`, fields['glob'], prefix)
-  // A glob narrows the permission that is needed. `pattern` does not, and a regular expression has no fixed start.
+  // The caller must be allowed to read the prefix `readable`. The fixed start of `glob` can narrow that prefix.
+  // `pattern` is a glob too, but does not narrow it, and a regular expression has no fixed start.
   const readable = narrowerPrefix(prefix, glob?.start)
   const pattern = globOf(`${at}pattern`, fields['pattern'], readable)
   const regex: RegexField | undefined =
@@ -256,7 +284,10 @@ function parseOne(at: string, fields: Readonly<Record<string, unknown>>): Parsed
 
 let regexObjects = 0
 
-/** A `RegExp` is an object of the application, and counts as equal to no other. */
+/**
+ * Returns what stands for a regular expression in the `signature`. A text stands for itself. A `RegExp` object gets a
+ * new number each time, so its watch counts as equal to no other watch.
+ */
 const identify = ({ given }: RegexField): string | number =>
   typeof given === 'string' ? given : ++regexObjects
 
@@ -275,7 +306,7 @@ function keysOf(
   return new Set(Array.from(keys, (one, index) => checkKey(`${at}keys[${index}]`, one, prefix)))
 }
 
-/** Refuses a key that cannot exist, or lacks the prefix: the watch would never deliver it. */
+/** Refuses a key that cannot exist, or lacks the prefix, because the watch would never deliver a change of it. */
 function checkKey(field: string, found: unknown, prefix: string): Key {
   const expected = `a key of 1 to ${MAX_KEY_BYTES} bytes`
   if (typeof found !== 'string' || !found.isWellFormed()) throw invalidInput(field, describe(found), expected)

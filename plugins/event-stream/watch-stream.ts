@@ -1,6 +1,21 @@
 /**
- * The batches of one watch: first its beginning, then the selected changes from the change log, and between them
- * reports of its position. Available batches are returned without a promise.
+ * The stream that the caller of `db.watch` reads. watch.ts creates one for each watch. Its records are batches, each
+ * with a revision (a position in the store's history) and a list of changes. They come from three sources:
+ *
+ * - The beginning comes first. It is a snapshot of the selected keys, or one empty batch that names the starting
+ *   revision.
+ * - Then come the selected changes from the change log, the node's history of committed changes (`SelectedReading`).
+ * - While no selected key changes, position reports are sent. These are empty batches that tell how far the watch has
+ *   read. With the option `heartbeatMs`, a report is sent even if the position has not moved.
+ *
+ * A slow watch may need changes that the node no longer keeps. With the option `snapshot`, it then starts over with a
+ * new snapshot. Otherwise it fails with `COMPACTED`.
+ *
+ * With the option `marks`, batches carry a mark: a text that identifies the history up to their revision. A caller that
+ * resumes passes the mark back, which reveals if the store has lost writes and reused their revisions.
+ *
+ * The class is a `BufferedIterator`: besides `next`, it has `take`, which returns a ready batch without a promise, and
+ * `whenMore`, which calls back when `take` is worth trying again.
  */
 import { type BufferedIterator, ConcordError, type ResultMemory, type Revision } from '../../core/plugin.ts'
 import type { EqualWatches } from './equal-selections.ts'
@@ -14,11 +29,14 @@ import type { Selected } from './selection.ts'
 import type { Watching } from './watching.ts'
 
 /**
- * Interval at which the position is reported while no selected key changes, in milliseconds: a resumed watch then has
- * less to read again.
+ * How often the position is reported while only unselected keys change, in milliseconds. A watch that is resumed from
+ * the reported revision has less of the change log to read again.
  */
 const PROGRESS_MS = 5000
-/** After this many interrupted snapshots in a row, the reader is too slow for any. */
+/**
+ * The watch fails when this many snapshots in a row have ended with `SNAPSHOT_TOO_OLD`. Its caller evidently reads too
+ * slowly to finish one.
+ */
 const MAX_INTERRUPTED = 3
 
 type Result = IteratorResult<WatchBatch, undefined>
@@ -43,25 +61,36 @@ export interface WatchStreamParts {
   readonly calledAt: Revision
   readonly memory: ResultMemory
   readonly beginning: Beginning
-  /** A snapshot of the current keys on this node. */
+  /** Starts a new snapshot of the selected keys on this node, for a watch that has to start over. */
   readonly snapshot: () => Beginning
 }
 
-/** The `contentId` of a batch with its mark, by that of the batch without it. */
+/**
+ * Maps the `contentId` of a batch to the `contentId` of the same batch with its mark added. The two contents differ, so
+ * they need different ids. The second id is an object that also holds the mark.
+ */
 const markedContents = new WeakMap<object, { readonly mark: string }>()
 
 export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
   readonly #parts: WatchStreamParts
   readonly #signature: string
+  /** The open watches with the same `#signature`. They deliver the same changes, so they can share a reader. */
   readonly #equals: EqualWatches
   #beginning: Beginning
+  /** How many snapshots in a row have ended with `SNAPSHOT_TOO_OLD`. */
   #interrupted = 0
+  /** Reads the change log. Undefined while the beginning is being delivered. */
   #reading: SelectedReading | undefined
+  /** Wraps `#reading`, to wait for it with a timeout. The two fields are set and cleared together. */
   #reader: TimedReader<WatchBatch> | undefined
   /** Revision of the last batch that was delivered. */
   #delivered: Revision
-  /** When the caller began to wait. The time in which it was busy does not count as silence. */
+  /**
+   * When the caller began to wait for the next batch. Position reports are timed from here, not from the last batch, so
+   * the time that the caller spent on that batch does not count as silence.
+   */
   #waitingSinceMs: number | undefined
+  /** Identifies the content of the last batch. The node encodes batches with the same id only once for all clients. */
   contentId: object | undefined
 
   /** @throws `OVERLOADED` - the caller has reached its limit of watches. */
@@ -107,7 +136,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     const nowMs = this.#parts.watching.clock.monotonicMs()
     this.#waitingSinceMs ??= nowMs
     const untilMs = this.#waitingSinceMs + Math.min(this.#parts.options.heartbeatMs ?? Infinity, PROGRESS_MS)
-    // `next` reports the position of the watch.
+    // If a position report may be due, return undefined. The caller then has to call `next`, which makes the report.
     return nowMs >= untilMs ? undefined : this.#reader.whenMore(fn, untilMs)
   }
 
@@ -133,6 +162,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     return { done: true, value: undefined }
   }
 
+  /** Changes from the beginning to the change log, which is read after the revision `after`. */
   #readChanges(after: Revision): void {
     const { watching, selected, options, signal } = this.#parts
     const { previous, maxBatchBytes } = options
@@ -150,6 +180,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     this.#reader = new TimedReader(this.#reading, watching.clock)
   }
 
+  /** Waits for the next batch with selected changes, or returns a position report if one becomes due first. */
   async #waitForBatch(): Promise<Result> {
     const { clock } = this.#parts.watching
     const { heartbeatMs = Infinity } = this.#parts.options
@@ -175,7 +206,9 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     this.#waitingSinceMs = undefined
   }
 
-  /** No selected key has changed up to this revision. */
+  /**
+   * Delivers an empty batch, which tells the caller that it has got all selected changes up to the batch's revision.
+   */
   #positionReport(): WatchBatch {
     const { changes, contact } = this.#parts.watching
     const { heartbeatMs } = this.#parts.options
@@ -192,7 +225,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     return batch
   }
 
-  /** Delivers a batch of the change log. */
+  /** Records a batch from the change log as delivered, and returns it, with its mark if the caller wants marks. */
   #deliverChanges(batch: WatchBatch): WatchBatch {
     this.#deliver(batch)
     if (this.#parts.options.marks !== true) return batch
@@ -203,7 +236,10 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     return { revision, clusterTime, wallTime, changes, mark: marked.mark }
   }
 
-  /** Adds the mark, if requested, to a batch that is not from the change log. A reader cannot resume within a snapshot. */
+  /**
+   * Adds the mark, if the caller wants marks, to a position report or a batch of the beginning. Of a snapshot, only the
+   * last batch gets a mark, because a watch cannot be resumed in the middle of a snapshot.
+   */
   async #marked(batch: WatchBatch): Promise<WatchBatch> {
     const { options, watching } = this.#parts
     if (options.marks !== true || batch.snapshot === 'begin' || batch.snapshot === 'part') return batch
@@ -211,9 +247,10 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
   }
 
   /**
-   * Restarts with a new snapshot, if the watch has the option `snapshot`.
+   * Handles an error from the beginning or the change log. If the watch has the option `snapshot`, and the error says
+   * that the data it needs is no longer available, the watch starts over with a new snapshot.
    *
-   * @throws the error that ended the watch, if it does not.
+   * @throws the error that ends the watch, in all other cases.
    */
   #restartOrThrow(error: unknown): void {
     const { watching, options, snapshot } = this.#parts
@@ -229,6 +266,8 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     }
     if (!isReading || code !== 'COMPACTED') throw error
     const { details = {} } = error as ConcordError
+    // The errors for a batch that is too large, and for previous values that were not kept, pass unchanged. The other
+    // `COMPACTED` errors are replaced by errors that tell the caller of a watch how to continue.
     if (details['bytes'] !== undefined || details['field'] === 'previous') throw error
     const { position } = this.#reading!
     if (details['restored'] === true) throw restored(position, details['oldest'] as Revision)

@@ -1,4 +1,15 @@
-/** The operation `watch`: a snapshot if requested, followed by the change log. */
+/**
+ * Declares the operation `watch`, with which a caller follows the changes of keys. An operation is a call that a plugin
+ * adds to the store. From this declaration, Concord derives the method `db.watch`, the validation of its input, and the
+ * command `concord watch` (the field `verb`).
+ *
+ * This file also decides where a watch begins. Positions are revisions, the numbers that the store gives to its writes
+ * in order. With `after: 40`, the watch delivers the changes from revision 41 on. Without `after`, it begins at the
+ * time of the call. With `snapshot`, it first delivers the current keys, unless it can continue from `after`.
+ *
+ * selection.ts decides which keys are watched. `WatchStream` delivers the beginning, and then the changes from the
+ * change log, the node's history of committed changes.
+ */
 import { ConcordError, describe, operation, type OperationCall, type Revision } from '../../core/plugin.ts'
 import { compacted, invalidInput } from './errors.ts'
 import { checkMark } from './marks.ts'
@@ -110,7 +121,7 @@ export const watch = operation({
   resumable: true,
   verb: {
     arguments: ['prefix'],
-    // A regular expression is text, even if it looks like JSON.
+    // On the command line, pass `--regex` on as text, even if it looks like JSON, as `[1]` does.
     input: ({ options: { regex } }) => (regex === undefined ? {} : { regex }),
   },
   route: false, // see http/routes.ts, which supports more formats
@@ -128,8 +139,8 @@ export const watch = operation({
         calledAt,
         memory: call.memory,
         beginning: begin(call, selected, input),
-        // Eventual, because the following changes are read on this node, too: the watch can then continue without a
-        // leader.
+        // This snapshot is for a watch that has to start over. It reads this node's own state (`eventual`), because the
+        // changes after it are read on this node too. So the watch can continue without a leader.
         snapshot: () => snapshotOf(call, watching, selected, 'eventual'),
       })
     if (!selected.hasRegex) return open()
@@ -154,14 +165,18 @@ async function* begin(
   const { oldest, clusterTimeNow: clusterTime } = changes.range
   if (snapshot === true && (after === undefined || after < oldest))
     return yield* snapshotOf(call, watching, selected)
-  // Changes between the call and the first `next` belong to the watch.
+  // This generator starts only when the caller asks for the first batch. Begin at the revision of the call to `watch`,
+  // so that the changes made in between are delivered too.
   const revision = after ?? call.calledAt
   if (revision < oldest) throw compacted(revision, oldest)
   yield { revision, clusterTime, changes: [] }
   return revision
 }
 
-/** A node may only be behind its leader, so it catches up before the revision is reported as unknown. */
+/**
+ * Handles an `after` that is newer than this node's newest revision. The node may simply be behind its leader, so an
+ * empty linearizable read first makes it catch up. Throws `REVISION_UNKNOWN` if `after` is still too new.
+ */
 async function checkRevisionExists(
   call: OperationCall<EventStream>,
   after: Revision,

@@ -1,6 +1,12 @@
 /**
- * The service behind `db.plugin('query')`: queries that return a list, for applications migrated from a store with
- * such calls, and for short results. A list is built in memory, so its size is limited; that of `db.query` is not.
+ * Implements the object that `db.plugin('query')` returns, the plugin's "service". Its methods are thin wrappers around
+ * `db.query`, `db.count` and `db.deleteWhere` that resolve with a plain array or number. They suit short results, and
+ * applications that were migrated from a store with such calls.
+ *
+ * `db.query` streams its results, so their total size is not limited. An array is built in memory, so the methods here
+ * fail if it would take more than `MAX_KEPT_BYTES`.
+ *
+ * A "selection" is the argument that says which keys a query matches, for example by a prefix or by their values.
  */
 import {
   ConcordError,

@@ -1,4 +1,16 @@
-/** `concord-kv/adapters/openfeature`: a provider for @openfeature/server-sdk that evaluates flags from a mirror. */
+/**
+ * `concord-kv/adapters/openfeature`: serves feature flags from Concord to OpenFeature. The application registers the
+ * provider with @openfeature/server-sdk ("the SDK"), which calls `initialize`, the methods that resolve flags, and
+ * `onClose`.
+ *
+ * Each flag is one key below a prefix. The provider reads the flags from a mirror (`db.mirror`), a copy of these keys
+ * in this process's memory that follows their changes. So evaluating a flag makes no call to the store. A mirror is
+ * "stale" while it may be missing changes.
+ *
+ * A mirror can fail for good, for example if its token is refused. The application has no access to the mirror, so the
+ * provider itself keeps trying to open a new one, and meanwhile serves the flags of the old one. It tells the SDK its
+ * status by events such as `PROVIDER_READY`, `PROVIDER_STALE` and `PROVIDER_ERROR`.
+ */
 import '../../core/base/supported-node.cts'
 import { isDeepStrictEqual } from 'node:util'
 import type { Store } from '../../core/api/store.ts'
@@ -39,17 +51,20 @@ type FlagType = 'boolean' | 'string' | 'number' | 'object'
 /** A flag in the format of the SDK's in-memory provider, and of the test flags of OpenFeature's specification. */
 interface VariantFlag {
   readonly variants: Readonly<Record<string, unknown>>
-  /** Without one, the default in the caller's code applies. */
+  /** The name of the variant to serve. If there is none, the evaluation returns the default that its caller passed. */
   readonly defaultVariant?: string | null
   readonly disabled?: unknown
   readonly flagMetadata?: unknown
 }
 
 const MAX_TIMEOUT_MS = 2 ** 31 - 1
-/** Longest pause after a mirror has exceeded its limits: each attempt loads that much again. */
+/**
+ * The longest pause before the next attempt, if the flags have exceeded a mirror's size limits. It is long because each
+ * attempt loads flags up to those limits again.
+ */
 const TOO_LARGE_PAUSE_MS = 60_000
 
-/** The SDK's interface for the events of a provider. Its own class would make the SDK a dependency. */
+/** The event emitter that the SDK expects of a provider. Importing the SDK's own class would make it a dependency. */
 class ProviderEvents {
   readonly #handlers = new Map<string, readonly Handler[]>()
   #logger: Logger | undefined
@@ -100,9 +115,9 @@ class ConcordProvider {
   readonly #prefix: string
   readonly #timeoutMs: number
   #closed = new AbortController()
-  /** The last mirror, also after it has failed. */
+  /** The latest mirror. It is kept after it has failed, so that its flags can still be served. */
   #flags: Flags | undefined
-  /** Why no mirror is open. */
+  /** The error that ended the latest mirror, or the latest attempt to open one. Cleared when a new mirror opens. */
   #failure: unknown
   /** Defined while `initialize` waits. */
   #initialization: PromiseWithResolvers<void> | undefined
@@ -159,7 +174,7 @@ class ConcordProvider {
     return this.#resolve(flag, fallback, 'object')
   }
 
-  /** Keeps a mirror open until the signal aborts: the application cannot open it again itself. Never rejects. */
+  /** Opens a mirror, and a new one after each failure, until the signal aborts. Never rejects. */
   async #run(signal: AbortSignal): Promise<void> {
     let db: Store
     try {
@@ -185,7 +200,10 @@ class ConcordProvider {
     await loop.run(signal)
   }
 
-  /** Replaces the previous mirror, and rejects with the error that ends this one. */
+  /**
+   * Serves the flags from a newly opened mirror, and passes its events on to the SDK. The returned promise rejects when
+   * this mirror fails, which makes `#run` open the next.
+   */
   #follow(flags: Flags): Promise<never> {
     const { events } = this
     const previous = this.#flags
@@ -194,18 +212,19 @@ class ConcordProvider {
     this.#failure = undefined
     flags.on('change', ({ changes }) => this.#announce(changes.map(({ key }) => key)))
     flags.on('stale', () => {
-      // A mirror that has failed is stale, too: the provider's status is the error.
+      // A mirror that has failed also emits `stale`. In that case the provider's status should be the error instead.
       if (flags.error === undefined) events.emit('PROVIDER_STALE')
     })
     flags.on('fresh', () => events.emit('PROVIDER_READY'))
     flags.on('error', ended.reject)
     if (flags.error !== undefined) ended.reject(flags.error)
-    // The SDK reports the result of the initialization itself, and initializes a provider only once.
+    // While `initialize` waits, emit nothing, because the SDK reports its result. At any later time the provider must
+    // report its status itself, because the SDK does not call `initialize` again.
     if (this.#initialization === undefined) events.emit(flags.isStale ? 'PROVIDER_STALE' : 'PROVIDER_READY')
     this.#initialization?.resolve()
     this.#initialization = undefined
     if (previous !== undefined) {
-      // It has stayed open, so that its flags expire.
+      // The failed mirror was left open until now, so that flags with a TTL still expired in it.
       void previous.close()
       const names = new Set([...previous.keys(), ...flags.keys()])
       this.#announce([...names].filter((name) => !isDeepStrictEqual(previous.get(name), flags.get(name))))
@@ -217,7 +236,12 @@ class ConcordProvider {
     if (flagsChanged.length > 0) this.events.emit('PROVIDER_CONFIGURATION_CHANGED', { flagsChanged })
   }
 
-  /** Each new reason is reported once. The initialization waits out those that pass by themselves. */
+  /**
+   * Handles the failure of a mirror, or of an attempt to open one.
+   *
+   * While `initialize` waits, a temporary error lets it go on waiting, and any other error rejects it. Afterwards, the
+   * error is reported to the SDK, unless it has the same code as the previous failure.
+   */
   #noteFailure(error: unknown): void {
     const isKnown = this.#failure !== undefined && codeOf(this.#failure) === codeOf(error)
     const isPassing = ConcordError.is(error) && (error.retryable || error.code === 'TIMEOUT')
@@ -230,12 +254,15 @@ class ConcordProvider {
     }
   }
 
-  /** The promise of the store has rejected, so no attempt can succeed. */
+  /**
+   * Reports a fatal error. The provider was given a promise of a store that has rejected, so no attempt can succeed.
+   */
   #giveUp(error: unknown, signal: AbortSignal): void {
     this.#failure = error
     this.#initialization?.reject(error)
     this.#initialization = undefined
-    // After the SDK has seen the rejection, for which it sets the status `ERROR`.
+    // Emit the event later. The SDK sets the status `ERROR` when it sees the rejection of `initialize`, and that must
+    // not overwrite the fatal status.
     systemPorts.clock.soon(() => {
       if (signal.aborted) return
       this.events.emit('PROVIDER_ERROR', { errorCode: 'PROVIDER_FATAL', message: messageOf(error) })
@@ -265,7 +292,10 @@ class ConcordProvider {
   }
 }
 
-/** The SDK turns it into the default value and the `code`; the status of the provider does not change. */
+/**
+ * Creates the error for a failed evaluation. The SDK catches it, and gives its caller the default value together with
+ * `code`. The status of the provider does not change.
+ */
 const evaluationError = (code: string, message: string): Error => Object.assign(new Error(message), { code })
 
 const codeOf = (error: unknown): unknown => (Object(error) as { readonly code?: unknown }).code
@@ -276,15 +306,20 @@ const messageOf = (error: unknown): string =>
 const withReason = (text: string, error: unknown): string =>
   error === undefined ? text : `${text}: ${messageOf(error)}`
 
+/** Whether the stored value describes a flag with variants, rather than being the flag's value itself. */
 function hasVariants(value: unknown, type: FlagType): value is VariantFlag {
   const { variants, defaultVariant } = (value ?? {}) as Partial<VariantFlag>
   if (typeof variants !== 'object' || variants === null) return false
-  // An object with only `variants` may be the value of an object flag, but not that of any other type.
+  // An object with `variants` but no `defaultVariant` is ambiguous. If the caller asks for an object, take it as the
+  // flag's plain value. For any other type it cannot be the value, so it must be a flag with variants.
   if (defaultVariant === undefined) return type !== 'object'
   return defaultVariant === null || typeof defaultVariant === 'string'
 }
 
-/** The specification allows only booleans, strings and numbers, and hooks pass them on to telemetry unchecked. */
+/**
+ * Returns the flag's metadata, without the fields that are not booleans, strings or numbers. OpenFeature's
+ * specification allows only these types, and its hooks pass the metadata on to telemetry unchecked.
+ */
 function metadataOf({ flagMetadata }: VariantFlag): FlagMetadata {
   if (typeof flagMetadata !== 'object' || flagMetadata === null || Array.isArray(flagMetadata)) return {}
   const isAllowed = ([, value]: [string, unknown]): boolean =>

@@ -1,7 +1,14 @@
 /**
- * The server for the routes: fastify for routing, parsing and limits, without `trustProxy`. Every request is
- * validated by the schemas of its route, every response has the same envelope, and every error is mapped by one
- * table. Only internal errors of a request are logged.
+ * Builds the fastify application that serves the HTTP API. server.ts calls `createApp` once, with the routes of all
+ * plugins. A route (`Route`) is Concord's own description of an endpoint: its method, path, schemas, permission and
+ * handler. The "owner" is the object through which server.ts supplies the config, the store and the other shared parts.
+ *
+ * fastify does the routing, reads the bodies and limits their size. Its option `trustProxy` stays off. The steps that
+ * all routes have in common are in `addRoute`: validate the request against the route's schemas, check the token,
+ * redirect to the leader if the request asks for that, run the handler, and send its result.
+ *
+ * Results are sent by `sendResult` and errors by `sendError`, so that all routes answer in the same format. Of the
+ * errors of a request, only internal ones are logged.
  */
 import type { Readable } from 'node:stream'
 import { isUint8Array } from 'node:util/types'
@@ -45,17 +52,22 @@ import { answerInOrder } from './pipelining.ts'
 import { limitRequests, refuseCrossOriginPosts, refuseOtherHosts, watchRequests } from './request-checks.ts'
 import { takeStreams, uploadOf } from './uploads.ts'
 
-/** Maximum length of a path: a key of 1024 bytes, each of them percent-encoded, and the query. */
+/** The maximum length of a parameter in a path. It allows a key of 1024 bytes, each of them percent-encoded. */
 const PARAM_LENGTH = 3 * 1024
 
 export interface AppOwner extends CallOwner, RefusalOwner {
+  /** The optional npm packages that the plugin has loaded, such as fastify. */
   readonly peers: Peers
   readonly clock: Clock
   readonly pendingResponses: PendingResponses
   readonly createServer: Listeners['create']
+  /** Looks up the id of a token. Undefined if the plugin `auth` is off. */
   readonly idOf: TokenIdOf | undefined
   readonly tracer: Tracer | undefined
-  /** For routes that are neither public nor the store's: rejects if the token does not allow the call; resolves with who calls. */
+  /**
+   * Checks that the token has the route's permission. Resolves with the caller's identity, or rejects. It is not used
+   * for a route with the permission `public`, or with `store`, where the store checks the handler's calls itself.
+   */
   authorize(route: Route, token: string | undefined): Promise<Authorization | undefined>
   /** Resolves if this node is the leader. Otherwise, for a valid token, rejects with the redirect to the leader. */
   sendToLeader(route: Route, token: string | undefined, path: string): Promise<void>
@@ -71,7 +83,7 @@ function serverOptions(owner: AppOwner, offered: readonly OfferedRoute[]): Fasti
     routerOptions: { maxParamLength: PARAM_LENGTH, caseSensitive: true },
     return503OnClosing: false,
     ...WITHOUT_COMPILERS,
-    // Each server of the node has its own handler: see listeners.ts.
+    // Requests that cannot be parsed are handled in listeners.ts, which gives each HTTP server its own handler.
     clientErrorHandler: () => undefined,
     frameworkErrors: (error, request, reply) => void sendError(owner, error, request, reply),
   }
@@ -106,6 +118,8 @@ export async function createApp(owner: AppOwner, offered: readonly OfferedRoute[
     sendError(owner, notFound(request.method, request.url), request, reply)
   })
   const streams = new Streams(config.streams, owner.requestEvents.limited, owner.clock)
+  // A streamed response may stay open for long. So it counts towards the limit on streams instead of the limit on
+  // requests, and the tracing span of its request ends when the stream opens.
   const openStream = (request: FastifyRequest, reply: FastifyReply): OpenStream => {
     return ({ type, body, reader }) => {
       const explain = (error: unknown): Problem => toClientProblem(owner, error)
@@ -119,11 +133,13 @@ export async function createApp(owner: AppOwner, offered: readonly OfferedRoute[
   }
   const serving = { openStream, spans }
   for (const { route } of offered) if (route.hasStream !== true) addRoute(app, owner, route, serving)
+  // Routes with `hasStream` take their body as a stream. They go into a fastify plugin of their own, so that their body
+  // parser does not apply to the other routes.
   const addUploads = async (uploads: FastifyInstance): Promise<void> => {
     takeStreams(uploads)
     for (const { route } of offered) if (route.hasStream === true) addRoute(uploads, owner, route, serving)
   }
-  // Without a name fastify looks for one in `require.cache`, which a bundle does not have.
+  // Give the fastify plugin a name. Otherwise fastify looks for one in `require.cache`, which a bundle does not have.
   await app.register(Object.assign(addUploads, { [Symbol.for('fastify.display-name')]: 'uploads' }))
   return app
 }
@@ -143,6 +159,7 @@ function addRoute(app: FastifyInstance, owner: AppOwner, route: Route, { openStr
   const offersEvents = route.responses[200]?.streams?.includes(EVENTS) === true
   const isAuthorizedHere = accessFor(route.permission) !== undefined
   const answer = async (request: FastifyRequest, reply: FastifyReply): Promise<unknown> => {
+    // An `EventSource` reconnects even after it has received a permanent error. The status 204 makes it stop.
     if (offersEvents && isForEvents(request) && hasReceivedEnd(request)) return reply.code(204).send()
     if (route.hasStream === true) reply.header('connection', 'close')
     if (route.localFields !== undefined) refuseLocalFields(request, route.localFields)
@@ -170,7 +187,8 @@ function addRoute(app: FastifyInstance, owner: AppOwner, route: Route, { openStr
       return counted(partsStream(parts, owner.clock))
     })
     if (!isStreamed) call.countUnsent()
-    // `reply` is a thenable that waits for the end of the response. Without it fastify would send an empty one.
+    // If the response is still being sent, return `reply`, a thenable that waits for its end. Otherwise fastify would
+    // take the handler as finished, and send an empty response.
     return reply.sent ? undefined : reply
   }
   app.route({
@@ -181,7 +199,8 @@ function addRoute(app: FastifyInstance, owner: AppOwner, route: Route, { openStr
         ? []
         : [...spans.begin(url), limitRequests(owner, route.isUrgent === true)],
     config: {
-      // With options of its own, a route has its own counters: the requests of waiters must not use up those of a holder.
+      // An urgent route, such as the renewal of a lock, gets its own `rateLimit` options, and thereby its own counters.
+      // Otherwise the requests of those who wait for a lock could use up the rate limit that its holder needs.
       ...(route.isUrgent === true && { rateLimit: {} }),
       hasEvents: offersEvents,
       name: route.permission === 'public' ? undefined : `${route.method} ${route.path}`,
@@ -190,10 +209,15 @@ function addRoute(app: FastifyInstance, owner: AppOwner, route: Route, { openStr
   })
 }
 
-/** @param caller undefined if the route leaves the check to the store, which monitors its own streams. */
+/**
+ * Wraps a stream so that it ends when the caller is no longer authorized, as when its token is revoked.
+ *
+ * @param caller undefined if the route is public, or leaves the check to the store, which monitors its own streams.
+ */
 const whileAuthorized = <T>(caller: Authorization | undefined, source: AsyncIterable<T>): AsyncIterable<T> =>
   caller?.whileAuthorized(source) ?? source
 
+/** Refuses a request whose query or body has an input field that only code in the node's own process may pass. */
 function refuseLocalFields({ query, body }: FastifyRequest, names: readonly string[]): void {
   const given = [query as object, Object(jsonIn(body)) as object]
   const name = names.find((one) => given.some((fields) => Object.hasOwn(fields, one)))
@@ -202,7 +226,9 @@ function refuseLocalFields({ query, body }: FastifyRequest, names: readonly stri
   throw new HttpError('INVALID_REQUEST', text)
 }
 
-/** Undefined unless the body is JSON: the route decides whether that is an error. */
+/**
+ * Parses the body if it is JSON. Any other body gives undefined, because whether it is an error depends on the route.
+ */
 function jsonIn(body: unknown): unknown {
   try {
     return isUint8Array(body) ? parseBody(body as Buffer) : undefined
@@ -211,7 +237,10 @@ function jsonIn(body: unknown): unknown {
   }
 }
 
-/** Parsed JSON, the bytes of a type that the route accepts, or nothing if the route has no body. */
+/**
+ * Returns the body for the route's handler: parsed JSON, or the raw bytes if the route accepts their media type.
+ * Returns undefined if the request has no body, or the route takes none.
+ */
 function bodyOf(route: Route, { headers, body }: FastifyRequest): unknown {
   const { body: schema, bodyTypes: rawTypes = [] } = route
   if (body === undefined || (schema === undefined && rawTypes.length === 0)) return undefined

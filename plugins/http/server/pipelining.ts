@@ -1,25 +1,29 @@
 /**
- * HTTP pipelining: several requests on one connection before the first has a response. According to RFC 9112, 9.3.2,
- * they may run in parallel only if all of them are safe. Each request therefore waits for the one before it. If the
- * connection closes in the meantime, the request does not start, because its response could not be sent.
+ * Makes the requests of one connection run one after another. With HTTP pipelining, a client sends several requests
+ * without waiting for the responses. Node.js would run them all at once, so a GET could overtake the PUT before it. RFC
+ * 9112, 9.3.2, allows parallel runs only if all the requests have safe methods, which change nothing.
  *
- * The server continues to read requests while earlier ones wait, so their number is limited; a client that exceeds
- * the limit is disconnected.
+ * So app.ts installs a fastify hook in which each request waits until the previous response on its connection has
+ * closed. If the connection ends meanwhile, the request never starts, because its response could not be sent.
+ *
+ * The server goes on reading requests while earlier ones wait. The number of waiting requests is therefore limited, and
+ * a client whose request would exceed a limit is disconnected.
  */
 import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import type { FastifyInstance } from 'fastify'
 import { whenClosed } from './response-close.ts'
 
-/** Limit for one connection. */
+/** The most requests that may wait on one connection. */
 const MAX_WAITING = 256
 
 interface Pipeline {
+  /** The response to the connection's latest request. The next request waits for it. */
   last: ServerResponse
   waiting: number
 }
 
-/** @param maxWaiting limit for all connections together. */
+/** @param maxWaiting the most requests that may wait on all connections together. */
 export function answerInOrder(app: FastifyInstance, maxWaiting: number): void {
   const pipelines = new WeakMap<Socket, Pipeline>()
   let allWaiting = 0
@@ -31,7 +35,8 @@ export function answerInOrder(app: FastifyInstance, maxWaiting: number): void {
   const begin = (socket: Socket, last: ServerResponse): void => {
     const pipeline = { last, waiting: 0 }
     pipelines.set(socket, pipeline)
-    // Under Node.js 22, responses that are not written yet get no `close` event.
+    // When the socket closes, stop counting all its waiting requests. They cannot do that themselves, because under
+    // Node.js 22 a response that has not been written yet gets no `close` event.
     socket.once('close', () => leave(pipeline, pipeline.waiting))
   }
 
@@ -44,7 +49,8 @@ export function answerInOrder(app: FastifyInstance, maxWaiting: number): void {
     const before = pipeline.last
     pipeline.last = reply.raw
     if (isEnded(socket)) return
-    // A response that is written, but not closed yet, may still close the connection.
+    // Start at once only if the previous response has closed. That it has been written is not enough, because it may
+    // still close the connection.
     if (before.destroyed) return done()
     if (pipeline.waiting >= MAX_WAITING || allWaiting >= maxWaiting) return void socket.destroy()
     pipeline.waiting++
@@ -57,5 +63,5 @@ export function answerInOrder(app: FastifyInstance, maxWaiting: number): void {
   })
 }
 
-/** No further response can be sent: the one before was the last. */
+/** Whether the connection can carry no further response. */
 const isEnded = (socket: Socket): boolean => socket.destroyed || socket.writableEnded

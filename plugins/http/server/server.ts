@@ -1,6 +1,16 @@
 /**
- * The lifecycle of the server: it starts when the routes are known, finishes its requests before the node closes, and
- * reloads its certificate.
+ * Starts and stops the HTTP server of a node. The plugin `http` creates one `Server`, which follows the node's life:
+ *
+ * - The constructor runs while the plugins are set up. It checks the config, and registers the built-in routes.
+ * - `#start` runs when the node is ready, and all plugins have added their routes. It builds the fastify application
+ *   (app.ts), and listens on the port. With `listen: false`, the application passes requests from its own server to
+ *   `service.handler` instead.
+ * - `#drain` runs when the node begins to close. It lets the requests in progress finish.
+ * - `#close` then closes whatever is still open.
+ *
+ * While the server listens with TLS, it watches the certificate's files, so that a renewal needs no restart.
+ *
+ * An "upgrade" is an HTTP connection that a Concord client switches to Concord's own protocol (upgrade.ts).
  */
 import cluster from 'node:cluster'
 import { X509Certificate } from 'node:crypto'
@@ -46,13 +56,17 @@ import { RequestSignals } from '../routes/request-signals.ts'
 const TLS_CHECK_MS = 2000
 
 export class Server {
+  /** What the application gets from `db.plugin('http')`. */
   readonly service: HttpService
-  /** Never read: it only has to live as long as the server. */
+  /** Never read. Keeping this object alive keeps `process.nextTick` fast, as fast-ticks.ts explains. */
   readonly fastTicks: object
   readonly #ctx: Context
   readonly #config: HttpConfig
+  /** The optional npm packages that the plugin has loaded, such as fastify. These are not the node's Raft peers. */
   readonly #peers: Peers
+  /** Aborts when the node begins to close, which ends the streams. */
   readonly #closing = new AbortController()
+  /** Aborts `FINISH_MS` after `#closing`, if requests are still running then. */
   readonly #late = new AbortController()
   readonly #upgrades: Upgrades
   readonly #connections: ConnectionLimit
@@ -62,7 +76,7 @@ export class Server {
   #app: FastifyInstance | undefined
   #url: string | undefined
   #document: Record<string, unknown> | undefined
-  /** Undefined if the plugin `auth` is off: tokens are not checked. */
+  /** Looks up the id of a token. Undefined if the plugin `auth` is off, in which case tokens are not checked. */
   readonly #idOf: TokenIdOf | undefined
   #isStarted = false
   #isDraining = false
@@ -90,6 +104,7 @@ export class Server {
         void this.#upgrades.take(request, socket as Socket, head),
       openapi: () => this.#openapi(),
     })
+    // Read the certificate now only to fail early if it cannot be used.
     if (config.tls !== undefined) readTls(config.tls)
     this.#connections = new ConnectionLimit(config.connections, ctx.clock, () =>
       this.#requestEvents.limited('connections'),
@@ -123,7 +138,7 @@ export class Server {
     return this.#idOf !== undefined
   }
 
-  /** Clients on other machines need a token, unless the config sets `insecure`. */
+  /** Refuses a config in which other machines could reach the server without a token, unless it sets `insecure`. */
   #checkExposure(): void {
     const { host, listen, insecure } = this.#config
     if (this.#hasAuth || !listen || isLoopback(host)) return
@@ -221,9 +236,14 @@ export class Server {
     this.#watchCertificate(config.tls, stampOf(config.tls))
   }
 
-  /** A node without peers must not share its port: another process on it would serve different data. */
+  /**
+   * Whether this node may have other cluster members, which decides if workers of `node:cluster` may share its port. A
+   * standalone node, whose only member has no address, must not share it: another process on the same port would serve
+   * different data.
+   */
   async #hasPeers(): Promise<boolean> {
-    // A node that refuses all calls, because its config lacks auth, serves no data at all.
+    // `status` fails on a node that refuses all calls because its config lacks the plugin `auth`. That node serves no
+    // data at all, so it may share the port.
     const status = await this.#ctx.store.status().catch(() => undefined)
     return status?.members.length !== 1 || status.members[0]!.address !== ''
   }
@@ -233,7 +253,10 @@ export class Server {
     if (loaded.isWanted) loaded.emit({ use: 'http', endsAtMs: Date.parse(new X509Certificate(cert).validTo) })
   }
 
-  /** Uses a new certificate as soon as it is valid, and keeps the old one until then. */
+  /**
+   * Checks every `TLS_CHECK_MS` whether the certificate's files have changed, and if so loads them. If they cannot be
+   * used, the old certificate stays until they change again. `known` is their `stampOf` at the previous check.
+   */
   #watchCertificate(files: NonNullable<HttpConfig['tls']>, known: string): void {
     const { clock, log } = this.#ctx
     this.#certificateTimer = clock.after(TLS_CHECK_MS, () => {
@@ -254,7 +277,8 @@ export class Server {
 
   #answer(request: IncomingMessage & { originalUrl?: string }, response: ServerResponse): void {
     if (this.#app === undefined) return sendNotReady(request, response)
-    // fastify's `rewriteUrl` overwrites the field in which express keeps the whole URL for the application's log.
+    // If the application mounts this handler in express, `originalUrl` holds the whole URL for its log. fastify's
+    // `rewriteUrl` overwrites that field, so restore it.
     const { originalUrl } = request
     this.#app.routing(request, response)
     if (originalUrl !== undefined) request.originalUrl = originalUrl
@@ -287,7 +311,10 @@ export class Server {
   }
 }
 
-/** The time that `RouteCall.resultSignal` allows. It is limited, because an operation may wait without declaring a timeout. */
+/**
+ * How long a closing node lets a request work on its result, before it aborts `RouteCall.resultSignal`. The time must
+ * be limited, because a plugin's operation may wait without having declared a timeout.
+ */
 const FINISH_MS = 2000
 
 function urlOf({ tls }: HttpConfig, { address, family, port }: AddressInfo): string {
