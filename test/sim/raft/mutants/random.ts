@@ -4,8 +4,8 @@ import { globSync, mkdirSync, readFileSync, readdirSync, writeFileSync } from 'n
 import { join, posix, sep } from 'node:path'
 import { type Expression, Visitor, parseSync } from 'oxc-parser'
 import { Stream } from '../../../../runtime/testing/prng.ts'
-import { processesFor } from '../../../../scripts/test-files.ts'
-import { reasonToBuild, slowTestsFor, testsFor } from '../../../../scripts/test-selection.ts'
+import { testProcesses } from '../../../../scripts/test-files.ts'
+import { reasonToBuild, testSelector } from '../../../../scripts/test-selection.ts'
 import { inCopy, root } from './hunt.ts'
 
 interface Condition {
@@ -84,8 +84,9 @@ export function huntRandom(folder: string, { seed, count, only, tests }: RandomO
 }
 
 function testsOf(sources: readonly string[]): string[] {
-  const quick = processesFor(root, 'quick', testsFor(root, sources)).flatMap(({ files }) => files)
-  return [...quick, ...slowTestsFor(root, sources).filter((file) => file.endsWith('.slow.test.ts'))]
+  const selected = new Set(sources.flatMap(testSelector(root)))
+  const runnable = testProcesses(root, 'quick', 'static', 'slow').flatMap(({ files }) => files)
+  return runnable.filter((file) => selected.has(file))
 }
 
 function timeTest(directory: string, file: string): { readonly file: string; readonly ms: number } {

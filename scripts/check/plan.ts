@@ -1,0 +1,124 @@
+// Decides which steps a change calls for. The plan also records what is left out and why, so that the summary can say so.
+
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { type Selection, testProcesses } from '../test-files.ts'
+import { reasonToBuild, testSelector } from '../test-selection.ts'
+import { missingPrograms } from './programs.ts'
+
+/** `tests` leaves out the checks of the code, such as types and lint. `quick` also leaves out all but the quick tests. */
+export type Depth = 'all' | 'tests' | 'quick'
+
+export interface Step {
+  readonly name: string
+  /** The arguments of `node`. */
+  readonly args: readonly string[]
+  /** What to do if the step fails, where its output does not say. */
+  readonly advice?: string | undefined
+}
+
+export interface Plan {
+  /** Installs the development packages. Every other step needs them. */
+  readonly install: Step
+  /** Undefined if dist/ is new enough. */
+  readonly build: Step | undefined
+  readonly codeChecks: readonly Step[]
+  readonly tests: readonly Step[]
+  /** What the change calls for, but cannot be checked here. With any such gap the check does not pass. */
+  readonly gaps: readonly string[]
+  /** What is left out on purpose, each with its reason. */
+  readonly leftOut: readonly string[]
+}
+
+/** These look at the whole repository, because a changed signature can break a type or a lint rule in an unchanged file. */
+const CODE_CHECKS: readonly Step[] = [
+  { name: 'format', args: ['--run', 'format', '--', '--check'], advice: 'run "npm run format"' },
+  { name: 'types', args: ['--run', 'typecheck'] },
+  { name: 'lint', args: ['--run', 'lint'] },
+  { name: 'unused code (knip)', args: ['--run', 'knip'] },
+]
+
+/** In the order in which they run. */
+const KINDS_OF_TESTS: readonly { readonly kind: Selection; readonly name: string }[] = [
+  { kind: 'quick', name: 'quick tests' },
+  { kind: 'static', name: 'architecture, manual and generated files' },
+  { kind: 'slow', name: 'slow tests' },
+  { kind: 'tools', name: 'tests with system programs' },
+  { kind: 'package', name: 'tests of the package' },
+]
+
+/** None of `CODE_CHECKS` reads these files. */
+const PAGE_OR_PICTURE = /\.(?:md|png|svg|txt)$/
+/** Code that needs a test. The settings at the top level, such as knip.ts, are checked by the steps that read them. */
+const SOURCE = /^(?:core|plugins|runtime|scripts|bench|test)\/(?!.*\.md$)/
+
+const count = (files: readonly string[]): string => `${files.length} ${files.length === 1 ? 'file' : 'files'}`
+
+export function planFor(root: string, changed: readonly string[], depth: Depth): Plan {
+  const gaps: string[] = []
+  const leftOut: string[] = []
+
+  const select = testSelector(root)
+  const selected = new Set<string>()
+  for (const file of changed) {
+    const tests = select(file)
+    for (const test of tests) selected.add(test)
+    if (tests.length > 0 || !SOURCE.test(file) || !existsSync(join(root, file))) continue
+    gaps.push(
+      `${file} selects no test. Write one, or name its tests in scripts/test-selection.ts. ` +
+        'If only a stage of .ci/run or another command runs this file, run that.',
+    )
+  }
+
+  const tests: Step[] = []
+  const toRun: string[] = []
+  for (const { kind, name } of KINDS_OF_TESTS) {
+    const all = testProcesses(root, kind).flatMap(({ files }) => files)
+    // Almost any file can make a generated file stale or break a link, so all static checks run for every change.
+    const wanted = kind === 'static' && depth !== 'quick' ? all : all.filter((file) => selected.has(file))
+    if (depth === 'quick' && kind !== 'quick' && kind !== 'static') {
+      if (wanted.length > 0)
+        leftOut.push(`${name} of the change (${count(wanted)}): "npm run check" runs them`)
+      continue
+    }
+    const files = wanted.filter((file) => {
+      const missing = kind === 'tools' ? missingPrograms(root, file) : []
+      if (missing.length > 0) gaps.push(`${file} cannot run. Install ${missing.join(' and ')}.`)
+      return missing.length === 0
+    })
+    if (files.length === 0) continue
+    toRun.push(...files)
+    const options = kind === 'quick' ? ['--quiet'] : ['--quiet', `--${kind}`]
+    tests.push({ name: `${name} (${count(files)})`, args: ['scripts/test.ts', ...options, ...files] })
+  }
+  if (depth === 'quick') {
+    leftOut.push('the static checks that the change does not select: "npm run check" runs them')
+    if (tests.length === 0) gaps.push('The change selects no quick test. Run "npm run check".')
+  }
+
+  const hasCode = changed.some((file) => !PAGE_OR_PICTURE.test(file))
+  const codeChecks = hasCode && depth === 'all' ? CODE_CHECKS : []
+  if (codeChecks.length === 0)
+    leftOut.push(
+      `format, types, lint and knip: ${hasCode ? '"npm run check" runs them' : 'no code has changed'}`,
+    )
+
+  // The compiler and the linter read every source, so they need all sets of packages.
+  const runsAnyIn = (...folders: string[]): boolean =>
+    codeChecks.length > 0 || toRun.some((file) => folders.some((folder) => file.startsWith(folder)))
+  const sets = [
+    'test',
+    ...(runsAnyIn('test/system/tools/', 'test/system/packaging/') ? ['tools'] : []),
+    ...(runsAnyIn('test/bench/') ? ['bench'] : []),
+    ...(codeChecks.length > 0 ? ['lint'] : []),
+  ]
+  const needsBuild = depth !== 'quick' || reasonToBuild(root, toRun) !== undefined
+  return {
+    install: { name: 'development packages', args: ['scripts/packages.ts', ...sets] },
+    build: needsBuild ? { name: 'build', args: ['scripts/build.ts'] } : undefined,
+    codeChecks,
+    tests,
+    gaps,
+    leftOut,
+  }
+}

@@ -1,0 +1,91 @@
+/** `npm run check` plans the steps that a change calls for, and passes only if all of them have passed. */
+import assert from 'node:assert/strict'
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { type Plan, planFor } from '../../scripts/check/plan.ts'
+import type { Result } from '../../scripts/check/run.ts'
+import { summarize } from '../../scripts/check/summary.ts'
+import { temporary } from '../support/node.ts'
+
+const FILES = {
+  'plugins/cache/index.ts': '',
+  'plugins/untested/index.ts': '',
+  'test/plugins/cache/a.test.ts': '',
+  'test/plugins/cache/b.slow.test.ts': '',
+  'test/runtime/config/generated.test.ts': '',
+  'test/system/tools/s3.test.ts': "spawn('weed')",
+}
+
+async function project(t: TestContext): Promise<string> {
+  const dir = await temporary(t)
+  for (const [file, text] of Object.entries(FILES)) {
+    mkdirSync(dirname(join(dir, file)), { recursive: true })
+    writeFileSync(join(dir, file), text)
+  }
+  return dir
+}
+
+const testsOf = ({ tests }: Plan): string[] => tests.map(({ args }) => args.slice(2).join(' '))
+const STATIC = '--static test/runtime/config/generated.test.ts'
+
+test('a source calls for its quick and slow tests, the generated files and all checks of the code', async (t) => {
+  const dir = await project(t)
+  const tests = ['test/plugins/cache/a.test.ts', STATIC, '--slow test/plugins/cache/b.slow.test.ts']
+  const plan = planFor(dir, ['plugins/cache/index.ts'], 'all')
+  assert.deepEqual(testsOf(plan), tests)
+  assert.deepEqual(
+    plan.codeChecks.map(({ args }) => args[1]),
+    ['format', 'typecheck', 'lint', 'knip'],
+  )
+  assert.deepEqual([plan.gaps, plan.leftOut], [[], []])
+  assert.deepEqual(testsOf(planFor(dir, ['plugins/cache/index.ts'], 'tests')), tests)
+
+  const quick = planFor(dir, ['plugins/cache/index.ts'], 'quick')
+  assert.deepEqual(testsOf(quick), tests.slice(0, 1))
+  assert.match(quick.leftOut.join('\n'), /^slow tests .*\n.*static checks.*\n.*types/)
+})
+
+test('a page needs neither the checks of the code nor their packages, and the plan says so', async (t) => {
+  const plan = planFor(await project(t), ['docs/a.md'], 'all')
+  assert.deepEqual([testsOf(plan), plan.codeChecks, plan.install.args.slice(1)], [[STATIC], [], ['test']])
+  assert.deepEqual(plan.leftOut, ['format, types, lint and knip: no code has changed'])
+})
+
+test('a source without tests is a gap, even beside a source that has some', async (t) => {
+  const changed = ['plugins/cache/index.ts', 'plugins/untested/index.ts', 'plugins/untested/deleted.ts']
+  const { gaps } = planFor(await project(t), changed, 'all')
+  assert.equal(gaps.length, 1)
+  assert.match(gaps[0]!, /^plugins\/untested\/index\.ts selects no test\. Write one/)
+})
+
+test('a test whose program is missing is a gap that names both', async (t) => {
+  const dir = await project(t)
+  const path = process.env['PATH']
+  process.env['PATH'] = dir
+  t.after(() => void (process.env['PATH'] = path))
+  const plan = (): Plan => planFor(dir, ['test/system/tools/s3.test.ts'], 'all')
+  assert.match(plan().gaps.join(), /^test\/system\/tools\/s3\.test\.ts cannot run\. Install weed /)
+  assert.deepEqual(testsOf(plan()), [STATIC])
+  writeFileSync(join(dir, 'weed'), '')
+  assert.deepEqual([plan().gaps, testsOf(plan())], [[], [STATIC, '--tools test/system/tools/s3.test.ts']])
+})
+
+test('the summary passes only without a failure, a gap or a step that has not run', () => {
+  const result = (name: string, outcome: Result['outcome']): Result => ({
+    step: { name, args: [] },
+    outcome,
+    detail: '1 s',
+  })
+  const summary = (gaps: string[], ...results: Result[]): string => {
+    const { text, exitCode } = summarize({ gaps, leftOut: ['knip'] }, [result('types', 'passed'), ...results])
+    return `${text} ${exitCode}`
+  }
+  assert.match(summary([]), /passed +types.*\n +left out +knip\nLeft to the gate.*\nThe check passed\. 0$/)
+  assert.match(
+    summary([], result('lint', 'failed'), result('format', 'failed')),
+    /FAILED in: lint; format\. 1$/,
+  )
+  assert.match(summary([], result('lint', 'not run')), /NOT RUN +lint[^]*INCOMPLETE.* 1$/)
+  assert.match(summary(['no weed']), /NOT RUN +no weed[^]*INCOMPLETE.* 1$/)
+})
