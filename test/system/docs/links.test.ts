@@ -12,7 +12,12 @@ const read = (file: string) => readFileSync(root + file, 'utf8')
 const find = (pattern: string) => globSync(pattern, { cwd: root }).map((path) => path.replaceAll('\\', '/'))
 const prose = (page: string) => read(page).replaceAll(/^```[^]*?^```$/gm, '')
 
-const pages = [...find('*.md'), ...find('docs/**/*.md'), ...find('test/**/README.md'), 'docs/llms.txt']
+const pages = [
+  ...find('*.md'),
+  ...find('docs/**/*.md'),
+  ...find('{.ci,scripts,test}/**/README.md'),
+  'docs/llms.txt',
+]
 
 const links = pages.flatMap((page) =>
   [...prose(page).matchAll(/\]\((?!https?:)([^)#\s]*)(?:#([^)\s]+))?\)/g)].map(([text, path, anchor]) => ({
