@@ -248,7 +248,7 @@ function checkOptions(options: ConnectOptions): ConnectOptions {
     throw invalidOption('token', 'the value of a header', 'only the token, without "Bearer "')
   if (ca !== undefined && typeof ca !== 'string') throw invalidOption('ca', ca, 'PEM text')
   if (ca !== undefined && !holdsCertificate(ca))
-    throw invalidOption('ca', shown(ca), 'the PEM text of a certificate')
+    throw invalidOption('ca', safeToShow(ca), 'the PEM text of a certificate')
   checkUse(use)
   if (logger !== undefined && typeof logger?.child !== 'function')
     throw invalidOption('logger', logger, 'a pino logger')
@@ -273,7 +273,7 @@ function checkUse(use: unknown): void {
 }
 
 /** The head of a PEM text, or what looks like the path of one: anything else may be a secret. */
-const shown = (text: string): string =>
+const safeToShow = (text: string): string =>
   /^-----BEGIN [A-Z0-9 ]{1,40}-----/.exec(text)?.[0] ??
   (/^\S{1,200}\.(pem|crt|cer|key)$/.test(text) ? text : 'another text')
 

@@ -217,7 +217,7 @@ export class OpenNode extends Kv implements Concord {
   readonly #storage: NodeStorage
   readonly #listeners: Listeners<ConcordEvents>
   readonly #shutdown: Shutdown
-  #hasLoggedUnguarded = false
+  #hasLoggedRefusal = false
 
   constructor(parts: NodeParts, replicatedLog: ManagedLog, storage: NodeStorage, id: string) {
     const { config, host, rules, firstState } = parts
@@ -230,7 +230,7 @@ export class OpenNode extends Kv implements Concord {
     const iterators = createBudget(config.limits.iteratorBytes)
     const isOnPostgres = postgresIn(config) !== undefined
     const hasOthers = config.cluster !== undefined || isOnPostgres
-    const unguarded = isForgotten && hasOthers ? () => this.#unguarded() : undefined
+    const authRefusal = isForgotten && hasOthers ? () => this.#authRefusal() : undefined
     host.hooks.records.declare(config.records, (key) => storedValue(replicatedLog.machine, key))
     const admission = new Admission(
       host.hooks,
@@ -238,18 +238,18 @@ export class OpenNode extends Kv implements Concord {
       config.limits.queueBytes,
       replicatedLog.replay,
     )
-    const mayLackPlugin = unguarded !== undefined || config.cluster !== undefined
+    const mayLackPlugin = authRefusal !== undefined || config.cluster !== undefined
     const { queueBytes } = config.limits
     const catchUpLog =
-      (firstState && new FirstStateLog(firstState, replicatedLog, queueBytes, unguarded)) ??
-      (mayLackPlugin ? new CatchUpLog(replicatedLog, queueBytes, unguarded, isOnPostgres) : undefined)
+      (firstState && new FirstStateLog(firstState, replicatedLog, queueBytes, authRefusal)) ??
+      (mayLackPlugin ? new CatchUpLog(replicatedLog, queueBytes, authRefusal, isOnPostgres) : undefined)
     if (storage.identity.formerClusterId !== undefined && storage.identity.clusterId === '')
       catchUpLog?.holdEventualReads()
     const shared = {
       log: catchUpLog ?? replicatedLog,
       clock: parts.clock,
       admission,
-      monitor: new AccessMonitor(parts.clock, admission, unguarded),
+      monitor: new AccessMonitor(parts.clock, admission, authRefusal),
       rules,
       events,
       operations,
@@ -257,7 +257,7 @@ export class OpenNode extends Kv implements Concord {
       iterators,
       keyLocks: new KeyLocks(parts.clock),
       localRefusal: firstState && (() => firstState.refusal),
-      stepRefusal: () => this.#unguarded(),
+      stepRefusal: () => this.#authRefusal(),
       hold: holdingAnswers(host.holds),
       status: (reader: StatusReader) => this.#status(id, reader),
       leave: (call: CallDeadline) => this.#shutdown.departure.leave(call),
@@ -273,7 +273,7 @@ export class OpenNode extends Kv implements Concord {
     const forPlugins = new Kv({
       ...shared,
       rules: { ...rules, caller: 'plugin' },
-      refusal: () => this.#unguarded(),
+      refusal: () => this.#authRefusal(),
     })
     const forClients = new Kv(
       {
@@ -374,7 +374,7 @@ export class OpenNode extends Kv implements Concord {
       asApplication: node[FOR_ANOTHER_CALLER](false),
       forClients,
       get refusalOfClients() {
-        return node.#unguarded()
+        return node.#authRefusal()
       },
       get callsUnderWay() {
         return node.#events.underWay
@@ -420,19 +420,19 @@ export class OpenNode extends Kv implements Concord {
   }
 
   #refusal(): Error | undefined {
-    return this.#shutdown.refusal ?? this.#unguarded()
+    return this.#shutdown.refusal ?? this.#authRefusal()
   }
 
   /**
    * Refuses calls if the cluster has tokens but this node's config lacks their plugin, which would bypass them. The
    * node still votes and applies.
    */
-  #unguarded(): ConcordError | undefined {
+  #authRefusal(): ConcordError | undefined {
     const plugin = this.#forgottenPlugin
     if (plugin === undefined || !this.#hasTokens(plugin)) return undefined
     const message = `this cluster has tokens, but plugins.${plugin} is not on here, so this node refuses its clients: turn it on, or set plugins: { ${plugin}: false } to serve clients without tokens`
-    if (!this.#hasLoggedUnguarded) this.#parts.nodeLog.log.error(message)
-    this.#hasLoggedUnguarded = true
+    if (!this.#hasLoggedRefusal) this.#parts.nodeLog.log.error(message)
+    this.#hasLoggedRefusal = true
     return new ConcordError('UNSUPPORTED', message)
   }
 

@@ -183,7 +183,7 @@ export class EndWatch {
       if (this.#obstacle !== undefined) this.#pauses = new Backoff(CHECK_MS, LONGEST_PAUSE_MS)
       this.#obstacle = undefined
       if (identity.endedClusterId !== undefined && this.#node.readiness.wasReady)
-        this.#run(() => this.#releaseFormerData())
+        this.#runIfIdle(() => this.#releaseFormerData())
       return
     }
     if (this.#isUnjudged && !this.#mustResume && clock.monotonicMs() >= this.#lookAtMs)
@@ -194,7 +194,7 @@ export class EndWatch {
     if (keeper === undefined) this.#obstacle = 'this node restores none at founding'
     else {
       const { durable, lastTimes } = this.#node.consensus
-      this.#run(() => this.#ask(keeper, { clusterId, term: durable.term, ...lastTimes, signal }))
+      this.#runIfIdle(() => this.#ask(keeper, { clusterId, term: durable.term, ...lastTimes, signal }))
     }
   }
 
@@ -229,7 +229,7 @@ export class EndWatch {
     return (await Promise.all(addresses.map((address) => who(address).catch(() => [])))).flat()
   }
 
-  #run(work: () => Promise<void>): void {
+  #runIfIdle(work: () => Promise<void>): void {
     if (this.#isBusy) return
     this.#isBusy = true
     void work()
