@@ -1,6 +1,19 @@
 /**
- * `connect`: the way to a node that runs in another process. By its data directory, through the node's own
- * socket, or by URLs, through its HTTP port; it never opens a store on the data itself.
+ * Works out how to reach a node that runs in another process, and creates a client for it. `connect` in
+ * runtime/index.ts and the command line call this file. It never opens the node's data itself.
+ *
+ * The caller names a "target", which is one of these:
+ * - A directory. A running node writes an "endpoint file" into its data directory, with the path of its local socket.
+ *   The client reads that file and connects to the socket. The directory may instead hold a config file, which then
+ *   names the data directory or a store in PostgreSQL.
+ * - The URL of a node's HTTP port.
+ * - A list of URLs and directories. Each item becomes an "endpoint", that is, one way to reach a node.
+ *
+ * This file checks the target and the options, and builds a "dialer" from them: the object that opens a connection
+ * whenever the client needs one. It passes the dialer and the options, as `ClientParts`, to client/open-client.ts,
+ * which creates the client. Much of the rest finds out why a directory leads to no node, so that the error can say so.
+ *
+ * `builtins` is the table of the built-in plugins, which a config file may name and whose methods a client offers.
  */
 import { X509Certificate } from 'node:crypto'
 import { readFile, stat } from 'node:fs/promises'
@@ -103,7 +116,7 @@ const RULES: CallRules = {
 /** How a node of this machine is found: by its data directory, or by its store in PostgreSQL. */
 export type LocalNode = string | { readonly postgres: PostgresConfig }
 
-/** `connect`, in runtime/index.ts, which says what may fail; with the plugins that a config may name. */
+/** Implements `connect` of runtime/index.ts, whose docstring lists the errors. */
 export async function createClient(
   target: string | readonly string[],
   options: ConnectOptions = {},
@@ -116,7 +129,10 @@ export async function createClient(
   return openLazyClient(parts)
 }
 
-/** As `createClient`, for callers that need what the node has said in its hello. */
+/**
+ * Like `createClient`, but never lazy. It is for callers that need the node's "hello", the message in which a node
+ * describes itself to a new client.
+ */
 export async function connectTo(
   target: string | readonly string[],
   options: Omit<ConnectOptions, 'lazy'> = {},
@@ -125,7 +141,7 @@ export async function connectTo(
   return connected(await partsForTarget(target, options, context.builtins))
 }
 
-/** As `connectTo`, when the data directory or the store is known. */
+/** Like `connectTo`, for callers that already know the data directory or the store in PostgreSQL. */
 export async function connectToDirectory(
   node: LocalNode,
   options: Omit<ConnectOptions, 'lazy'> = {},
@@ -172,7 +188,8 @@ async function partsForTarget(
 }
 
 function partsForDirectory(node: LocalNode, checked: ConnectOptions, builtins: BuiltinPlugins): ClientParts {
-  // If the process that listens there does not respond, connecting again would reach the same one.
+  // Do not give up a connection that has gone silent. If the process at the socket does not respond, connecting again
+  // would only reach the same process.
   const dialer = {
     alternatives: 1,
     endsInSilence: false,
@@ -196,7 +213,7 @@ async function partsForEndpoints(
       const node = await localNodeAt(resolve(target), builtins)
       return { url: undefined, dial: () => outside(dial, node, checked) }
     }
-    // Loading Node's HTTP modules takes a quarter as long as the rest: only callers over HTTP wait for it.
+    // Loading Node's HTTP modules adds a quarter to the loading time, so only clients that use HTTP import them.
     const { httpEndpoint } = await import('./client/dial-http.ts')
     return httpEndpoint(target, { token, ca, clock: systemPorts.clock })
   }
@@ -205,7 +222,11 @@ async function partsForEndpoints(
   return partsOver(dialerOf(endpoints, timeoutMs), checked, builtins, readDialers)
 }
 
-/** @param readDialers one for each endpoint of `dialer`, if eventual reads are spread over them. */
+/**
+ * Combines a dialer with the options and their defaults.
+ *
+ * @param readDialers one dialer for each endpoint of `dialer`, if eventual reads are spread over the endpoints.
+ */
 function partsOver(
   dialer: Dialer,
   { token, timeoutMs = RULES.timeoutMs, shutdownMs = SHUTDOWN_MS, use, logger }: ConnectOptions,
@@ -224,13 +245,13 @@ function partsOver(
   }
 }
 
-/** Most clients never log, and do not wait for pino to load. */
+/** Creates the client's logger on demand. Most clients never log, and so need not wait for pino to load. */
 async function clientLog(logger: Log | undefined): Promise<Log> {
   const { createLog } = await import('./open/node-log.ts')
   return createLog({ node: 'client', level: 'warn', logger }).log
 }
 
-/** A copy, checked as the options of a call are. */
+/** Checks the options, and returns a copy. `checkCall` does the checks that they share with a store call's options. */
 function checkOptions(options: ConnectOptions): ConnectOptions {
   const { token, timeoutMs, lazy, ca, spreadReads, use, logger, shutdownMs } = checkCall(
     RULES,
@@ -272,12 +293,15 @@ function checkUse(use: unknown): void {
   }
 }
 
-/** The head of a PEM text, or what looks like the path of one: anything else may be a secret. */
+/**
+ * Returns what an error message may show of an invalid `ca`: the first line of a PEM text, or a text that looks like
+ * the path of a PEM file. Anything else may be a secret.
+ */
 const safeToShow = (text: string): string =>
   /^-----BEGIN [A-Z0-9 ]{1,40}-----/.exec(text)?.[0] ??
   (/^\S{1,200}\.(pem|crt|cer|key)$/.test(text) ? text : 'another text')
 
-/** TLS silently skips what it cannot parse, and then trusts no certificate. */
+/** Whether the text has a certificate that can be parsed. TLS would silently skip a bad one, and then trust none. */
 function holdsCertificate(pem: string): boolean {
   try {
     return new X509Certificate(pem).subject !== undefined
@@ -286,7 +310,10 @@ function holdsCertificate(pem: string): boolean {
   }
 }
 
-/** The directory itself when a node has been in it, else what the config in it names. */
+/**
+ * Finds the node that a directory stands for. If the directory has a config file and no data of a node, the result is
+ * the storage that the config names. Otherwise it is the directory itself.
+ */
 async function localNodeAt(dir: string, builtins: BuiltinPlugins): Promise<LocalNode> {
   await checkAccess(dir)
   if ((await exists(join(dir, 'identity.json'))) || !(await exists(dir))) return dir
@@ -303,7 +330,7 @@ async function localNodeAt(dir: string, builtins: BuiltinPlugins): Promise<Local
   )
 }
 
-/** Undefined for a node in memory, which has no socket. */
+/** Returns where the node of this config can be found. Undefined for a node in memory, which has no socket. */
 export function localNodeOf(config: WithStorage): LocalNode | undefined {
   const postgres = postgresIn(config)
   return postgres === undefined ? filesIn(config)?.dir : { postgres }
@@ -312,7 +339,7 @@ export function localNodeOf(config: WithStorage): LocalNode | undefined {
 const dial = (node: LocalNode, { lazy }: ConnectOptions): Promise<Socket> =>
   typeof node === 'string' ? dialDirectory(node, lazy) : dialStore(node.postgres)
 
-/** Any of the store's nodes will do. */
+/** Connects to a node on this machine that has opened this store in PostgreSQL. Any of those nodes will do. */
 async function dialStore(postgres: PostgresConfig): Promise<Socket> {
   for (const dir of await socketDirectoriesOf(storeKeyOf(postgres))) {
     const socket = await dialDirectory(dir).catch(() => undefined)
@@ -326,7 +353,11 @@ async function dialStore(postgres: PostgresConfig): Promise<Socket> {
   )
 }
 
-/** @param mayAppear whether to accept a missing directory, which its node may create later. */
+/**
+ * Connects to the socket that the endpoint file in the data directory names.
+ *
+ * @param mayAppear makes the error for a missing directory retryable, because a node may create the directory later.
+ */
 async function dialDirectory(dir: string, mayAppear = false): Promise<Socket> {
   const endpoint = await readEndpointFile(dir)
   if (endpoint === undefined) throw await noNodeAt(dir, mayAppear)
@@ -345,7 +376,7 @@ async function dialDirectory(dir: string, mayAppear = false): Promise<Socket> {
   }
 }
 
-/** The error says what was looked for, and which part of it exists. */
+/** Returns the error for a directory without an endpoint file. It says whether the directory and its data exist. */
 async function noNodeAt(dir: string, mayAppear: boolean): Promise<ConcordError> {
   await checkAccess(dir)
   if (!(await exists(dir)))
@@ -359,7 +390,7 @@ async function noNodeAt(dir: string, mayAppear: boolean): Promise<ConcordError> 
   )
 }
 
-/** If the directory exists, its node may still be starting. */
+/** The error is retryable by default, because the node of an existing directory may still be starting. */
 function cannotConnect(
   dir: string,
   why: string,
@@ -376,7 +407,7 @@ function cannotConnect(
   )
 }
 
-/** A file that cannot be read would otherwise look like a missing one. */
+/** Throws if this user may not read the endpoint file. Without this check, the file would seem to be missing. */
 async function checkAccess(dir: string): Promise<void> {
   const file = endpointFilePath(dir)
   try {
@@ -397,11 +428,17 @@ async function noPermission(dir: string, path: string, cause: unknown): Promise<
 
 const exists = (path: string): Promise<boolean> => succeeds(stat(path))
 
-/** In a list, a bare name is more likely a host without its scheme than a directory. */
+/**
+ * Whether an item of a list of targets is a directory. A bare name such as "db1" does not count, because it is more
+ * likely a host whose scheme was forgotten.
+ */
 const isPath = (target: unknown): target is string =>
   typeof target === 'string' && (isAbsolute(target) || /^\.\.?(?:[/\\]|$)/.test(target))
 
-/** An endpoint is a scheme, a host and a port: what else could be in it would be lost, or seen by others. */
+/**
+ * Parses the URL of an endpoint, which may consist only of a scheme, a host and a port. A path or a query would be
+ * lost, and a password could be seen by others, so these are refused.
+ */
 function urlOf(target: unknown): URL {
   const url = typeof target === 'string' && /^https?:/i.test(target) ? URL.parse(target) : null
   if (url === null) {

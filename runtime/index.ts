@@ -1,4 +1,10 @@
-/** The package's entry: `import { open, defineConfig } from 'concord-kv'`. The code of a node or a client is loaded when one is opened. */
+/**
+ * The entry point of the package: `import { open, connect, defineConfig } from 'concord-kv'`.
+ *
+ * `open` starts a node (a running store) in this process, and `connect` creates a client for a node in another process.
+ * This file only chooses which module does the work, and exports the public types and errors. Most code of a node or a
+ * client is imported dynamically when one is opened, so that a program does not load what it does not use.
+ */
 import '../core/base/supported-node.cts'
 import { builtins } from '../plugins/index.ts'
 import { configToOpen } from './open/config-to-open.ts'
@@ -12,8 +18,9 @@ import type { StartAct } from './open/accept-loss.ts'
 import type { Concord } from './open/embedded-node.ts'
 import type { Remote } from './client/remote-store.ts'
 
-// This runs at the import, because the application reads its variables before it calls `open` or `connect`. Those two repeat it
-// for a file that the application has loaded since.
+// A `.env` file that begins with a byte order mark gives its first variable a wrong name. Repair that already at the
+// import, because the application reads its variables before it calls `open` or `connect`. Both functions repeat the
+// repair, in case the application has loaded such a file since.
 repairFirstVariable()
 
 /**
@@ -80,7 +87,8 @@ export async function open<IsShared extends Flag = undefined, IsThread extends F
   config?: ConfigWith<IsShared, IsThread>,
   act: StartAct = {},
 ): Promise<[IsShared] extends [true] ? Shared : [IsThread] extends [true] ? Shared : Concord> {
-  // What a module creates when it is loaded, such as the resolver of node:dns, would keep the caller's context for ever.
+  // `outside` leaves the caller's `AsyncLocalStorage` context before any module is imported. Objects that a module
+  // creates when it is loaded, such as the resolver of node:dns, would otherwise keep that context for ever.
   return (await outside(openByConfig, config, act)) as never
 }
 

@@ -1,6 +1,21 @@
 /**
- * A node that runs in this process: the store, and what only the process itself can use: readiness, events,
- * services of plugins, and `close`.
+ * The object that an application gets from `open` for a node in its own thread. `Concord` is its public type, and
+ * `OpenNode` implements it. open.ts builds the node's components, and passes them to the constructor.
+ *
+ * `OpenNode` inherits the store's methods, such as `get` and `put`, from `Kv`. It adds what only the node's own process
+ * can use: `ready`, events, the services of plugins, and `close`. It also assembles the result of `status()`. What
+ * Concord's own code needs beyond that is in `NodeControl`, which a symbol hides from applications.
+ *
+ * The constructor creates a `Kv` for each of three kinds of caller: the application (the `OpenNode` itself), plugins,
+ * and clients in other processes. All three use the same replicated log. They differ in the caller that they name, in
+ * how they order calls, and in whether they refuse calls once the node closes.
+ *
+ * This file also keeps a node whose config omits the plugin `auth` from serving a cluster that has access tokens. See
+ * `#authRefusal`.
+ *
+ * Terms: the "host" runs the plugins. The "machine" is the replicated state machine, which holds the data. A "session"
+ * is the node's side of a client's connection. A "handle" is an object that the application holds in place of the node,
+ * so that the node can be replaced behind it.
  */
 import type { Socket } from 'node:net'
 import { IN_DOUBT } from './accept-loss.ts'
@@ -129,7 +144,7 @@ export interface Concord extends Store, AsyncDisposable {
   close(): Promise<void>
 }
 
-/** The components of a node. */
+/** The components of a node, which open.ts has built. */
 export interface NodeParts {
   readonly config: ResolvedConfig
   readonly clock: Clock
@@ -139,9 +154,9 @@ export interface NodeParts {
   readonly reads: ReadBudget
   readonly nodeLog: NodeLog
   readonly telemetry: Telemetry
-  /** Undefined unless the node can start again. */
+  /** Connects the node to the code that opens the next node when this one fails. Undefined if there is no such code. */
   readonly run?: NodeRun | undefined
-  /** Undefined unless the cluster may await its first state. */
+  /** Holds calls back while a new cluster restores its backup. Undefined if the cluster cannot be waiting for one. */
   readonly firstState?: FirstState | undefined
   readonly managed?: ManagedParts | undefined
   /** The connections to other nodes; undefined for a single node. */
@@ -159,48 +174,57 @@ export function checkListener(event: keyof ConcordEvents, fn: unknown): void {
   )
 }
 
-/** The listeners of `db.on`. */
+/** Creates the registry for the listeners of `db.on`, which logs their errors. */
 export const nodeListeners = <Events>(log: Log): Listeners<Events> =>
   new Listeners((err, event) => log.error({ err, event }, 'a listener of db.on failed'))
 
 /** What the code that opens, shares or tests a node uses, and applications do not see. */
 export interface NodeControl {
-  /** Plugins may still use the store to finish their work when calls of all others are refused. */
+  /** The store for plugins. It still takes calls while the node closes, so that plugins can finish their work. */
   readonly forPlugins: Kv
-  /** For plugins that call as the application does, on behalf of many callers. */
+  /**
+   * The store for plugins that make calls on behalf of the application, with only its permissions. It serves many
+   * callers, so its writes do not wait for each other's operations.
+   */
   readonly asApplication: Kv
   readonly orderWarnings: OrderWarnings
-  /** For clients in other processes. */
+  /** The store for clients in other processes. */
   readonly forClients: EndpointNode
-  /** The error for clients in other processes, if they are refused, as far as is known yet. */
+  /**
+   * The error with which clients are refused because the config omits `auth`. It goes by the state that this node has
+   * applied so far, and is undefined if that state gives no reason to refuse them.
+   */
   readonly refusalOfClients: ConcordError | undefined
-  /** See `NodeFigures.calls.underWay`. */
+  /** The number of calls in progress. See `NodeFigures.calls.underWay` for which calls count. */
   readonly callsUnderWay: number
-  /** For `testCluster`, whose nodes record them without an exporter. */
+  /** The metrics of plugins. `testCluster` reads them here, because its nodes record them without an exporter. */
   readonly pluginMetrics: readonly DeclaredMetric[]
   /** The revision of the store, as applied on this node. */
   readonly appliedRevision: number
   /** The socket at which other processes reach this node. */
   readonly socketPath: string | undefined
   readonly clusterId: string
-  /** For the options of calls. */
+  /** The defaults and rules by which the options of calls are checked. */
   readonly rules: CallRules
   readonly telemetry: Telemetry
   /** Whether the operation of a plugin is a stream that can continue after a revision. */
   isResumable(operation: string): boolean
-  /** Like `close`, and closes the methods of a handle together with the node's own. */
+  /** Like `close`. Also closes the runner of a handle's plugin methods, such as locks, together with the node's own. */
   closeWith(methods: MethodRunner | undefined): Promise<void>
   /** Adds the sessions of clients, which close with the node. */
   attach(sessions: Sessions): void
-  /** Adds the endpoint, which closes with the node, before its directory is released. */
+  /** Adds the socket for other processes. It closes with the node, before the data directory is released. */
   attachSocket(endpoint: Endpoint | undefined): void
-  /** Takes over the connection of the application, if that runs on another thread. Hooks see its calls as the application's. */
+  /**
+   * Serves the application over this socket, if the node runs on a worker thread. Hooks see the calls on the socket as
+   * the application's, not as a client's.
+   */
   acceptApplication(socket: Socket): void
-  /** Called after a restore, or a snapshot from the leader. */
+  /** Tells the open iterators that a restore, or a snapshot from the leader, has replaced the state. */
   stateReplaced(): void
   emitLeader(event: ConcordEvents['leader']): void
   emitStall(event: ConcordEvents['stall']): void
-  /** Never rejects. May be called again. */
+  /** Stops the node for this reason. Never rejects, and may be called again. */
   stop(why: Closed): Promise<void>
 }
 
@@ -208,7 +232,7 @@ export class OpenNode extends Kv implements Concord {
   readonly closed: Promise<Closed>
   readonly #control: NodeControl
   readonly #parts: NodeParts
-  /** The plugin that holds the tokens, if the config turns it neither on nor off. */
+  /** The name of the plugin that holds the access tokens (`auth`), if the config turns it neither on nor off. */
   readonly #forgottenPlugin: string | undefined
   readonly #readers: OpenReaders
   readonly #events: CallEvents
@@ -264,7 +288,8 @@ export class OpenNode extends Kv implements Concord {
     }
     const reachLog = async (): Promise<unknown> =>
       replicatedLog.readPoint('strong', 0, { deadlineMs: rules.nowMs() + rules.timeoutMs })
-    // Arguments take more memory than the commands that are encoded from them.
+    // Writes that wait for their turn may hold twice `queueBytes`, because their arguments take more memory than the
+    // commands that are encoded from them.
     const order = new CallOrder(parts.clock, 2 * queueBytes, {
       reachLog,
       hasPostponedWrites: (lane) => admission.postponedWrites.hasWritesIn(lane),
@@ -333,7 +358,8 @@ export class OpenNode extends Kv implements Concord {
       throw new ConcordError('NOT_READY', `no leader is known in time${why}`, { cause: error })
     }
     await this.#replicatedLog.readiness.wait(call)
-    // The node works without them: the reason is logged, and the leader tries again.
+    // Wait until the plugins' cluster-wide options are in effect, but ignore a failure. The node works without these
+    // options, the reason is logged, and the leader tries again.
     await this.#replicatedLog.configureSlices(call).catch(() => undefined)
   }
 
@@ -424,8 +450,8 @@ export class OpenNode extends Kv implements Concord {
   }
 
   /**
-   * Refuses calls if the cluster has tokens but this node's config lacks their plugin, which would bypass them. The
-   * node still votes and applies.
+   * Returns the error with which calls are refused if the cluster has access tokens, but this node's config omits their
+   * plugin. The node would otherwise serve the protected data to anyone. It still votes and applies the log.
    */
   #authRefusal(): ConcordError | undefined {
     const plugin = this.#forgottenPlugin
@@ -440,6 +466,9 @@ export class OpenNode extends Kv implements Concord {
     return (pluginSpace(this.#replicatedLog.machine, plugin)?.count ?? 0) > 0
   }
 
+  /**
+   * Returns the line of `status().unsafe` for a node that has explicitly turned `auth` off in a cluster with tokens.
+   */
   #unauthenticatedClients(): string[] {
     const { plugins, tokenPlugin } = this.#parts.config
     if (tokenPlugin === undefined || plugins[tokenPlugin] !== false || !this.#hasTokens(tokenPlugin))
@@ -482,7 +511,10 @@ export class OpenNode extends Kv implements Concord {
   }
 }
 
-/** Returns the text for `waitsFor` while the first token, which the config has, is being created: until then calls with it are refused. */
+/**
+ * Returns the text for `waitsFor` while the first access token, which the config supplies, is still being created. The
+ * node is not ready until then, because calls with that token would be refused.
+ */
 function awaitedToken({ tokenPlugin, plugins }: ResolvedConfig, host: PluginHost): string | undefined {
   if (tokenPlugin === undefined || typeof plugins[tokenPlugin] !== 'object') return undefined
   const service = host.service(tokenPlugin) as Pick<ServiceOf<'auth'>, 'awaitsFirstToken'>
@@ -491,7 +523,10 @@ function awaitedToken({ tokenPlugin, plugins }: ResolvedConfig, host: PluginHost
     : undefined
 }
 
-/** Adds the verbs of the command line to a store that only sessions use. */
+/**
+ * Adds the methods that list and run the plugins' commands of the command line ("verbs"). It modifies `store`, so pass
+ * a store that only sessions use.
+ */
 const withVerbs = (store: Kv, host: PluginHost): EndpointNode =>
   Object.assign<Kv, Omit<EndpointNode, keyof Kv>>(store, {
     runCommand: (name, call) => host.runCommand(name, call),
@@ -501,7 +536,7 @@ const withVerbs = (store: Kv, host: PluginHost): EndpointNode =>
 const FULL = 'the volume of storage.dir is full: new writes are refused until there is space for the log'
 const OUT_OF_FILES = 'too many files are open (ulimit -n): new writes are refused until some are closed'
 
-/** Current problems that may go away. */
+/** Returns the lines of `status().unsafe` for problems with the log's storage that may go away again. */
 const currentProblems = ({ isFull, isTailInDoubt }: ManagedLog, isOutOfFiles: boolean): string[] => [
   ...(isFull ? [isOutOfFiles ? OUT_OF_FILES : FULL] : []),
   ...(isTailInDoubt ? [IN_DOUBT] : []),
@@ -512,6 +547,7 @@ function storedValue({ users }: Machine, key: string): unknown {
   return slot === -1 ? undefined : openAt(users, slot)
 }
 
+/** Returns a line of `status().unsafe` for each plugin that every member must run, but that is not active. */
 const inactivePlugins = ({ definitions }: ResolvedConfig, machine: Machine): string[] =>
   Object.values(definitions)
     .filter(({ name, everyMember }) => everyMember === true && activeSlice(machine, name) === undefined)

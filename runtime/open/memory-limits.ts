@@ -1,4 +1,17 @@
-/** How much data this process can hold, by the limits of its heap and of its container or machine. */
+/**
+ * Decides how much memory a node may use, so that it refuses writes before its process runs out of memory. A process
+ * has two limits: the memory of its container or machine, and the size of V8's heap.
+ *
+ * `memoryLimits` derives a quota for the stored data from each limit. For example, a node with a disk in a container of
+ * 1000 MiB sets 200 MiB aside for itself, and allows 25 % for overhead. Its quota is 800 / 1.25 = 640 MiB, unless the
+ * config sets `limits.memoryBytes`.
+ *
+ * `ReadRoom` divides the memory that the data leaves free at the moment, the "room". Two things use the room. One is
+ * the "budget of reads", which limits the memory that the results of reads hold together. The other is the "change
+ * log", the record of recent changes that watches read, if it is kept in memory and not on a disk.
+ *
+ * This file only computes the numbers. The code that opens a node passes them to the parts that enforce them.
+ */
 import { totalmem } from 'node:os'
 import { getHeapStatistics } from 'node:v8'
 import { resourceLimits } from 'node:worker_threads'
@@ -9,23 +22,34 @@ import type { ResolvedConfig } from '../config/index.ts'
 const MiB = 1024 * 1024
 /** What a node takes without any data: Node.js, the code, the newest part of the log. */
 const BASE_BYTES = 200 * MiB
-/** Of the heap: 23 MiB for a node with `http`, `query` and `event-stream`, and the value that a read decodes. */
+/**
+ * The heap that a node takes without any data. That is 23 MiB with the plugins `http`, `query` and `event-stream`, plus
+ * space for the value that a read decodes.
+ */
 const BASE_HEAP_BYTES = 32 * MiB
-/** Free cells, and freed memory that the allocator keeps. */
+/**
+ * The memory that one byte of data really takes. The extra is free cells, and freed memory that the allocator keeps.
+ */
 const OVERHEAD = 1.25
 /** With `storage: 'memory'`, the newest snapshot is a second copy of the data. */
 const OVERHEAD_WITHOUT_DISK = OVERHEAD + 1
-/** Above this share of the old generation, V8 ends a process whose collections free too little. */
+/** When the old generation is fuller than this, V8 ends a process whose garbage collections free too little. */
 const HEAP_SHARE = 0.8
-/** In a process so small that the bases take nearly all of it. */
+/** The least share of a limit that the data gets, if the process is so small that the base sizes take nearly all. */
 const MIN_SHARE = 0.25
 
-/** The part of `BASE_BYTES` that is not left for reads. */
+/** The part of `BASE_BYTES` that the node needs for itself. The rest of `BASE_BYTES` counts as room for reads. */
 const RUNTIME_BYTES = 100 * MiB
 const MIN_READ_ROOM_BYTES = 16 * MiB
-/** Reads may hold twice their budget, and the heap quota leaves them and the application a fifth of the heap. */
+/**
+ * The largest share of the heap that the budget of reads gets by default. Reads may hold twice their budget, so an
+ * eighth of the heap. That must fit, beside the application, in the fifth that the heap quota leaves free.
+ */
 const READ_HEAP_SHARE = 1 / 16
-/** The share of the room for reads that a change log in memory may take. At the default quota, its default size fits. */
+/**
+ * The share of the room that a change log in memory may take. It is large enough for a change log of the default size,
+ * even when the data has reached the default quota.
+ */
 const CHANGE_LOG_SHARE = 2 / 3
 
 export interface ProcessMemory {
@@ -35,7 +59,7 @@ export interface ProcessMemory {
   readonly heapBytes: number
 }
 
-/** `availableBytes` is the smaller one of what the machine has and what the container may use. */
+/** Finds the limits of this process. `availableBytes` is the machine's memory or the container's limit, if lower. */
 export function memoryOfProcess(): ProcessMemory {
   // Other runtimes lack this function, and Node.js returns 0 or a huge number where there is no limit.
   const constrained = (process.constrainedMemory as (() => number) | undefined)?.() || Infinity
@@ -43,7 +67,8 @@ export function memoryOfProcess(): ProcessMemory {
   const oldMiB = oldSpaceMiB(flags) ?? resourceLimits.maxOldGenerationSizeMb ?? Infinity
   return {
     availableBytes: Math.min(totalmem(), constrained),
-    // V8 reports only the limit of both generations together. The young one matters beside a small old one.
+    // V8 reports only the limit of the young and the old generation together. If the old generation is small, that sum
+    // is far too high, so use the old generation's own limit where it is known.
     heapBytes: Math.min(getHeapStatistics().heap_size_limit, oldMiB * MiB),
   }
 }
@@ -83,7 +108,10 @@ export class ReadRoom {
     return Math.floor(this.#bytes * CHANGE_LOG_SHARE)
   }
 
-  /** The retention of a change log in memory, which shrinks when the data leaves too little for it. */
+  /**
+   * Returns the retention for a change log in memory. Its `retainBytes` is computed at each use, so that it shrinks
+   * when the growing data leaves too little room.
+   */
   bound(retention: ChangeRetention | undefined): ChangeRetention | undefined {
     if (retention === undefined) return undefined
     const retainBytes = (): number => Math.min(retention.retainBytes, this.#changeLogBytes)
@@ -95,7 +123,7 @@ export class ReadRoom {
     }
   }
 
-  /** The budget of reads, beside a change log that takes this much memory. */
+  /** Returns the budget of reads, given the memory that the change log takes now. `limits.readBytes` overrides it. */
   budgetBytes(changeLogBytes: number): number {
     const { readBytes } = this.#config.limits
     if (readBytes !== undefined) return readBytes

@@ -1,4 +1,19 @@
-/** Connects a node to others as the config says: transport, discovery, and the founding or joining of a cluster. */
+/**
+ * Builds what a cluster node needs to find the other nodes, its "peers", and to talk to them. It turns the `cluster`
+ * section of the config into objects, and connects these objects. open.ts calls it while it opens a node.
+ *
+ * - The transport carries the messages, normally over TCP. `Peering` decides which nodes may connect over it.
+ * - Discovery supplies addresses at which nodes may be found: from `cluster.members`, from DNS, or by multicast.
+ * - `ClusterBootstrap` gets a node without a cluster into one. The node joins an existing cluster, or "founds" a new
+ *   one together with other new nodes.
+ * - `PeerFinder` searches for members whose address has changed.
+ * - `HistorySync` spreads what is known of each member's data, and `CommitRecorder` stores how much of the log is
+ *   committed. Both help to notice a member that returns with less data than it had.
+ *
+ * The members are "managed" if a plugin such as `autopilot` adds and removes them. The node then also has watches that
+ * notice its own removal and, with DNS, another cluster of the same name. An "incarnation" is the id that a node gets
+ * with a new data directory, and a "run" is one start of a node.
+ */
 import { type ResolvedConfig, filesIn } from '../config/index.ts'
 import { routableHosts } from '../config/instance-defaults.ts'
 import { DEFAULT_LISTEN } from '../config/peer-address.ts'
@@ -34,8 +49,9 @@ export type OpenTransport = (cluster: ClusterConfig, system: SystemPorts) => Pro
 export const openTransport: OpenTransport = (cluster, system) => openTcp(cluster, system)
 
 /**
- * Opens the TCP transport. A single node does not load its modules.
- * @param dial maps the address of a peer to the one to connect to, if that is a proxy.
+ * Opens the TCP transport. Its modules are imported here, so that a node without a cluster does not load them.
+ *
+ * @param dial maps the address of a peer to the address to connect to, if a proxy stands in between.
  */
 export async function openTcp(
   cluster: ClusterConfig,
@@ -54,8 +70,11 @@ export async function openTcp(
 }
 
 /**
- * The address to listen on. One that was taken from `members` may belong to a proxy or a tunnel that leads to the default
- * address: the node listens there if the first is in use, unless the default is the address of another member.
+ * Chooses the address to listen on, which is normally `cluster.listen`.
+ *
+ * If the config does not set that option, it was taken from this node's entry in `members`. That address may belong to
+ * a proxy or a tunnel, which forwards to the default address `fallback`. So if the node cannot listen at its entry, it
+ * listens at `fallback` and warns. It does not do so if `fallback` is a member's address, or is not available either.
  */
 export async function listenAddress(
   cluster: ClusterConfig,
@@ -81,7 +100,7 @@ export interface Peers extends Watches {
   readonly voters: number
   /** Starts to search for other nodes. */
   startDiscovery(): Promise<void>
-  /** See `NodePorts.recordCommit`. */
+  /** Stores now how much of the log is committed. See `NodePorts.recordCommit`. */
   readonly recordCommit: (() => Promise<void>) | undefined
   close(): Promise<void>
   /** Stores what is known about the peers. Called after `close`, on a node that has not failed. */
@@ -122,7 +141,7 @@ export async function peersOf(
     otherClusters,
     report: (notice) => {
       if (QUIET.has(notice.kind)) system.clock.soon(() => historySync.sendDue())
-      // That is how a node finds itself in the list of DNS.
+      // DNS lists this node's own address too. Connecting to itself is how the node finds that out, so do not log it.
       const isOwn = lookUp !== undefined && notice.detail === 'itself'
       if (!isOwn) logNotice(log, notice)
     },
@@ -215,8 +234,10 @@ const planOf = ({ members, expect }: ClusterConfig): BootstrapPlan =>
     : { kind: 'members', names: Object.keys(members) }
 
 /**
- * The address at which others reach this node. The validation of the config allows all interfaces in place of one only
- * with a plugin that manages the members.
+ * Returns the address at which others reach this node: `advertise`, else its entry in `members`, else `listen`.
+ *
+ * If `listen` names all interfaces, such as 0.0.0.0, it is of no use to others, and the node works out its own address.
+ * The validation of the config allows that case only if a plugin manages the members.
  */
 async function addressOf(
   { advertise, members, listen, discovery }: ClusterConfig,
@@ -276,7 +297,10 @@ async function discoveryOf(
   }
 }
 
-/** `host:port` is looked up as a host, and any other name as a service, whose records contain the ports. */
+/**
+ * Turns an item of `cluster.discovery.dns` into a DNS query. For `host:port`, the host's addresses are looked up. A
+ * name without a port is looked up as a service, whose SRV records contain the ports.
+ */
 function questionOf(name: string): DnsQuestion {
   const colon = name.lastIndexOf(':')
   return colon < 0 ? { srv: name } : { host: name.slice(0, colon), port: Number(name.slice(colon + 1)) }
@@ -290,7 +314,10 @@ async function securityOf({ name, secret, tls, insecure }: ClusterConfig): Promi
   return { kind: 'tls', ca, cert, key }
 }
 
-/** Gives the transport each renewal of the files of `cluster.tls`. Resolves with the function that ends that. */
+/**
+ * Passes the certificates in the files of `cluster.tls` to the transport whenever the files are renewed. Resolves with
+ * a function that stops this, or with undefined if there are no certificates to renew.
+ */
 export async function keepCertificatesCurrent(
   { cluster, node }: ResolvedConfig,
   transport: Transport,
@@ -312,10 +339,12 @@ export async function keepCertificatesCurrent(
   })
 }
 
+/** The notices of the transport that report no problem, and are logged at the level "info". */
 const QUIET: ReadonlySet<TransportNotice['kind']> = new Set(['connected', 'disconnected'])
 
 function logNotice(log: Log, { kind, message, detail, ...facts }: TransportNotice): void {
-  // While a cluster is founded, and a member is replaced, some node always connects too early.
+  // These two refusals deserve no warning. While a cluster is founded or a member is replaced, some node always
+  // connects too early.
   const isUsual = facts.reason === 'NOT_FOUNDED' || detail === 'otherIncarnation'
   log[QUIET.has(kind) || isUsual ? 'info' : 'warn']({ ...facts }, message)
 }

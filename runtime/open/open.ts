@@ -1,7 +1,20 @@
 /**
- * `open`: the only place that knows all components of a node. It starts them, and closes them in reverse order
- * if that fails. The order of the start: config -> directory locked -> plugins set up, hooks sealed ->
- * recovered -> log started -> plugins ready -> socket open -> files watched.
+ * Assembles a node from its config, and starts it. This is the only place that knows all components of a node. The
+ * public `open` ends up here, in the thread and process that will run the node. So do the command line and the test
+ * helpers.
+ *
+ * `NodeBuilder.open` takes these steps. If one fails, `abandon` closes what has been started.
+ * 1. It opens the storage, which locks the data directory.
+ * 2. It sets up the plugins in the "host", the object that runs them. After that, no hook can be added.
+ * 3. In a cluster, it prepares the connections to the other nodes, the "peers".
+ * 4. It recovers the state, and starts the replicated log, which is either Raft or a log in PostgreSQL.
+ * 5. It creates the "sessions", which serve clients in other processes, and tells the plugins that the node runs.
+ * 6. It opens the local socket for those clients, the "endpoint", and watches for the deletion of the node's files.
+ *
+ * "Ports" are not network ports here. They are the node's dependencies on the outside world, such as the clock and the
+ * disk, which tests replace. `managed` holds the parts that are needed if a plugin such as `autopilot` adds and removes
+ * the cluster's members. A "shared" node (`shared: true`) serves several processes. One of them runs it, and the
+ * "succession" decides which one runs it next. A "slice" is a plugin's part of the replicated state machine.
  */
 import { type StartAct, checkAct } from './accept-loss.ts'
 import { idOf } from '../../core/base/address.ts'
@@ -52,17 +65,20 @@ import { outside, systemPorts } from '../system/system-ports.ts'
 export interface OpenPorts extends PeerPorts {
   readonly openStorage: OpenStorage
   readonly openTransport: OpenTransport
-  /** Given if another node is opened when this one fails. */
+  /** Connects the node to the code that opens the next node when this one fails. Undefined if there is no such code. */
   readonly run?: NodeRun | undefined
   /** Opens the socket for other processes; undefined in a simulation, which has none. */
   readonly openEndpoint: typeof openEndpoint | undefined
   /** `storage.dir` is on a simulated disk, to which plugins cannot write. Default false. */
   readonly isDiskSimulated?: boolean | undefined
-  /** The clock for time limits of plugins, whose files and modules are real even if the time is simulated. */
+  /**
+   * The clock for the time limits of plugins, by default `clock`. A simulation needs a separate one, because the files
+   * and modules of plugins are real even if the time is simulated.
+   */
   readonly stepClock?: Clock | undefined
-  /** Called when another process claims the shared node, to close it. By default claims are not granted. */
+  /** Closes a shared node, because another process has asked to run it. Without this, such requests are not granted. */
   readonly handOver?: (() => void) | undefined
-  /** The node follows a shared one, whose processes are about to connect. Default false. */
+  /** True if this node replaces a shared node, whose other processes are about to connect to it. Default false. */
   readonly isTakeover?: boolean | undefined
 }
 
@@ -72,8 +88,10 @@ const READY_MS = 5000
 const SYSTEM: OpenPorts = { ...systemPorts, openStorage, openTransport, openEndpoint }
 
 /**
- * Opens a node in this process, whether or not the config has `shared` or `thread`. The caller may replace any part of `system`; the
- * default is the system's.
+ * Opens a node right here, even if the config has `shared` or `thread`. The caller deals with those options.
+ *
+ * @param system replaces some of the real clock, storage, transport and so on.
+ * @param act the options that apply only to this start.
  */
 export async function openResolved(
   config: ResolvedConfig,
@@ -91,8 +109,8 @@ export async function openResolved(
 }
 
 /**
- * The reason why a node failed while it was opened, instead of `STOPPED`. The outcome is always `not-applied`,
- * because no call was possible yet.
+ * Returns the error with which a failed start rejects. If the node stopped during its start, that is the cause of the
+ * stop instead of `STOPPED`. A `STORAGE_FAILED` gets the outcome `not-applied`, because no call was possible yet.
  */
 function openError(error: unknown): unknown {
   const isStopped = ConcordError.is(error) && error.code === 'STOPPED' && error.cause !== undefined
@@ -102,7 +120,7 @@ function openError(error: unknown): unknown {
   return new ConcordError(code, message, { outcome: 'not-applied', retryable, details, cause })
 }
 
-/** A node under Raft loads nothing of the other implementation. */
+/** Opens the replicated log. The code for PostgreSQL is imported on demand, so a node under Raft does not load it. */
 async function openLog(parts: LogParts): Promise<OpenedLog> {
   const postgres = postgresIn(parts.config)
   if (postgres === undefined) return openRaftLog(parts)
@@ -179,7 +197,8 @@ class NodeBuilder {
     const dataDir = (): string | undefined => this.#dataDir
     const incarnation = (): string | undefined => this.storage?.identity.incarnation
     const versions = new Map<string, number>()
-    // First, so that the operations of plugins that are on take precedence.
+    // Add the methods of plugins that are off before the host is created, so that the operations of plugins that are on
+    // take precedence.
     addMethodsOfOffPlugins(config.offPlugins)
     this.host = new PluginHost({
       plugins: Object.entries(config.definitions).map(([name, definition]) => ({
@@ -220,7 +239,10 @@ class NodeBuilder {
     for (const [option, plugin] of this.host.callOptions) pluginOptions.set(option, plugin)
   }
 
-  /** The real path, once the storage is open. Undefined for a node that has no files which a command or a plugin could use. */
+  /**
+   * The real path of the data directory, once the storage is open. Undefined if the node has no files that a command or
+   * a plugin could use.
+   */
   get #dataDir(): string | undefined {
     return this.#system.isDiskSimulated === true ? undefined : this.storage?.dir
   }
@@ -246,7 +268,8 @@ class NodeBuilder {
     })
     this.managed = managed
     const firstState = (this.firstState = managed.firstState)
-    // Only now: a plugin may write from its setup on, and the directory could have been that of a running node.
+    // Set up the plugins only now that the directory is locked. A plugin may write files from its setup on, and the
+    // directory could have belonged to a running node.
     await withPackages(config, () => host.setup())
     const id = idOf(identity)
     const peers = (this.peers = await this.#openPeers(storage, managed))
@@ -339,7 +362,10 @@ class NodeBuilder {
     return node
   }
 
-  /** A node without peers waits for nothing but its own plugins. If they take longer, its status says for what. */
+  /**
+   * Waits up to `READY_MS` for a node without peers to become ready. Only its own plugins can delay such a node. If
+   * they take longer, the start goes on, and the node's status says what it waits for.
+   */
   async #untilReady(log: ManagedLog): Promise<void> {
     try {
       await log.readiness.wait({ deadlineMs: log.nowMs() + READY_MS, signal: this.run?.signal })
@@ -349,7 +375,10 @@ class NodeBuilder {
     }
   }
 
-  /** The only step of the start that may wait without a limit. */
+  /**
+   * Waits for the log's `join`, the only step of the start that may wait without a time limit. So if the signal of
+   * `run` aborts meanwhile, the node is closed to end the wait.
+   */
   async #join(opened: OpenedLog, node: OpenNode): Promise<void> {
     const signal = this.run?.signal
     const giveUp = (): void => void node.close()
@@ -378,7 +407,8 @@ class NodeBuilder {
   }
 
   /**
-   * Opens the socket for other processes of this machine; none without a data directory, in which they find its path.
+   * Opens the socket for other processes of this machine. They find its path in the data directory, so this does
+   * nothing for a node without that directory.
    */
   async #openEndpoint(
     { dir, verify }: NodeStorage,
@@ -395,7 +425,7 @@ class NodeBuilder {
     })
   }
 
-  /** The socket of a node on PostgreSQL, which the command line finds by the config. */
+  /** Opens the socket of a node on PostgreSQL, which has no data directory. The command line finds it by the config. */
   async #openTemporaryEndpoint(sessions: Sessions): Promise<Endpoint | undefined> {
     const postgres = postgresIn(this.config)
     if (postgres === undefined || this.#system.openEndpoint === undefined) return undefined
@@ -421,7 +451,8 @@ class NodeBuilder {
 }
 
 /**
- * Clusters with different names cannot talk to each other, so a node with a wrong `cluster.name` would wait forever.
+ * Checks `cluster.name` against the name that is stored with the data. Nodes with different cluster names cannot talk
+ * to each other, so a node with a wrong name would wait forever.
  *
  * @throws `IDENTITY_MISMATCH` - the data belongs to a cluster with another name.
  */
@@ -435,8 +466,8 @@ function checkClusterName({ clusterName }: IdentityStore, config: ResolvedConfig
 }
 
 /**
- * Records the name once a leader is known, which proves it right. Also for data of a version that did not record one.
- * COMPAT(data, b806cff)
+ * Stores the cluster's name for `checkClusterName`, once the node is ready. The node then knows a leader, which proves
+ * that the name is right. COMPAT(data, b806cff): this also adds the name to data of a version that did not record one.
  */
 function recordClusterName(identity: IdentityStore, name: string, node: OpenNode): void {
   if (identity.clusterName !== undefined) return

@@ -1,10 +1,23 @@
 /**
- * Finds out whether the cluster of this node has ended while the node was away; see `EndKeeper`. The keeper is the part of a plugin,
- * such as `backup`, that stores the state outside the cluster, and records there that the cluster has ended.
+ * Finds out whether this node's cluster has ended while the node was away. Without this, the node could wait for ever
+ * for members that are gone, or elect a leader on outdated data. It runs only if a plugin such as `autopilot` manages
+ * the cluster's members. managed-parts.ts creates it, and Raft obeys its `abstains` and `staysFollower`.
  *
- * A node that starts on its data takes part in no election until the keeper has judged that data, and the last voter not until
- * the keeper has taken the end back. Any node that has been without a leader for a while asks for the end. If the cluster has
- * ended for good, the node starts again as an empty instance, and keeps its former data until the next cluster has restored the state.
+ * When all nodes of such a cluster stop in order, the "last voter" saves the state and records the "end" of the
+ * cluster. It does so through the "keeper" (`EndKeeper`), the part of a plugin such as `backup` that stores the state
+ * outside the cluster. Afterwards only one of two things may happen, and the keeper decides which. Either the last
+ * voter returns and "resumes" the cluster, or other nodes "claim" the saved state, and "found" (create) a new cluster
+ * from it.
+ *
+ * - A node that starts on its data asks the keeper for a "verdict" on that data: current, behind, outdated or ended.
+ *   Until then it takes part in no election, unless it finds a "survivor", a member that has known a leader since its
+ *   own start.
+ * - The last voter also stays out of elections until the keeper has let it resume.
+ * - A member without a leader normally claims after 5 s. If the cluster has ended for good, the node starts again
+ *   without data. Its former data is set aside until the next cluster has restored the state.
+ *
+ * A verdict may also name the "floor": the highest revision of any saved state. A cluster below the floor skips
+ * revisions before it accepts writes, so that its fencing tokens keep rising (revision-floor.ts).
  */
 import { idOf } from '../../../core/base/address.ts'
 import { Backoff } from '../../../core/base/time.ts'
@@ -27,14 +40,19 @@ import type { FirstState } from './first-state.ts'
 import { FoundingClaim } from './founding-claim.ts'
 import { RevisionFloor } from './revision-floor.ts'
 
-/** A last voter that starts within this time of the others continues the cluster, which saves a restore. */
+/**
+ * How long a node must be without a leader before it claims. A last voter that starts within this time of the others
+ * resumes the cluster, which saves a restore.
+ */
 const LEADERLESS_MS = 5000
 const CHECK_MS = 500
-/** Until a returning node has asked: the whole cluster may wait for it. */
+/**
+ * Replaces `CHECK_MS` while a node abstains and has yet to ask the keeper, because the whole cluster may be waiting.
+ */
 const RESUME_CHECK_MS = 20
 const LONGEST_PAUSE_MS = 15_000
 const ANSWER_MS = 1000
-/** Without a verdict after this time, a member that has kept running is asked instead. */
+/** If there is no verdict after this time, the node also looks for a survivor. */
 const JUDGE_MS = 2000
 const WITHOUT_KEEPER =
   "plugins.backup.atFounding: 'empty' (with a config file: CONCORD_BACKUP_AT_FOUNDING=empty)"
@@ -46,7 +64,7 @@ export interface EndWatchParts {
   readonly identity: IdentityStore
   readonly firstState: FirstState
   readonly otherClusters: OtherClusters | undefined
-  /** How many instances a founding needs. */
+  /** How many running nodes ("instances") it takes to found a cluster. */
   readonly founders: number
   /** Addresses at which instances may be found, other than this node's. */
   readonly candidates: () => Promise<readonly string[]>
@@ -60,22 +78,28 @@ export class EndWatch {
   #node!: RaftNode
   #floor!: RevisionFloor
   /**
-   * Whether this node has followed a leader without a verdict that names the floor. That leader may not have skipped
-   * revisions yet.
+   * True if this node has followed a leader while it was still abstaining, and so may not know the floor. That leader
+   * may not have skipped revisions yet. So this node does not campaign until it has a verdict, or `#confirmFloor`
+   * succeeds.
    */
   #lacksFloor = false
   #timer: Timer
+  /** This node is the last voter, and the keeper has yet to let it resume. Also cleared when a leader is known. */
   #mustResume = false
-  /** The node has started on its data, and has known neither a leader nor a member that has known one. */
+  /** The node has started on its data, and has since found neither a leader nor a survivor. */
   #isReturning = false
-  /** The keeper's last one since the last leader. */
+  /** The keeper's latest verdict. Cleared whenever the node has a leader. */
   #verdict: DiskVerdict | undefined
   #isBusy = false
   #pauses = new Backoff(CHECK_MS, LONGEST_PAUSE_MS)
+  /** The earliest times at which the node next asks the keeper, claims, and looks for a survivor. */
   #askAtMs = 0
   #claimAtMs = 0
   #lookAtMs = 0
-  /** Why the keeper's last answer has changed nothing; undefined if it was not asked since the last leader. */
+  /**
+   * Why the last question to the keeper has left the node waiting, as text for `waitsFor`. Undefined if the keeper was
+   * not asked since the node last had a leader, or if its answer left nothing to wait for.
+   */
   #obstacle: string | undefined
 
   constructor(parts: EndWatchParts) {
@@ -91,13 +115,14 @@ export class EndWatch {
     return this.#isReturning && this.#verdict === undefined
   }
 
+  /** Whether the node must not campaign. Unlike `abstains`, this does not keep it from voting. */
   get staysFollower(): boolean {
     return this.#verdict?.data === 'behind' || this.#lacksFloor
   }
 
   /**
-   * Whether this node may be below the floor. If so, a returning member must not rely on it in place of a verdict, because
-   * that member would lead without the floor.
+   * Whether this node is below the floor, or cannot rule that out. It then does not present itself as a survivor. A
+   * returning member would otherwise stop waiting for its verdict, and could lead without knowing the floor.
    */
   get mayBeBelowFloor(): boolean {
     return this.#isUnjudged || this.#lacksFloor || this.isBelowFloor
@@ -126,7 +151,10 @@ export class EndWatch {
     return `${missing}. It founds no new cluster from a backup: ${this.#obstacle}. ${LOST_MAJORITY}`
   }
 
-  /** Makes a founding by DNS wait for a `FoundingClaim`. Before the node listens. */
+  /**
+   * Keeps nodes that find each other through DNS from founding a cluster until they have told the keeper, since the
+   * last voter may just have resumed (see `FoundingClaim`). Must be called before the node listens for peers.
+   */
   restrict(bootstrap: ClusterBootstrap): void {
     const { clock, firstState, otherClusters, founders } = this.#parts
     const keeper = firstState.keeper?.end
@@ -137,13 +165,16 @@ export class EndWatch {
     })
   }
 
-  /** Before the node's first turn. */
+  /**
+   * Finds out whether the node is returning with data, and whether it is the last voter. Must precede any Raft step.
+   */
   attach(node: RaftNode): void {
     const { identity, firstState, logger } = this.#parts
     this.#node = node
     this.#floor = firstState.floor = new RevisionFloor(this.#parts, node)
     this.#isReturning = identity.clusterId !== '' && firstState.keeper?.end?.judge !== undefined
-    // A leader begins its term with an entry, so a log that still ends in this term has no later write.
+    // `endTerm` is the term in which this node recorded the end as the last voter. Every new leader appends an entry of
+    // its own term. So if the log still ends in `endTerm`, the node has seen no write since the end.
     if (identity.endTerm !== node.consensus.durable.term) return
     this.#mustResume = firstState.keeper?.end !== undefined
     if (!this.#mustResume)
@@ -165,6 +196,9 @@ export class EndWatch {
     this.#parts.clock.cancel(this.#timer)
   }
 
+  /**
+   * Runs periodically. While the node has a leader or no cluster, it resets the watch. Otherwise it asks the keeper.
+   */
   #tick(): void {
     const { clock, identity, firstState, otherClusters } = this.#parts
     const { signal } = this.#stopping
@@ -198,7 +232,7 @@ export class EndWatch {
     }
   }
 
-  /** Clears `#lacksFloor` if a read succeeds: a leader confirms a read only above its floor. */
+  /** Clears `#lacksFloor` if a read through the leader succeeds. A leader refuses reads while it is below its floor. */
   async #confirmFloor(): Promise<void> {
     const deadline = { deadlineMs: this.#parts.clock.monotonicMs() + CHECK_MS, signal: this.#stopping.signal }
     try {
@@ -209,7 +243,11 @@ export class EndWatch {
     }
   }
 
-  /** No cluster is founded while DNS lists such a member, so this one elects also while the place fails. */
+  /**
+   * Asks the members whether one of them is a survivor. If so, this node stops waiting for a verdict, because no new
+   * cluster is founded while DNS lists a survivor. The cluster can thus elect a leader even while the keeper's backup
+   * destination is failing.
+   */
   async #lookForSurvivor(): Promise<void> {
     const { clock, identity } = this.#parts
     this.#lookAtMs = Infinity
@@ -220,7 +258,7 @@ export class EndWatch {
       this.#isReturning = false
   }
 
-  /** Those that answer. */
+  /** Asks the nodes at these addresses who they are, and resolves with the answers that arrive in time. */
   async #nodesAt(addresses: readonly string[]): Promise<NodeInfo[]> {
     const { clock, call } = this.#parts
     const deadline = { deadlineMs: clock.monotonicMs() + ANSWER_MS }
@@ -237,6 +275,7 @@ export class EndWatch {
       .finally(() => (this.#isBusy = false))
   }
 
+  /** Asks the keeper once, and sets the time of the next question. Restarts the node if its cluster has ended. */
   async #ask(keeper: EndKeeper, call: DiskCall): Promise<void> {
     const { clock, logger } = this.#parts
     const before = (this.#obstacle ??= NO_ANSWER)
@@ -253,7 +292,10 @@ export class EndWatch {
       logger.warn(`this node waits for ${this.#node.status().waitsFor}`)
   }
 
-  /** Resolves with whether the cluster has ended for good. Judges each time: another cluster may have come and gone meanwhile. */
+  /**
+   * Gets a verdict from the keeper, and then resumes or claims if that is due. Resolves with whether the cluster has
+   * ended for good. It gets a new verdict each time, because another cluster may have come and gone meanwhile.
+   */
   async #hasEnded(keeper: EndKeeper, call: DiskCall): Promise<boolean> {
     const { clock, identity, otherClusters } = this.#parts
     const wasHeldBack = this.abstains || this.staysFollower
@@ -264,7 +306,8 @@ export class EndWatch {
       },
     )
     if (verdict?.data === 'ended') return true
-    // Another cluster can still write, and may be about to restore the last backup: so the last voter only watches.
+    // While another cluster of this name may be running, accept only the verdict "outdated", and do not resume. That
+    // cluster can still write, and may be about to restore the last backup.
     const isBesideOther = otherClusters?.abstains === true
     this.#verdict = isBesideOther && verdict?.data !== 'outdated' ? undefined : verdict
     if (verdict?.data === 'outdated') throw new Error(verdict.reason)
@@ -289,13 +332,17 @@ export class EndWatch {
     return false
   }
 
-  /** Why a claim would be of no use now. It would keep the last voter from continuing, which needs no other instance. */
+  /**
+   * Returns why this node should make no claim now, or undefined if it may. A claim from which no new cluster can
+   * follow does harm: it keeps the last voter from resuming, which that voter could do without any other node.
+   */
   async #objection(): Promise<string | undefined> {
     const { identity, otherClusters, founders, candidates } = this.#parts
     if (otherClusters?.problem !== undefined) return 'another cluster of its name runs'
     const running = new Set([identity, ...(await this.#nodesAt(await candidates()))].map(idOf))
     const { voters, outgoing } = this.#node.membership
-    // If this node is that voter, it has an older copy of the disk.
+    // If the only voter is running, leave the cluster to it. This does not apply if that voter is this node, which then
+    // runs on an older copy of its disk.
     const isOtherOnlyVoter = voters.length === 1 && outgoing.length === 0 && voters[0] !== idOf(identity)
     if (isOtherOnlyVoter && running.has(voters[0]!)) return 'its last voter has returned'
     if (running.size < founders)
@@ -303,11 +350,13 @@ export class EndWatch {
     return undefined
   }
 
+  /** Records that the next start must be without data, and fails the node with an error that makes it restart. */
   async #startEmpty({ clusterId, term }: DiskCall): Promise<void> {
     const { identity } = this.#parts
     const node = this.#node
     if (node.consensus.durable.term !== term || node.managed?.isLeaving === true) return
-    // A node that was about to rejoin has set its data aside already.
+    // A node that was about to rejoin has no cluster id, and has set its data aside already. So record here which ended
+    // cluster that data belongs to.
     const endedClusterId = identity.endedClusterId ?? clusterId
     await identity.update({
       mustRejoin: true,
@@ -317,6 +366,7 @@ export class EndWatch {
     node.fail(endedError(clusterId))
   }
 
+  /** Deletes the data that was set aside, if the present cluster is known to continue the cluster that had ended. */
   async #releaseFormerData(): Promise<void> {
     const { identity, firstState, logger, deleteFormerData } = this.#parts
     const { clusterId, endedClusterId } = identity
@@ -330,7 +380,8 @@ export class EndWatch {
         `the folder before-rejoin keeps the data of cluster ${endedClusterId}, which this cluster is not known to continue`,
       )
     }
-    // Never deferred: while the field is set, `setAside` deletes this incarnation's data instead of keeping it.
+    // Do not pass `mayDefer`, because a restart must not lose this update. While `endedClusterId` is set, `setAside`
+    // deletes the node's present data instead of keeping it.
     if (!this.#stopping.signal.aborted) await identity.update({ endedClusterId: undefined })
   }
 }

@@ -1,10 +1,19 @@
 /**
- * The first state of a cluster whose members are managed by a plugin. Such a cluster may replace one that was lost with all
- * its disks, so it serves no call until a `StateKeeper` has restored the last state, or has found that there is none.
+ * Makes a new cluster restore the newest backup before it serves any call. This concerns clusters whose members are
+ * "managed", that is, added and removed by a plugin such as `autopilot`. If such a cluster is lost with all its disks,
+ * new nodes "found" (create) another cluster by themselves. That cluster must not simply start empty.
  *
- * The founding says whether a cluster awaits a state, so no other cluster ever restores one. One key records the progress. A
- * leader writes it before it restores, and its restore is refused once the key has changed: so the late restore of a former
- * leader cannot replace what the cluster has acknowledged since.
+ * The "keeper" (`StateKeeper`) is the part of a plugin such as `backup` that stores the state outside the cluster. The
+ * leader of a new cluster asks it to restore that "first state". Until the keeper has done so, or has found nothing to
+ * restore, the state is "awaited", and first-state-log.ts lets calls wait in `wait`. The record of the founding says
+ * whether a cluster awaits a state, so no other cluster ever restores one this way.
+ *
+ * One replicated key, the "progress key", tells all members how far the restore is. It lives in a "space" of its own, a
+ * set of keys apart from the users' keys.
+ *
+ * The key also guards against a change of leader. A leader writes the key before it restores, and its restore is
+ * refused if the key has changed since. Suppose that leader A begins a restore and stalls. Leader B writes the key,
+ * restores, and accepts writes. If A's restore arrives now, it is refused, and so cannot replace those writes.
  */
 import { Backoff } from '../../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
@@ -17,11 +26,11 @@ import type { KeepingPlugin, StateKeeping } from '../../../core/host/restore/sta
 import type { StateKeeper } from '../../../core/host/restore/whole-state-types.ts'
 import { WaitingCalls } from '../../waiting/waiting-calls.ts'
 
-/** No plugin can have this name, and no backup contains the space. */
+/** The space of the progress key. No plugin can have this name, and no backup contains the space. */
 export const FOUNDING_SPACE = '$founding'
 const KEY = 'state'
 const POLL_MS = 50
-/** The pause after a failed attempt doubles, since each may download a whole backup. */
+/** The pause after a failed attempt to restore. It doubles each time, since an attempt may download a whole backup. */
 const FIRST_PAUSE_MS = 1000
 const LONGEST_PAUSE_MS = 15_000
 const MAX_WAITING = 65_536
@@ -34,11 +43,15 @@ const REMEDY =
 
 export const awaitsState = (founding: Founding | null): boolean => founding?.awaitsState === true
 
+/** The value of the progress key. */
 interface Progress {
   readonly isDone?: true
-  /** See `WholeState.origin`. Until `isDone`: of the restore that was begun last. */
+  /**
+   * The keeper's note of where the restored state came from (see `WholeState.origin`). Until `isDone` is set, it
+   * describes the restore that was begun last.
+   */
   readonly origin?: object
-  /** With `isDone` and `origin`: see `hashesOf`. */
+  /** The result of `hashesOf` right after the restore, for `isUnchanged`. Set together with `isDone` and `origin`. */
   readonly hashes?: Readonly<Record<string, string>>
   /**
    * Set with `isDone` if the keeper has found no state. COMPAT(data, 37fcb066): that build never sets it, so its empty
@@ -52,7 +65,10 @@ interface Progress {
 /** The name of the users' keys in `hashesOf`; no plugin has it. */
 const USERS_KEYS = '$users'
 
-/** The hashes of the users' keys and those of each plugin, with their revisions; without empty spaces. */
+/**
+ * Returns one hash for the users' keys, and one for the space of each plugin. The hashes also cover the revisions of
+ * the keys. Empty spaces are left out.
+ */
 function hashesOf(machine: Machine): Record<string, string> {
   const names = [USERS_KEYS, ...machine.spaceIds.keys()]
   return Object.fromEntries(
@@ -68,29 +84,37 @@ export interface FirstStatePorts {
   readonly logger: Log
   /** The config has a plugin that manages the members. */
   readonly isManaged: boolean
-  /** See `WholeState.closeMs`. */
+  /** The longest time that the keeper can get to save the state when the node closes. See `WholeState.closeMs`. */
   readonly closeMs: number
-  /** Usable once the node runs; does not wait for the first state. */
+  /** Returns the node's replicated log, once the node runs. Calls on this log do not wait for the first state. */
   readonly log: () => ReplicatedLog
   readonly identity: IdentityStore
-  /** That of `FOUNDING_SPACE`. */
+  /** Reads and writes the keys of `FOUNDING_SPACE`. */
   readonly space: PluginSpace
 }
 
 export class FirstState implements StateKeeping {
-  /** See revision-floor.ts. Set before the node starts, if a plugin manages the members. */
+  /**
+   * The revision that linearizable reads must wait for, because a backup shows that it was reached before (see
+   * revision-floor.ts). end-watch.ts sets this before the node starts, if a plugin manages the members.
+   */
   floor: { readonly awaitedRevision: number } | undefined
   readonly #ports: FirstStatePorts
   #plugin: KeepingPlugin | undefined
+  /** True once the node is in a cluster that has its first state, or awaits none. It never becomes false again. */
   #isPresent = false
   readonly #waiting: WaitingCalls
   /** The node belonged to no cluster when it started. */
   #isNew = false
   #timer: Timer
+  /** Aborts this node's attempt to provide the first state. At most one attempt runs at a time. */
   #attempt: AbortController | undefined
   #retryAtMs = 0
   readonly #pauses = new Backoff(FIRST_PAUSE_MS, LONGEST_PAUSE_MS)
-  /** The revision of this node's last write of the key. Undefined if a restore that it has fenced may still take effect. */
+  /**
+   * The revision of this node's last write of the progress key. It is reset after a failed attempt whose restore may
+   * still take effect. The next attempt then writes the key again, which rules that restore out.
+   */
   #ownRevision: number | undefined
   #loggedProblem: string | undefined
 
@@ -107,6 +131,9 @@ export class FirstState implements StateKeeping {
     })
   }
 
+  /**
+   * Registers a plugin's keeper, and returns whether it is used. A keeper with `startsEmpty` gives way to any other.
+   */
   keepWith(plugin: KeepingPlugin): boolean {
     if (!this.#ports.isManaged) return false
     if (this.hasKeeper && plugin.keeper.startsEmpty === true) return false
@@ -120,6 +147,7 @@ export class FirstState implements StateKeeping {
     return this.#ports.closeMs
   }
 
+  /** The registered keeper, unless it has `startsEmpty`. In contrast, `hasKeeper` counts that kind too. */
   get keeper(): StateKeeper | undefined {
     return this.#plugin?.keeper.startsEmpty === true ? undefined : this.#plugin?.keeper
   }
@@ -128,7 +156,7 @@ export class FirstState implements StateKeeping {
     return this.#plugin !== undefined
   }
 
-  /** This node's state is not yet one that callers may see or change. */
+  /** Whether the first state is still awaited, so that callers may neither see nor change this node's state. */
   get isAwaited(): boolean {
     if (this.#isPresent) return false
     const { clusterId, founding } = this.#ports.identity
@@ -137,13 +165,17 @@ export class FirstState implements StateKeeping {
     return !this.#isPresent
   }
 
-  /** Whether the state is awaited, and no restore has taken effect. A new cluster gets past `LATER_REVISIONS` only by a restore. */
+  /**
+   * Whether the state is awaited, and no restore has taken effect yet. The revision shows that: a restore skips
+   * `LATER_REVISIONS` (a billion) revisions, and a new cluster gets that far in no other way.
+   */
   get awaitsRestore(): boolean {
     return this.isAwaited && this.#ports.log().machine.revision <= LATER_REVISIONS
   }
 
   get origin(): object | undefined {
-    // `recover` founds another cluster on a state that has the key.
+    // Trust the progress key only if this cluster was founded to await a state. The command `recover` founds a new
+    // cluster on existing data, which may still contain the key of the old cluster.
     const progress = awaitsState(this.#ports.identity.founding) ? this.#progress : undefined
     return progress?.isDone === true ? progress.origin : undefined
   }
@@ -168,7 +200,7 @@ export class FirstState implements StateKeeping {
     return [USERS_KEYS, ...plugins].every((name) => now[name] === restored[name])
   }
 
-  /** Completes "waits for"; undefined unless the state is awaited. */
+  /** What the node waits for, as the text after "waits for". Undefined unless the state is awaited. */
   get waitsFor(): string | undefined {
     if (!this.isAwaited) return undefined
     const problem = this.#progress?.problem
@@ -182,13 +214,17 @@ export class FirstState implements StateKeeping {
     return this.isAwaited ? this.#notReady() : undefined
   }
 
-  /** For `status().unsafe`. */
+  /** The warning for `status().unsafe` if the members are managed, but no backup would be restored after a loss. */
   get unsafe(): string[] {
     if (!this.#ports.isManaged || this.keeper !== undefined) return []
     return [`plugins.backup: no backup is restored at founding: ${AT_STAKE}. ${REMEDY}`]
   }
 
-  /** @throws `NOT_READY` - the state is still awaited at the deadline. `OVERLOADED`, `STOPPED`, `AbortError`. */
+  /**
+   * Waits until the cluster has its first state.
+   *
+   * @throws `NOT_READY` - the state is still awaited at the deadline. `OVERLOADED`, `STOPPED`, `AbortError`.
+   */
   async wait(deadline: Deadline): Promise<void> {
     if (!this.isAwaited) return
     if (this.#timer !== undefined) await this.#waiting.add(deadline, undefined, () => undefined)
@@ -212,7 +248,7 @@ export class FirstState implements StateKeeping {
     return this.#ports.log().isStopped ? undefined : this.#ports.space.local.get<Progress>(KEY)
   }
 
-  /** What the node waits for first, which may be its cluster. */
+  /** What the node waits for first. That may be something other than the state, such as finding its cluster. */
   get #obstacle(): string | undefined {
     return this.#ports.log().status().waitsFor ?? this.waitsFor
   }
@@ -221,6 +257,7 @@ export class FirstState implements StateKeeping {
     return new ConcordError('NOT_READY', `this node serves no calls yet: it waits for ${this.#obstacle}`)
   }
 
+  /** Polls until the first state is there. While this node is the leader, it starts the attempts to provide it. */
   #tick(): void {
     const { clock, log } = this.#ports
     if (log().isStopped) return this.stop()
@@ -248,16 +285,17 @@ export class FirstState implements StateKeeping {
     this.#waiting.release()
   }
 
+  /** One attempt of the leader: writes the progress key, lets the keeper restore, and marks the key as done. */
   async #provide(signal: AbortSignal): Promise<void> {
     const { space, log, logger } = this.#ports
     const entry = await space.getEntry<Progress>(KEY, { consistency: 'strong', signal })
     if (entry?.value.isDone === true) return
     if (entry === undefined || entry.revision !== this.#ownRevision)
       await this.#record(entry?.value ?? {}, entry?.revision ?? 0, signal)
-    // From here on no earlier restore can take effect.
+    // The last write of the key is now this node's, so no restore that was begun earlier can still take effect.
     const { users, revision } = log().machine
     let origin: object | undefined
-    // No new cluster reaches this revision without a restore.
+    // Only a restore takes a new cluster to such a revision. So an earlier attempt has already restored the state.
     if (revision > LATER_REVISIONS) origin = entry?.value.origin
     else if (users.count > 0)
       logger.error('no backup is restored: a member with another config has accepted writes already')
@@ -276,13 +314,15 @@ export class FirstState implements StateKeeping {
     )
   }
 
+  /** Lets the keeper restore its state. Resolves with that state's origin, or undefined if the keeper gave none. */
   async #restoreBy(plugin: KeepingPlugin, signal: AbortSignal): Promise<object | undefined> {
     let restored: object | undefined
     await plugin.keeper.restore({
       signal,
       restore: async (state, options, origin) => {
         const revision = await this.#record({ ...(origin && { origin }) }, this.#ownRevision!, signal)
-        // The parts of an interrupted restore would count against the quota for hours.
+        // A restore first uploads the state in parts, as keys. Delete the parts that an interrupted restore has left,
+        // because they would count against the memory quota for hours.
         const parts = Array.from(plugin.space.local.scan({ prefix: STAGED_PREFIX }), ({ key }) => key)
         for (const key of parts) await plugin.space.delete(key, { signal })
         const { id } = pluginSpace(this.#ports.log().machine, FOUNDING_SPACE)!
@@ -294,7 +334,11 @@ export class FirstState implements StateKeeping {
     return restored
   }
 
-  /** @throws `CONFLICT` - the key no longer has the revision `expected`. */
+  /**
+   * Writes the progress key, and resolves with its new revision.
+   *
+   * @throws `CONFLICT` - the key no longer has the revision `expected`.
+   */
   async #record(progress: Progress, expected: number, signal: AbortSignal): Promise<number> {
     const { succeeded, revision } = await this.#ports.space.txn(
       { compare: [{ key: KEY, revision: expected }], success: [{ op: 'put', key: KEY, value: progress }] },
@@ -304,12 +348,15 @@ export class FirstState implements StateKeeping {
     return (this.#ownRevision = revision)
   }
 
-  /** Tells all members why they wait. Never rejects. */
+  /**
+   * Handles a failed attempt: sets the time of the next one, and logs the problem. If it can, it also writes the
+   * problem into the progress key, so that all members can say why they wait. Never rejects.
+   */
   async #failed(error: unknown, signal: AbortSignal): Promise<void> {
     const { clock, logger } = this.#ports
     const progress = this.#progress
     const ownRevision = this.#ownRevision
-    // The outcome of a restore may be unknown, so the next attempt writes the key again.
+    // A restore was begun, and may still take effect. Make the next attempt write the key again, to prevent that.
     if (progress?.origin !== undefined) this.#ownRevision = undefined
     if (signal.aborted) return
     this.#retryAtMs = clock.monotonicMs() + this.#pauses.next()

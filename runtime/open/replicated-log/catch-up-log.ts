@@ -1,8 +1,16 @@
 /**
- * The log of a cluster member, which knows only after it has caught up with a leader once whether it lacks a plugin: auth for the
- * cluster's tokens (docs/decisions/0009), or one that every member must run. Until then every call waits for that, so that it
- * bypasses neither. `eventual` reads do not wait: they depend only on the state that is applied here.
- * The exception is `holdEventualReads`.
+ * Keeps a member that has just started from serving calls that bypass a plugin which its config lacks. That may be
+ * `auth`, if the cluster has access tokens (docs/decisions/0009), or a plugin that every member must run. The member's
+ * own state may be outdated, so it knows what the cluster needs only after it has caught up with a leader once.
+ *
+ * `CatchUpLog` wraps the `ReplicatedLog`, the interface through which the store proposes writes and waits until it may
+ * read. embedded-node.ts puts it between the two. Until the member has caught up, the wrapper holds writes back, and
+ * lets reads and administrative calls wait for a "read point": the moment at which this node has applied all that the
+ * leader had committed. The first such read point shows that the member has caught up. The held writes are then
+ * proposed in their order, or rejected if the node has to refuse calls.
+ *
+ * `eventual` reads do not wait for a leader, because they depend only on the state that is applied here. The exception
+ * is `holdEventualReads`.
  */
 import { Writer } from '../../../core/codec/bytes.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -26,17 +34,24 @@ export class CatchUpLog implements ReplicatedLog {
   readonly #refusal: () => Error | undefined
   readonly #bytes = new Writer()
   readonly #maxBytes: number
-  /** For each write that waits, in the order of the calls: proposes it, or rejects it with the error. */
+  /**
+   * One function for each held write, in the order of the calls. It proposes the write, or rejects it with the error.
+   * `#heldBytes` is the total size of the encoded commands of these writes.
+   */
   readonly #held = new Set<(error?: Error) => void>()
   #heldBytes = 0
-  /** True once the node is ready, or earlier after a linearizable read: a node that awaits a vote or leaves serves calls, too. */
+  /**
+   * Whether the node has caught up, so that calls are no longer held. It becomes true when the node is ready, or
+   * earlier when a linearizable read succeeds. A node that is not ready because it waits to become a voter, or is
+   * leaving, can thus serve calls too. It never becomes false again.
+   */
   #admitsCalls: boolean
   #holdsEventualReads = false
 
   /**
-   * @param maxBytes of the writes that wait.
-   * @param refusal the error for all calls, according to the current state; undefined: they are permitted.
-   * @param opensCaughtUp the node catches up before it accepts calls.
+   * @param maxBytes limits the total size of the held writes. A single write is held even if it is larger.
+   * @param refusal returns the error with which calls must be refused in the current state, or undefined to allow them.
+   * @param opensCaughtUp true if the node catches up by itself before it accepts calls, so that no call need be held.
    */
   constructor(
     log: ReplicatedLog,
@@ -50,12 +65,18 @@ export class CatchUpLog implements ReplicatedLog {
     this.#refusal = refusal
   }
 
-  /** For a node that rejoins: its callers have seen the data, and must not see the empty store with which it begins. */
+  /**
+   * Makes `eventual` reads wait for the catch-up too. This is for a node that was removed from its cluster and joins
+   * again with an empty store. Its callers have already seen the data, and must not see it vanish.
+   */
   holdEventualReads(): void {
     this.#holdsEventualReads = true
   }
 
-  /** Proposes all writes that wait at once: otherwise a new write could pass those whose own read is still pending. */
+  /**
+   * Stops holding calls, and proposes all held writes at once. If each held write waited for its own read point
+   * instead, a new write could overtake it.
+   */
   caughtUp(): void {
     this.#admitsCalls = true
     for (const release of this.#held) release()
@@ -72,7 +93,10 @@ export class CatchUpLog implements ReplicatedLog {
       : this.#proposeLate(encode, deadline, map, observer)
   }
 
-  /** Encodes the command now, because the caller may change its objects afterwards. */
+  /**
+   * Holds a write until the node has caught up, and requests a read point to find out when that is. The command is
+   * encoded right away, because the caller may change its objects afterwards.
+   */
   async #proposeLate<R>(
     encode: (writer: Writer) => void,
     deadline: CallDeadline,

@@ -1,6 +1,16 @@
 /**
- * Runs one node after the other in this thread. When a node fails for a reason that a new start resolves, it is closed, and
- * the next one is opened with the same config. An error names that reason in `details.reason`.
+ * Replaces a failed node with a new one, so that the application can keep using the same `db`. restarting-handle.ts
+ * uses it in the application's thread, and runtime/thread/worker.ts in a worker thread.
+ *
+ * A new start resolves only some failures, which the error names in `details.reason`: PostgreSQL has lost writes, the
+ * cluster has removed this node while it was away, or the cluster has ended. In the last two cases the next node is a
+ * new "incarnation": it has the same name, but a new identity and no data.
+ *
+ * After such a failure, `Restarter` waits until the failed node has closed, pauses, and opens the next node with the
+ * same config. It keeps trying until a node starts, `close` is called, or an error in `FINAL` occurs. After any other
+ * failure, no node follows.
+ *
+ * The logger and the listeners of `db.on` belong to the `Restarter`, so that they outlive each node.
  */
 import type { Closed } from '../../../core/api/types.ts'
 import type { Listeners } from '../../../core/base/listeners.ts'
@@ -19,7 +29,10 @@ import type { NodeRun } from '../node-run.ts'
 import { type OpenPorts, openResolved } from '../open.ts'
 import { RestartPolicy } from './restart-policy.ts'
 
-/** The data needs another program or config, so further attempts would only hide that from the operator. */
+/**
+ * Errors of a start after which no further attempt is made. They mean that the data needs another program or config,
+ * and further attempts would only hide that from the operator.
+ */
 const FINAL: ReadonlySet<ErrorCode> = new Set([
   'SLICE_MISSING',
   'UNSUPPORTED',
@@ -28,26 +41,26 @@ const FINAL: ReadonlySet<ErrorCode> = new Set([
 ])
 const READY_PAUSE_MS = 10
 
-/** The start of one node. */
+/** One attempt to start a node. */
 interface Attempt {
   /** Set once the node has been created. */
   node?: OpenNode
-  /** Why it has stopped before its start was complete. */
+  /** Set if the node has stopped before `#adopt` made it the current node. Says why it stopped. */
   earlyStop?: Closed
 }
 
 type State =
   | { readonly name: 'starting' | 'running' }
-  /** `obstacle`: the failure of the last node, or the error of the latest attempt to start the next one. */
+  /** `obstacle` is the failure of the previous node, or the error of the latest attempt to start the next one. */
   | { readonly name: 'restarting'; readonly obstacle: Error }
-  /** The last node has failed, or no next one will be opened. */
+  /** No node will take calls again, because of a failure or a `close`. The last node may still be closing. */
   | { readonly name: 'ended'; readonly result: Closed }
 
 export class Restarter {
-  /** The node that takes calls, or the last one that did. */
+  /** The current node, which takes the calls. During a restart and after the end, it is the last node that did. */
   node!: OpenNode
   readonly config: ResolvedConfig
-  /** The time and the randomness of all nodes, with the other ports that the caller has replaced. */
+  /** The clock and the randomness for all nodes, and any other dependencies that the caller has replaced. */
   readonly system: SystemPorts & Partial<OpenPorts>
   readonly #nodeLog: NodeLog
   readonly #listeners: Listeners<ConcordEvents>
@@ -55,7 +68,7 @@ export class Restarter {
   readonly #closing = new AbortController()
   readonly #closed = Promise.withResolvers<Closed>()
   #state: State = { name: 'starting' }
-  /** The latest one. */
+  /** The latest attempt. While a node is starting, the attempt's node is not yet `this.node`. */
   #attempt: Attempt = {}
   #leader: ConcordEvents['leader'] | undefined
   #wasReady = false
@@ -71,7 +84,12 @@ export class Restarter {
     this.#policy = new RestartPolicy(this.system.clock, this.log)
   }
 
-  /** Opens the first node. It is tried again only if it learns during its start that it needs a new incarnation. @throws the errors of `open`. */
+  /**
+   * Opens the first node. If that node learns during its start that it needs a new incarnation, the start is tried once
+   * more. Any other failure rejects.
+   *
+   * @throws the errors of `open`.
+   */
   static async open(
     config: ResolvedConfig,
     act: StartAct,
@@ -107,12 +125,15 @@ export class Restarter {
     return this.#closed.promise
   }
 
-  /** Sets the function that is called, before any listener, when `node`, `obstacle` or `result` has changed. */
+  /**
+   * Sets the function that is called when a new node takes calls, when a restart begins, and when `result` is set. It
+   * is called before the listeners of `restart` and `stopped`.
+   */
   onChange(fn: () => void): void {
     this.#onChange = fn
   }
 
-  /** Like that of a node. `ready` and `stopped` occur once, not for each node. */
+  /** Adds a listener, like `on` of a node. `ready` and `stopped` are emitted only once, not once for each node. */
   on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void {
     checkListener(event, fn)
     const missed =
@@ -121,9 +142,10 @@ export class Restarter {
   }
 
   /**
-   * Closes the node, or gives up the start of the next one. Never rejects.
+   * Closes the current node, or gives up the start of the next one. Never rejects.
    *
-   * @param methods closed like the node's own, while it still takes calls.
+   * @param methods runs the plugin methods of the application's `db`, such as its locks. A running node closes it
+   *   together with its own runner, while the node still takes calls.
    */
   async close(methods?: MethodRunner): Promise<void> {
     if (!this.#closing.signal.aborted) {
@@ -162,6 +184,7 @@ export class Restarter {
     })
   }
 
+  /** Makes an opened node the current one. If the node has already begun to stop, that stop is handled now. */
   #adopt(node: OpenNode): void {
     this.node = node
     this.#policy.pause.started()
@@ -170,6 +193,10 @@ export class Restarter {
     this.#enter({ name: 'running' })
   }
 
+  /**
+   * Called when a node begins to stop, and decides whether another node follows. Returns true if one does, so that the
+   * stopping node need not report its failure itself.
+   */
   #stopping(node: OpenNode, why: Closed): boolean {
     const { error } = why
     if (node !== this.node) {
@@ -180,16 +207,16 @@ export class Restarter {
     if (reason === undefined) {
       this.#enter({ name: 'ended', result: why })
       void node.closed.then((result) => {
-        // Only now does it say whether the last backup has succeeded.
+        // Take the final result. Only after the node has closed does it say whether the last backup has succeeded.
         this.#state = { name: 'ended', result }
         this.#finish()
       })
       return false
     }
     const ports = this.#ports()
-    // Its servers have kept the process alive, and will again.
+    // The node's servers have kept the process alive, and those of the next node will. Keep it alive in between.
     if (ports.size > 0) this.#policy.holdProcess()
-    // The failed node releases its ports and connections first.
+    // Restart only after the failed node has released its network ports and connections.
     void outside(() => node.closed.then(() => this.#restart(error!, ports)))
     this.#enter({ name: 'restarting', obstacle: error! })
     this.#listeners.emitLater('restart', { reason, error: error! })
@@ -198,7 +225,10 @@ export class Restarter {
     return true
   }
 
-  /** A new incarnation is empty at first, and `local` must not show that. Also resolves if the node stops, or `close` is called. */
+  /**
+   * Waits until a node that has rejoined its cluster is ready. A new incarnation is empty at first, and `db.local` must
+   * not show that empty store. Also resolves if the node stops, or `close` is called.
+   */
   async #untilCaughtUp(node: OpenNode): Promise<void> {
     const { signal } = this.#closing
     for (;;) {
@@ -213,7 +243,7 @@ export class Restarter {
     }
   }
 
-  /** Never rejects. */
+  /** Tries to open the next node until one runs, `close` is called, or a final error occurs. Never rejects. */
   async #restart(failure: Error, ports: ReadonlyMap<string, number>): Promise<void> {
     const { signal } = this.#closing
     const { clock, entropy } = this.system
@@ -244,7 +274,7 @@ export class Restarter {
           break
         }
         if (hasEnded(error)) after = error
-        // Another socket may have been given such a port meanwhile.
+        // The plugin may have failed because another socket has taken its previous port. So go back to port 0.
         if (code === 'PLUGIN_FAILED') config = this.config
         this.#state = { name: 'restarting', obstacle: error }
         this.log.error({ err: error }, 'the node cannot start yet, and will try again')
@@ -253,7 +283,7 @@ export class Restarter {
     this.#finish()
   }
 
-  /** The ports on which built-in plugins of the node listen, by plugin. */
+  /** Returns the network ports on which the built-in plugins of the current node listen, by the plugin's name. */
   #ports(): Map<string, number> {
     const { plugins, use } = this.config
     const ports = new Map<string, number>()
@@ -278,7 +308,10 @@ export class Restarter {
   }
 }
 
-/** Replaces each port 0 by the one that the system has chosen, which clients know. */
+/**
+ * Returns the config for the next node. Where a plugin has `port: 0`, it gets the port that the system chose for the
+ * previous node, because clients know that port.
+ */
 function withPorts(config: ResolvedConfig, ports: ReadonlyMap<string, number>): ResolvedConfig {
   const plugins = { ...config.plugins }
   for (const [name, port] of ports) {
