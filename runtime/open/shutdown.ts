@@ -166,7 +166,7 @@ export class Shutdown {
     // It still leads only if it has found no successor.
     if (why.error === undefined && !this.#isPassedOn && replicatedLog.status().role === 'leader')
       this.#unsaved = await this.#parts.managed?.saveLast(clock.monotonicMs() - this.#beganAtMs)
-    if (why.error === undefined && this.#isOpenedAgain) {
+    if (why.error === undefined && this.#mayOpenAgain) {
       await replicatedLog.snapshotBeforeClose(snapshotByMs - clock.monotonicMs())
       // The log is complete without the snapshot, so the stop is still a clean one.
       if (replicatedLog.stopCause !== undefined) report(replicatedLog.stopCause)
@@ -174,32 +174,32 @@ export class Shutdown {
     operations.close(stopped, 'all')
     host.hooks.stopped.call(this.#resultOf(why))
     await host.close().catch(report)
-    await withStepTimeout(clock, (answered) => this.#release(why.error === undefined, answered)).catch(report)
+    await withStepTimeout(clock, (stepDone) => this.#release(why.error === undefined, stepDone)).catch(report)
     this.#parts.onStopped(this.#resultOf(why))
     nodeLog.flush()
   }
 
   /** False if the data ends with this run: it is in memory, or the node leaves its cluster. */
-  get #isOpenedAgain(): boolean {
+  get #mayOpenAgain(): boolean {
     const { config, replicatedLog } = this.#parts
     return config.storage !== 'memory' && replicatedLog.readiness.state !== 'leaving'
   }
 
   /** Releases the directory last, when nothing uses it any more, even if another step fails. */
-  async #release(clean: boolean, answered: () => void): Promise<void> {
+  async #release(clean: boolean, stepDone: () => void): Promise<void> {
     const { replicatedLog, peers, storage } = this.#parts
     const report = this.#report
     await replicatedLog.stop(this.#lastError).catch(report)
     this.#parts.closeReaders()
-    answered()
+    stepDone()
     await this.sessions?.close().catch(report)
     await this.endpoint?.close().catch(report)
     await peers?.close().catch(report)
-    answered()
+    stepDone()
     // On a full volume, the remaining space is reserved for the mark of a clean stop.
     if (clean && !replicatedLog.isFull) await peers?.remember().catch(report)
     await this.#recordFailure().catch(report)
-    answered()
+    stepDone()
     await storage.close(clean)
   }
 
@@ -222,8 +222,8 @@ export class Shutdown {
 const SILENCE_MS = 30_000
 const HANGS = `the disk has not responded for ${SILENCE_MS} ms; the directory stays locked until it does`
 
-/** @param work calls `answered` after each of its steps. */
-async function withStepTimeout(clock: Clock, work: (answered: () => void) => Promise<void>): Promise<void> {
+/** @param work calls `stepDone` after each of its steps. */
+async function withStepTimeout(clock: Clock, work: (stepDone: () => void) => Promise<void>): Promise<void> {
   const silence = Promise.withResolvers<never>()
   let timer: Timer
   const wait = (): void => {

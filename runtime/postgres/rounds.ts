@@ -60,7 +60,7 @@ export class Rounds {
   readonly #seen: SeenHistory
   readonly #polling: Polling
   readonly #originPrefix: string
-  #origins = 0
+  #originCount = 0
   #pending: PendingEntry | undefined
   #isRunning = false
   /** The last answer was that the entries after `position` have been compacted. */
@@ -176,7 +176,7 @@ export class Rounds {
     if (this.#pending !== undefined || !proposals.hasUnplaced) return this.#pending
     const taken = proposals.take(0)
     if (taken === undefined) return undefined
-    const origin = this.#originPrefix + (++this.#origins).toString(36)
+    const origin = this.#originPrefix + (++this.#originCount).toString(36)
     return (this.#pending = { taken, origin, takenAtMs: nowMs, isInDoubt: false, isDurable: false })
   }
 
