@@ -1,4 +1,22 @@
-/** The end of a node, by `close` or by a failure: the order in which its parts stop, and how long each may take. */
+/**
+ * Stops a node (one running instance of the store), after `close()` or after a failure. The node's parts depend on each
+ * other, so this file fixes the order in which they stop, and limits how long the node waits. embedded-node.ts creates
+ * one `Shutdown` for each node.
+ *
+ * `close` first does what needs a working node, and then calls `stop`. A failure goes straight to `stop`. `stop`
+ * refuses new calls, "drains" the plugins and the log (lets them finish their work in progress), and closes the
+ * plugins. Last, it releases the connections and the data directory.
+ *
+ * Terms:
+ * - "Methods" are the functions that plugins add to `db` and that run in the caller's process. They can register
+ *   cleanups for `close()`. "Operations" are the plugins' functions that run on the node.
+ * - A "handle" is the `db` of a node that can be replaced by a new node after a failure. It runs methods of its own.
+ * - "Sessions" are the connections of clients. When several processes share a node, one process runs it. The others are
+ *   "standbys": clients that can take the node over. To "dismiss" them is to tell them that the node closes, and which
+ *   of them takes over.
+ * - In a "managed" cluster, a plugin adds and removes the members. A closing node tries to hand its vote to another
+ *   member first, which is its "departure".
+ */
 import type { Closed, KeptVote } from '../../core/api/types.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
 import { type MethodRunner, timeLeft } from '../../core/host/client-methods.ts'
@@ -30,7 +48,7 @@ export interface ShutdownParts {
   readonly managed?: ManagedParts | undefined
   readonly operations: OperationCalls
   readonly unfinished: UnfinishedCalls
-  /** See `NodeRun.stopping`. */
+  /** Called when the node begins to stop. Returns true if the failure has been reported because a new node follows. */
   readonly onStopping: (why: Closed) => boolean
   /** Ends the iterators and streams that are still open. */
   readonly closeReaders: () => void
@@ -40,7 +58,7 @@ export interface ShutdownParts {
 export class Shutdown {
   sessions: Sessions | undefined
   endpoint: Endpoint | undefined
-  /** The failure that ended this run. */
+  /** The failure that stopped the node. Undefined while the node runs, and after a normal close. */
   failure: Failure | undefined
   readonly departure: Departure
   readonly #parts: ShutdownParts
@@ -48,9 +66,10 @@ export class Shutdown {
   #closing: Promise<void> | undefined
   #stopping: Promise<void> | undefined
   #lastError: Error | undefined
+  /** Why the last voter of a managed cluster could not save the state while it closed. Reported in `closed`. */
   #unsaved: Error | undefined
   #beganAtMs: number | undefined
-  /** The node is shared, and another process runs it next: it stays in its cluster. */
+  /** A standby takes the node over. The node therefore stays in its cluster, and does not make the last save. */
   #isPassedOn = false
   #handleMethods: MethodRunner | undefined
 
@@ -70,6 +89,7 @@ export class Shutdown {
     return new ConcordError('STOPPED', 'this node is closed or closing')
   }
 
+  /** Registers the sessions for closing. If the node is already stopping, they are closed once it has stopped. */
   attach(sessions: Sessions): void {
     this.sessions = sessions
     void this.#stopping?.then(() => sessions.close())
@@ -80,7 +100,12 @@ export class Shutdown {
     void this.#stopping?.then(() => endpoint?.close())
   }
 
-  /** @param handleMethods those of a handle, which close together with the node's own. */
+  /**
+   * Closes the node in an orderly way. It runs the cleanups of methods, hands over the vote unless a standby takes
+   * over, dismisses the standbys, and then calls `stop`. A second call returns the same promise.
+   *
+   * @param handleMethods the methods of the node's handle, which are closed together with the node's own methods.
+   */
   close(handleMethods?: MethodRunner): Promise<void> {
     this.#handleMethods ??= handleMethods
     if (this.#closing !== undefined) return this.#closing
@@ -88,7 +113,8 @@ export class Shutdown {
     const dismiss = (keptVote?: KeptVote): Promise<void> => {
       const stop = (): Promise<void> =>
         this.stop({ reason: 'closed', ...(keptVote !== undefined && { keptVote }) })
-      // Before the node refuses calls: an operation of a plugin may consist of several.
+      // Let the standbys' writes finish before `stop` refuses new calls. A plugin's operation may consist of several
+      // calls, and would otherwise fail halfway.
       return this.sessions?.dismissStandbys()?.then(stop) ?? stop()
     }
     const leave = (): Promise<void> => {
@@ -114,7 +140,7 @@ export class Shutdown {
     } catch (error) {
       this.#report(error)
     } finally {
-      // The next node and the application keep the error.
+      // The next node and the application keep these errors. Detach them, so that they do not keep this node in memory.
       detachError(why.error)
       detachError(this.#unsaved)
       this.#closed.resolve(this.#resultOf(why))
@@ -137,22 +163,24 @@ export class Shutdown {
       this.failure = { code: codeOf(why.error), message: messageOf(why.error), at: clock.wallMs() }
     }
     const isReported = this.#parts.onStopping(why)
-    // First, because a standby leaves its connection when it is dismissed.
+    // Announce the restart before dismissing the standbys, because a dismissed standby leaves its connection.
     if (why.error !== undefined && isReported) this.sessions?.announceRestart(why.error)
     void this.sessions?.dismissStandbys()
     if (why.error !== undefined && !isReported)
       nodeLog.log.fatal({ err: why.error }, 'the node has failed and stops')
     const stopped = stoppedError(this.#lastError)
     const ended = why.error === undefined ? new ConcordError('STOPPED', CLOSED_WHILE_READ) : stopped
+    // End the streams of the application and of clients. Plugins keep their streams until they have drained.
     operations.close(ended, 'others')
     this.#parts.managed?.stop()
     let leftMs = Math.min(methods.shutdownLeftMs, this.#handleMethods?.shutdownLeftMs ?? Infinity)
-    // Before the plugins drain: the further steps of an operation need them.
+    // Finish the calls in progress before the plugins drain, because an operation's further steps need the plugins.
     const finishing = why.error === undefined ? this.#parts.unfinished.finish(clock, leftMs) : undefined
     if (finishing !== undefined) {
       const fromMs = clock.monotonicMs()
       await finishing
-      // A short rest is what a job has left already, and is not granted in full a second time.
+      // Subtract the time used, but keep a quarter of `leftMs`, at most 2 s, for the next steps. `leftMs` may itself be
+      // only the minimum that remained after a slow cleanup, and that minimum is not granted in full a second time.
       leftMs = Math.max(
         leftMs - Math.floor(clock.monotonicMs() - fromMs),
         timeLeft(Math.floor(leftMs / 4), leftMs),
@@ -160,15 +188,17 @@ export class Shutdown {
     }
     await host.drain().catch(report)
     await replicatedLog.yieldLeadership(leftMs / 2).catch(report)
-    // Give up the snapshot after a quarter of the time, unless its last fsyncs have begun: calls may wait for the next owner.
+    // The closing snapshot below is given up after a quarter of the time, unless its last fsyncs have begun. Calls may
+    // be waiting for the process that runs the node next, so the snapshot must not hold them up for long.
     const snapshotByMs = clock.monotonicMs() + leftMs / 4
     await replicatedLog.drain(leftMs).catch(report)
-    // It still leads only if it has found no successor.
+    // A node that still leads here has found no member to take over. In a managed cluster, it may be the last voter,
+    // which saves the state outside the cluster before it ends.
     if (why.error === undefined && !this.#isPassedOn && replicatedLog.status().role === 'leader')
       this.#unsaved = await this.#parts.managed?.saveLast(clock.monotonicMs() - this.#beganAtMs)
     if (why.error === undefined && this.#mayOpenAgain) {
       await replicatedLog.snapshotBeforeClose(snapshotByMs - clock.monotonicMs())
-      // The log is complete without the snapshot, so the stop is still a clean one.
+      // If the snapshot has failed, only log that. The log is complete without it, so the stop still counts as clean.
       if (replicatedLog.stopCause !== undefined) report(replicatedLog.stopCause)
     }
     operations.close(stopped, 'all')
@@ -179,13 +209,16 @@ export class Shutdown {
     nodeLog.flush()
   }
 
-  /** False if the data ends with this run: it is in memory, or the node leaves its cluster. */
+  /** Whether a node may start from this data again. False if the data is in memory, or the node leaves its cluster. */
   get #mayOpenAgain(): boolean {
     const { config, replicatedLog } = this.#parts
     return config.storage !== 'memory' && replicatedLog.readiness.state !== 'leaving'
   }
 
-  /** Releases the directory last, when nothing uses it any more, even if another step fails. */
+  /**
+   * Stops the log, and closes the connections and the storage. The storage, which locks the data directory, is closed
+   * last, when nothing uses it any more. It is closed even if an earlier step has failed.
+   */
   async #release(clean: boolean, stepDone: () => void): Promise<void> {
     const { replicatedLog, peers, storage } = this.#parts
     const report = this.#report
@@ -196,7 +229,8 @@ export class Shutdown {
     await this.endpoint?.close().catch(report)
     await peers?.close().catch(report)
     stepDone()
-    // On a full volume, the remaining space is reserved for the mark of a clean stop.
+    // Store what is known about the peers, unless the disk is full. The remaining space is then needed to record that
+    // the node has stopped cleanly.
     if (clean && !replicatedLog.isFull) await peers?.remember().catch(report)
     await this.#recordFailure().catch(report)
     stepDone()
@@ -204,8 +238,9 @@ export class Shutdown {
   }
 
   /**
-   * Stores the failure for `status()` after the next start, and prevents another start on a state that differs from that
-   * of the other members. Nothing is written after a failure of the disk.
+   * Stores the failure, so that `status()` can show it after the next start. After `DIVERGED`, which means that this
+   * node's state differs from the other members' state, it also stores a `quarantine` that prevents a start from this
+   * data. Nothing is written if the disk itself has failed.
    */
   async #recordFailure(): Promise<void> {
     const { failure } = this
@@ -218,11 +253,18 @@ export class Shutdown {
   }
 }
 
-/** Time limit of each step: a disk may be slow under load, but one that hangs must not keep a node from closing. */
+/**
+ * The time limit for each step of `#release`. It is long, because a disk may be slow under load. But a disk that hangs
+ * must not keep the node from closing.
+ */
 const SILENCE_MS = 30_000
 const HANGS = `the disk has not responded for ${SILENCE_MS} ms; the directory stays locked until it does`
 
-/** @param work calls `stepDone` after each of its steps. */
+/**
+ * Runs `work`, and rejects if one of its steps takes longer than `SILENCE_MS`. The work itself is not canceled.
+ *
+ * @param work calls `stepDone` after each of its steps, which restarts the timer.
+ */
 async function withStepTimeout(clock: Clock, work: (stepDone: () => void) => Promise<void>): Promise<void> {
   const silence = Promise.withResolvers<never>()
   let timer: Timer

@@ -1,18 +1,41 @@
 /**
- * The tables of the log, and the functions that append to it and read it on the server. They are part of the format:
- * docs/internals/postgres-format.md has the protocol and its reasons. log-table.ts calls them.
+ * The SQL that lets several processes share one ordered log in PostgreSQL, in place of Raft. This file has the log's
+ * tables, and the stored functions that append to the log and read it. schema.ts creates them, and log-table.ts calls
+ * them. They are part of the stored format, which docs/internals/postgres-format.md describes.
+ *
+ * An entry is a row of the table `log`, with a batch of commands. Appends take the store's advisory lock ("the lock"),
+ * so entries get consecutive indexes. The last entry is the "head". Further terms:
+ * - An "origin" is the unique id that a process gives its entry. An origin is appended only once, so a process can
+ *   safely resend an entry after a lost answer.
+ * - A "position" names the last entry that the caller has received (`p_after`, `p_after_origin`, `p_after_epoch`).
+ *   Reads and appends check it, because the server may have lost entries in a crash or a failover.
+ * - An "epoch" is a period in which the server has run without interruption. After a restart, a failover or a restore,
+ *   these functions serve no read or append until `begin_epoch` has started the next epoch.
+ * - "Cluster time" (`cluster_ms`) is the store's clock. It follows the server's clock, but never runs backwards from
+ *   one entry to the next.
+ * - A "standby" is a replica of the server. A durable commit waits until the synchronous standbys have it. If that wait
+ *   is canceled, PostgreSQL makes the commit visible anyway, although a failover could still lose it.
+ *
+ * In the functions of this file, the parameter `s` is the quoted name of the schema.
  */
 import type { Database } from './connection/database.ts'
 import { OWN_SEARCH_PATH, body } from './quoting.ts'
 
-/** Bounds of one response. It has at least one row, whatever its size. */
+/** Limits on the entries in one response. The first entry is returned even if it alone exceeds `READ_BYTES`. */
 export const READ_ROWS = 1024
 export const READ_BYTES = 4 * 1024 * 1024
 
-/** A plan that was cached while the log was short would scan all of it. Without the scans, costs look high enough for JIT. */
+/**
+ * Settings that make a function use the log's index. Otherwise a query plan that was cached while the log was short
+ * would go on scanning the whole table. Forbidding scans inflates the estimated costs so much that the server would
+ * compile the query, so JIT is turned off, too.
+ */
 const BY_INDEX = 'set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan'
 
-/** Begins a transaction in a procedure. A statement that runs after the wait for the lock must see what its holder wrote. */
+/**
+ * Switches a procedure to the isolation level "read committed", if the role has another default. At a stricter level, a
+ * statement that runs after waiting for the lock would not see what the lock's previous holder wrote.
+ */
 const READ_COMMITTED = `
   if current_setting('transaction_isolation') <> 'read committed' then
     commit;
@@ -20,8 +43,8 @@ const READ_COMMITTED = `
   end if;`
 
 /**
- * The commit waits for the disk and for synchronous standbys, whatever the defaults of the role are. Only a warning tells
- * the client that this wait was canceled.
+ * Makes the commit wait for the disk and for synchronous standbys, whatever the role's defaults are. Also enables
+ * warnings, because a warning is the client's only sign that this wait was canceled.
  */
 export const DURABLE = `
   if current_setting('synchronous_commit') not in ('on', 'remote_apply') then
@@ -32,43 +55,50 @@ export const DURABLE = `
   end if;`
 
 /**
- * Makes the commit wait until the standbys have all earlier ones. Only a transaction that has written to the WAL waits;
- * a sequence does so without a row lock or a dead row.
+ * Makes the commit wait until the standbys have all earlier commits. A transaction waits for standbys only if it has
+ * written to the WAL (PostgreSQL's own log). Setting a sequence is such a write, and needs no row lock and leaves no
+ * dead row.
  */
 const awaitStandbys = (s: string): string => `perform setval(${body(`${s}.standby_wait`)}, 1);`
 
-/** `s` is the quoted schema. */
+/** The SQL that creates the log's tables and functions. */
 export const logTables = (s: string): string => `${tables(s)}\n${logFunctions(s, 'create')}`
 
-/** The functions whose bodies name the schema. */
+/** The SQL that creates or replaces the functions whose bodies contain the schema's name. */
 export const logFunctions = (s: string, create: 'create' | 'create or replace'): string =>
   [waitForLock, openStore, beginEpoch, readLog, placeEntry, append]
     .map((part) => `${create} ${part(s)}`)
     .join('\n')
 
 /**
- * A condition: the functions of the schema use its own tables. Their bodies keep the old name when it is renamed, and
- * another schema may have that name now. They are all written in one transaction, so the shortest stands for the others.
+ * An SQL condition: the schema's functions use the schema's own tables. After a schema is renamed, the bodies of its
+ * functions still contain the old name, which may now belong to another schema. All functions are written in one
+ * transaction, so it is enough to check `open_store`.
  */
 export const hasOwnFunctions = (s: string): string =>
   `pg_catalog.strpos(pg_catalog.pg_get_functiondef(${body(`${s}.open_store(text)`)}::pg_catalog.regprocedure),
     ${body(`insert into ${s}.stores`)}) > 0`
 
 /**
- * The first argument of every call of these functions. It checks on the server that runs the call what the functions of
- * existing schemas do not check, and a role may lack the right to replace them.
+ * Wraps the first argument of a call of these functions, the store's id or name, in an expression with two safeguards.
+ * They are in the call because the functions in existing schemas lack them, and a role may not be allowed to replace
+ * those functions. As part of the call, they also run on the same server as the function.
  *
- * - The argument is null if the functions would use another schema's tables. No store has that id or name.
- * - A wait for a lock ends on the server, also behind a pooler, where the session has none of our settings.
+ * - The argument becomes null if the functions would use another schema's tables. No store has null as its id or name.
+ * - The expression sets `lock_timeout`, so that the server gives up a long wait for a lock. This also works behind a
+ *   connection pooler, where the session has none of our settings.
  */
 export const checkedArgument = ({ schema: s, lockTimeoutMs }: Database, argument: string): string => `case
   when ${hasOwnFunctions(s)} and pg_catalog.set_config('lock_timeout', '${lockTimeoutMs}', true) is not null
     then ${argument} end`
 
-/** A condition. Such a server may be the old primary after a switchover, whose log is stale. */
+/** An SQL condition: the server is read-only. It may then be a former primary, whose log is out of date. */
 export const IS_READ_ONLY = `pg_catalog.current_setting('transaction_read_only') = 'on'`
 
-/** For procedures, which a read-only server must refuse even if they find nothing to write. `nextval` raises the error. */
+/**
+ * Like `checkedArgument`, but makes the call fail on a read-only server, even if the procedure would find nothing to
+ * write. The call of `nextval` is there only to raise that error.
+ */
 export const writableArgument = (db: Database, argument: string): string => `case
   when ${IS_READ_ONLY} then case when pg_catalog.nextval(${body(`${db.schema}.inbox_order`)}) is null then ${argument} end
   else ${checkedArgument(db, argument)} end`
@@ -105,8 +135,9 @@ const tables = (s: string): string => `
   alter table ${s}.inbox alter data set storage external;`
 
 /**
- * The server has run without interruption since the epoch began. A crash and a promotion empty the unlogged table, a
- * restart changes the time, and a restored dump has the row from another transaction.
+ * An SQL condition: the server has run without interruption since the epoch began. It checks the row that `markEpoch`
+ * wrote. A crash or the promotion of a standby removes the row, because its table is unlogged. A restart changes the
+ * server's start time. Restoring a dump inserts the row in another transaction, so `writer` differs from `xmin`.
  */
 const epochIsCurrent = (s: string): string => `exists (
   select from ${s}.current_epoch c
@@ -117,8 +148,9 @@ const markEpoch = (s: string): string => `
     on conflict (store) do update set writer = excluded.writer, server_start = excluded.server_start;`
 
 /**
- * While a synchronous standby is away, the holder keeps the lock. Without a limit, every client that gives up and
- * reconnects would leave one more session waiting, until the server has none left.
+ * Takes the store's lock, or returns false after 3 s. While a synchronous standby is unreachable, the lock's holder
+ * cannot finish its commit, and keeps the lock. Without the limit, every client that gives up and reconnects would
+ * leave one more session waiting, until the server has no connections left.
  */
 const waitForLock = (s: string): string => `
   function ${s}.wait_for_lock(p_store int8) returns bool language plpgsql set lock_timeout = '3s' as ${body(`
@@ -129,6 +161,7 @@ const waitForLock = (s: string): string => `
     return false;
   end`)};`
 
+/** Creates the store with its empty entry 0, unless a store of that name exists. The id is a random 52-bit number. */
 const openStore = (s: string): string => `
   procedure ${s}.open_store(p_name text) language plpgsql as ${body(`
   declare
@@ -151,6 +184,10 @@ const openStore = (s: string): string => `
     commit;
   end`)};`
 
+/**
+ * Starts a new epoch by appending an empty entry, unless another process has already done so. The epoch's number is the
+ * store's age in seconds, and at least one more than the last. `is_done` is false if the lock was not free in time.
+ */
 const beginEpoch = (s: string): string => `
   procedure ${s}.begin_epoch(p_store int8, inout is_done bool) language plpgsql as ${body(`
   declare
@@ -171,7 +208,16 @@ const beginEpoch = (s: string): string => `
     commit;
   end`)};`
 
-/** `stable`, so that all of its statements see one snapshot. The data of the entry `p_omit` is left out. */
+/**
+ * Returns the entries after the caller's position, with one of these values in `status`:
+ * - `ok`: the position is in the log. `entries` is null if nothing follows it.
+ * - `compacted`: the position was deleted as too old, so the caller must load a snapshot.
+ * - `forked`: the position is not in this log's history, so the database has lost entries that the caller has seen.
+ * - `interrupted`: a new epoch must begin first.
+ *
+ * The function is declared `stable`, so that all of its statements see the same state of the database. It leaves out
+ * the data of the entry with the origin `p_omit`, which the caller has just sent.
+ */
 const readLog = (s: string): string => `
   function ${s}.read_log(
     p_store int8, p_after int8, p_after_origin text, p_after_epoch int8, p_omit text,
@@ -211,8 +257,12 @@ const readLog = (s: string): string => `
   end`)};`
 
 /**
- * Runs under the lock. `entries` is set if the new entry is all that the caller lacks, which saves the read.
- * `was_grouped`: another session has committed the entry.
+ * The part of `append` that runs under the lock. Inserts the entry, unless its origin is already in the log, the
+ * caller's position is unknown, or the epoch is over. `p_seq` is the entry's row in `inbox`, if it had to wait.
+ *
+ * - `placed` is the entry's index, or null if the entry was neither inserted nor found.
+ * - `was_grouped` is true if another session has committed the entry from `inbox`, and the entry was not resent.
+ * - `entries` is set only if the new entry is all that the caller lacks. `append` can then skip the read.
  */
 const placeEntry = (s: string): string => `
   function ${s}.place_entry(
@@ -265,7 +315,14 @@ const placeEntry = (s: string): string => `
     end if;
   end`)};`
 
-/** Commits before it responds, so the lock is never held while the server waits for a client. */
+/**
+ * Appends an entry, and then returns what `read_log` would. It is a procedure so that it can commit before it responds.
+ * The lock is therefore never held while the server waits for a client.
+ *
+ * If the lock is taken, the entry is first put into the table `inbox`. A session that gets the lock after waiting also
+ * appends the later entries of `inbox`, so that they share one commit (a "group commit"). The status is `busy` if the
+ * lock was not free in time.
+ */
 const append = (s: string): string => `
   procedure ${s}.append(
     p_store int8, p_after int8, p_after_origin text, p_after_epoch int8, p_origin text, p_data bytea, p_is_resent bool,

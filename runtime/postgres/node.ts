@@ -1,6 +1,20 @@
 /**
- * A running node whose log is in PostgreSQL: one record of the machine and the parts that work on it, and the loop that
- * drives them. All processes of a store are equal. The database orders their entries, and each process applies all of them.
+ * The node (one running instance of the store) for a store that keeps its log in PostgreSQL instead of using Raft.
+ * There are no elections, and all processes of a store are equal. The database puts their entries in order. Each
+ * process applies all entries to its own "machine", the in-memory state with the keys and values.
+ *
+ * `PostgresNode` holds the parts that do this work, and drives them. It offers the same interface as a Raft node,
+ * `ManagedLog`, so some of its members are constants or do nothing. `openPostgresLog` creates it. The main parts are:
+ * - `rounds` exchanges entries with the database. A "round" is one request that may append an entry, and that returns
+ *   the entries which this process lacks.
+ * - `applier` applies the entries, and `reader` makes a consistent read wait until the machine is up to date.
+ * - `processes` keeps track of the store's other processes, and `sharedSnapshots` of the snapshots in the database.
+ *
+ * Two functions drive the parts. A "turn" runs whenever there is work, and starts a round if one is needed. A "tick"
+ * runs on a regular timer, and handles deadlines and periodic work.
+ *
+ * "Cluster time" is the store's clock, which comes from the database server. A key is "due" when its TTL has run out by
+ * that clock. An "epoch" is a period in which the server has run without a restart or a failover.
  */
 import type { Consistency, Member } from '../../core/api/types.ts'
 import type { ConcordError } from '../../core/errors.ts'
@@ -35,11 +49,14 @@ import type { StoreRow } from './schema.ts'
 import { ROW_BYTE_US, type SharedSnapshots } from './shared-snapshots.ts'
 import { unsafeSettings } from './unsafe-settings.ts'
 
-/** The id of the leader in the status and in events, while the database answers. */
+/** There is no real leader. While the database answers, the status and events name this id as the leader. */
 const LEADER = 'postgres'
-/** All but the oldest process leave a due key alone for a time in this range, so that one command usually expires it. */
+/**
+ * The oldest process deletes a due key at once. Each other process first waits for a random time in this range, so that
+ * usually only one process writes the command that deletes the key.
+ */
 const EXPIRY_DELAY = { leastMs: 250, mostMs: 1000 } as const
-/** Between two checks of the server's settings. */
+/** The interval at which the server's settings are checked for unsafe values. */
 const SETTINGS_MS = 60_000
 
 export interface PostgresParts {
@@ -56,15 +73,18 @@ export interface PostgresParts {
 }
 
 export interface PostgresStart extends NodeStart {
-  /** The entries after the state of `machine`. The node empties the array. */
+  /** The log entries that `machine` has not applied yet. The node empties the array when it starts. */
   readonly entries: CommittedEntry[]
-  /** That of the last of them. */
+  /** Identifies the last entry that was read at the start. The first round continues from there. */
   readonly position: Position
 }
 
 export class PostgresNode extends Node implements ManagedLog {
   readonly database: Database
-  /** An epoch is the age of the store, so all jumps together are bounded by it. */
+  /**
+   * When the store was created. Each new epoch skips revisions, so that the revisions of lost entries are not used
+   * again. An epoch's number is the store's age in seconds, so that age limits the sum of all skips.
+   */
   readonly skipsSinceMs: number
 
   readonly leader = { id: null as string | null, changes: 0 }
@@ -82,8 +102,9 @@ export class PostgresNode extends Node implements ManagedLog {
   readonly ticker: Ticker
   readonly commitEvent: TelemetryEvent<TelemetryEvents['log.commit']>
 
+  /** Warnings about unsafe settings of the server, as of the last `checkSettings`. */
   unsafe: readonly string[] = []
-  // A process has no disk of its own.
+  // These four describe the local disk of a Raft node. This node keeps no log on a local disk.
   readonly isFull = false
   readonly lacksSpace = false
   readonly earlySnapshotBytes = Infinity
@@ -116,7 +137,8 @@ export class PostgresNode extends Node implements ManagedLog {
       this,
       {
         term: () => (this.availability.isAvailable ? TERM : undefined),
-        // Not the estimate: a round that has just returned shows whether another process has expired the keys.
+        // Use the cluster time of the last round, not the running estimate. That round has also shown whether another
+        // process has already deleted the keys that were due then.
         dueTime: () => (this.applier.isBusy ? -Infinity : this.rounds.confirmedTime - this.#expiryLagMs),
       },
       telemetry.event('ttl.cleanup'),
@@ -217,7 +239,8 @@ export class PostgresNode extends Node implements ManagedLog {
   /** The periodic work that needs the database. */
   #runPeriodicWork(nowMs: number): void {
     const isKeyDue = nextDue(this.machine) <= this.clusterTimeNow() - this.#expiryLagMs
-    // On a read-only server the key stays due, and each round costs a connection.
+    // A due key needs a round, which confirms the time. Skip that on a read-only server: the key cannot be deleted
+    // there and would stay due, and each round would open a new connection.
     if (isKeyDue && !this.rounds.isReadOnly) this.rounds.request()
     this.processes.tick()
     this.sharedSnapshots.maybeSnapshot()
@@ -225,7 +248,10 @@ export class PostgresNode extends Node implements ManagedLog {
     if (nowMs >= this.#checkSettingsAtMs) void this.checkSettings()
   }
 
-  /** Reads the server's settings into `unsafe`, and logs those that are new. Never rejects: the last result stays. */
+  /**
+   * Checks the server's settings, stores the warnings in `unsafe`, and logs new warnings. Never rejects. If the check
+   * fails, the previous warnings stay.
+   */
   async checkSettings(): Promise<void> {
     this.#checkSettingsAtMs = this.nowMs() + SETTINGS_MS
     const unsafe = await unsafeSettings(this.database, { background: true }).catch(() => this.unsafe)
@@ -233,12 +259,16 @@ export class PostgresNode extends Node implements ManagedLog {
     this.unsafe = unsafe
   }
 
-  /** Another server may have taken over. Behind a pooler, a new epoch can be the only sign of that. */
+  /**
+   * Makes a check of the settings and a heartbeat due, because another server may have taken over. Called after an
+   * outage, and for a new epoch. A connection pooler can hide a failover, so that the new epoch is the only sign of it.
+   */
   serverChanged(): void {
     this.#checkSettingsAtMs = -Infinity
     this.processes.reconnected()
   }
 
+  /** Reports the database as the leader while it answers and the log from the start is applied, and otherwise none. */
   #reportLeader(): void {
     const id = this.availability.isAvailable && this.applier.hasAppliedOwnLog ? LEADER : null
     if (id === this.leader.id) return
@@ -252,7 +282,8 @@ export class PostgresNode extends Node implements ManagedLog {
 
   get isIdle(): boolean {
     const { proposals, expiry } = this
-    // A read-only server refuses the deletion of an expired key until its timeout, and no read waits for it there.
+    // Do not wait for the deletion of an expired key on a read-only server. The server would refuse the deletion until
+    // it times out, and reads on such a server do not wait for it.
     const isOnlyExpiring = this.isReadOnly && expiry.isUnderWay && proposals.awaitedCount === 1
     return (proposals.isIdle || isOnlyExpiring) && this.reader.isIdle
   }
@@ -268,7 +299,7 @@ export class PostgresNode extends Node implements ManagedLog {
     this.reader.failAll(stopped)
   }
 
-  /** Also closes the connection. */
+  /** Tells the other processes of the last entry, leaves the table of processes, and closes the connection. */
   protected async release(): Promise<void> {
     try {
       this.rounds.announce()
@@ -319,17 +350,17 @@ export class PostgresNode extends Node implements ManagedLog {
     return this.hasCaughtUp ? this.leader.id !== null : this.availability.isAvailable
   }
 
-  /** The log that a process finds at its start is all that was committed. */
+  /** Whether the entries that were read at the start are applied. They include all that was committed before it. */
   get hasCaughtUp(): boolean {
     return this.applier.hasAppliedOwnLog
   }
 
-  /** The database answers, and the replay is over. */
+  /** The node runs, the database answers, and the entries that were read at the start are applied. */
   get #isCurrent(): boolean {
     return !this.isStopped && this.leader.id !== null
   }
 
-  /** This process does the work that one of them is enough for. */
+  /** Whether this process should do the work that only one process needs to do. That falls to the oldest live one. */
   get leads(): boolean {
     return this.#isCurrent && this.processes.isFirst
   }

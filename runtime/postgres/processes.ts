@@ -1,9 +1,21 @@
 /**
- * The processes that share a store. They never talk to each other: each writes what it supports to the table of
- * processes, and the questions that Raft's members ask each other are answered from there.
+ * Keeps track of the processes that share a store in PostgreSQL. They never talk to each other. Instead, each process
+ * has a row in a table of processes, which it rewrites every 5 s (a "heartbeat"). The row holds its "report": where it
+ * runs, what its code supports, its status, and hashes of its state. From these rows, `PostgresNode` (node.ts) gets the
+ * list of members, and notices if its state differs from the other processes' state.
  *
- * The table only keeps a process from being stopped by a newer one. Safety does not depend on it: a process that
- * meets an entry which it does not support stops, whether or not it was listed.
+ * The main use is to protect running processes during a rolling deploy. A process stops when it meets a log entry that
+ * it does not support, such as a new setting or a new version of a "slice" (a plugin's part of the state machine). So
+ * before a process writes such an entry, it asks a "question": does every other process support this? Each report that
+ * says no is an "objection".
+ *
+ * A process could start between that check and the write. So the writer "announces" the question in its own row, and
+ * then reads the table again. A starting process writes its row first, then reads the table, and waits while something
+ * that it lacks is announced. Both write before they read, so at least one of them sees the other. The safety of the
+ * data does not depend on any of this, because an unsupported entry stops a process whether or not it was listed.
+ *
+ * A process is "live" until its last heartbeat is 12 s old, and "silent" after that. After 20 s it can become
+ * "overdue", which means that its row is about to be removed. process-table.ts has the exact rules.
  */
 import { hash } from 'node:crypto'
 import { hostname, networkInterfaces } from 'node:os'
@@ -33,28 +45,33 @@ import type { Place, ProcessRow, Report } from './process-table.ts'
 import type { StoreRow } from './schema.ts'
 import { StateHashes } from './state-hashes.ts'
 
-/** The interval of heartbeats after the report has changed, or a heartbeat has failed. */
+/** The short interval of heartbeats. It is used for a while after the report has changed, or a heartbeat has failed. */
 const SOON_MS = 1000
-/** After a slice has failed, hashes are compared for this long at the short interval: a snapshot follows. */
+/**
+ * After a slice has failed, heartbeats use the short interval for this long. The failure leads to a snapshot, so the
+ * processes should compare their state hashes soon.
+ */
 const COMPARE_MS = 3000
-/** A list of the members, and leaving, wait no longer for the database. */
+/** How long `#waitBriefly` waits for the database at most, for example to list the members or to leave. */
 const ANSWER_MS = 1000
-/** The time from the confirmation of a slice or a setting until it is in the log, at most. */
+/** How long an announcement lasts. The announced slice or setting is expected to be in the log within this time. */
 const ANNOUNCED_MS = 5000
-/** Between two readings, while a process waits for a change in the table. */
+/** The pause between two readings of the table, while a process waits for a change in it. */
 const POLL_MS = 100
-/** A process that starts removes rows of this age at once. */
+/** A starting process at once removes the rows whose last heartbeat is older than this. */
 const ABANDONED_MS = 600_000
 
 /** What a reading of the table must include. */
 interface Needs {
+  /** Write this process's row as part of the reading. */
   readonly heartbeat?: true
-  /** The whole reports, whose size grows with the number of processes. */
+  /** Fetch the whole reports, not just a summary. Their total size grows with the number of processes. */
   readonly rows?: true
 }
 
 export class Processes implements OtherMembers {
   readonly queries: MemberQueries
+  /** Is told of applied entries. Records the state's hash, and ends announcements of what is now in the state. */
   readonly divergence: NodeState['divergence'] = {
     applied: (index, _table, replay, isRequested) => {
       this.#hashes.applied(index, stateHash(this.#node.machine), isRequested === true)
@@ -62,9 +79,12 @@ export class Processes implements OtherMembers {
       if (this.#announced.size > 0) this.#withdraw((question) => !this.#couldStopOthers(question))
     },
   }
-  /** As of the last reading of the table; includes this process. */
+  /** The store's processes, including this one, as of the last reading of the table. */
   members: readonly Member[]
-  /** This is the oldest process that is not silent. Only a hint: for some seconds it may hold for two, or for none. */
+  /**
+   * Whether this is the oldest live process. It is only a hint: for some seconds, it may be true in two processes, or
+   * in none.
+   */
   isFirst = false
 
   readonly #node: NodeState
@@ -72,23 +92,29 @@ export class Processes implements OtherMembers {
   readonly #table: ProcessTable
   readonly #place: Place
   readonly #hashes: StateHashes
-  /** With the time at which each ends. */
+  /** The questions that this process announces, each with the monotonic time at which its announcement ends. */
   readonly #announced = new Map<SupportQuestion, number>()
   #phase: 'new' | 'joining' | 'joined' | 'left' = 'new'
   #others: readonly ListedProcess[] = []
-  /** Those of the others, from the last reading that included them. */
+  /** The other processes' whole rows, from the last reading that fetched them. `#others` may be more recent. */
   #rows: readonly ProcessRow[] = []
   #rowsAtMs = 0
-  /** The reading that began last, and the one that waits for it. */
+  /**
+   * Readings of the table run one at a time. `#reading` resolves when the last requested reading has ended.
+   * `#nextReading` is the reading that has not begun yet, if any, and `#needs` collects what its callers have asked
+   * for.
+   */
   #reading: Promise<unknown> = Promise.resolve()
   #nextReading: Promise<void> | undefined
   #needs: Needs = {}
   /** Since when this process has tried in vain to reach the database. */
   #awaySinceMs = Infinity
-  /** The database has returned after an outage, and has had no heartbeat since. */
+  /** The database is back after an outage, and this process has not sent a successful heartbeat since. */
   #hasSeenOutage = false
   #beatAtMs = -Infinity
+  /** Until this time, heartbeats use the short interval. */
   #oftenUntilMs = -Infinity
+  /** When the last "upkeep" began: a heartbeat, followed by `#agree`. -Infinity makes the next upkeep due at once. */
   #upkeepAtMs = -Infinity
   #isInUpkeep = false
   /** The revision up to which the history was compacted at the last tick. */
@@ -118,7 +144,8 @@ export class Processes implements OtherMembers {
   async #join(deadline: CallDeadline): Promise<void> {
     this.#phase = 'joining'
     await this.#refreshBy(deadline, { heartbeat: true })
-    // Both sides write first and read then (see `objections`), so at least one of them sees the other.
+    // This process's row is now written. Wait while another process announces something that this one does not support.
+    // The strong read then catches up with the log, so this process stops here if such an entry was written.
     for (;;) {
       await this.#refreshBy(deadline, { rows: true })
       const mustWait = this.#rows.some((row) => this.#announcesUnsupported(row))
@@ -128,16 +155,16 @@ export class Processes implements OtherMembers {
     }
     await this.#agree(deadline)
     if (this.#phase === 'joining') this.#phase = 'joined'
-    // Plugins report their URLs next.
+    // Plugins add their URLs to the report next, so send the following heartbeats soon.
     this.#upkeepAtMs = this.#node.nowMs()
     this.#beatOftenFor(2 * SOON_MS)
   }
 
-  /** Called at every tick. */
+  /** Starts an upkeep if one is due. Called at every tick of the node's regular timer. */
   tick(): void {
     if (this.#phase !== 'joined' || this.#isInUpkeep) return
     const nowMs = this.#node.nowMs()
-    // A caller of `compactHistory` waits for the report of every process.
+    // Report a compaction at once, because a caller of `compactHistory` waits until every process has reported it.
     const compacted = this.#node.ports.changeLog?.compaction.erasedThrough ?? 0
     if (compacted > this.#compacted) this.#upkeepAtMs = -Infinity
     this.#compacted = compacted
@@ -150,7 +177,7 @@ export class Processes implements OtherMembers {
         () => this.#agree({ deadlineMs: this.#node.nowMs() + HEARTBEAT_MS }),
         () => this.#beatOftenFor(0),
       )
-      // The agreements have reported it, and the next heartbeat tries again.
+      // `#agree` has already reported its failure, and the next upkeep tries again.
       .catch(() => undefined)
       .finally(() => (this.#isInUpkeep = false))
   }
@@ -159,14 +186,14 @@ export class Processes implements OtherMembers {
     this.#awaySinceMs = this.#node.nowMs()
   }
 
-  /** The server may have lost the last heartbeat. */
+  /** Makes a heartbeat due at once after an outage or a failover, because the server may have lost the last one. */
   reconnected(): void {
     this.#hasSeenOutage = this.#isAfterOutage
     this.#awaySinceMs = Infinity
     this.#upkeepAtMs = -Infinity
   }
 
-  /** Never rejects: a row that stays is removed by another process. */
+  /** Removes this process's row. Never rejects: if the row stays, another process removes it later. */
   async leave(): Promise<void> {
     const hasRow = this.#phase === 'joining' || this.#phase === 'joined'
     this.#phase = 'left'
@@ -174,7 +201,11 @@ export class Processes implements OtherMembers {
     if (hasRow) await this.#waitBriefly(this.#table.remove([own]), { deadlineMs: Infinity })
   }
 
-  /** Only failed attempts to reach the database count. A gap in this process's heartbeats may just mean that it was frozen. */
+  /**
+   * Whether the database was out of reach for longer than the interval of heartbeats. The other processes may then have
+   * missed their heartbeats, too, so the next heartbeat gives them more time before they are removed. Only failed
+   * attempts count. A mere gap in this process's heartbeats may mean that the process itself was frozen.
+   */
   get #isAfterOutage(): boolean {
     return this.#hasSeenOutage || this.#node.nowMs() - this.#awaySinceMs > HEARTBEAT_MS
   }
@@ -183,6 +214,7 @@ export class Processes implements OtherMembers {
     this.#oftenUntilMs = Math.max(this.#oftenUntilMs, this.#node.nowMs() + forMs + 1)
   }
 
+  /** Writes the settings and slices that this process's config asks for to the log, unless another process objects. */
   async #agree(deadline: CallDeadline): Promise<void> {
     await this.queries.agreement.agree(deadline)
     await this.queries.sliceAgreement.agree(deadline).catch((error: unknown) => {
@@ -209,15 +241,22 @@ export class Processes implements OtherMembers {
     }
     return this.members.map((member) => {
       const state = states.get(member.id) ?? null
-      // Against the end of the log as it knew it: entries since its heartbeat are no lag.
+      // Measure the lag against the end of the log that the process knew at its heartbeat. Entries that were written
+      // since then would make every process seem to lag.
       const lag = state && Math.max(0, state.commitIndex - state.appliedIndex)
       return { ...member, reachable: state !== null, lag, state }
     })
   }
 
+  /**
+   * Returns the other processes' objections. If there are none, and the change could stop a process that is just
+   * starting, this announces the question and checks once more.
+   */
   async objections(question: Question, deadline: CallDeadline): Promise<Objection[]> {
     if (question.kind === 'retired') {
-      // All processes share the snapshot that drops the slice. The heartbeat keeps new ones from configuring it again.
+      // This asks whether the others can start without a slice that was retired (removed from the state). They can,
+      // because all processes share the snapshot that drops the slice. The heartbeat publishes the retirement, which
+      // keeps new processes from configuring the slice again.
       await this.#waitBriefly(this.#refresh({ heartbeat: true }), deadline)
       return []
     }
@@ -227,7 +266,8 @@ export class Processes implements OtherMembers {
     if (found.length > 0 && question.kind === 'sliceSettings')
       this.#withdraw((other) => other.kind === 'slice' && other.name === question.name)
     if (found.length > 0 || !this.#couldStopOthers(question)) return found
-    // A process that registers after the next reading finds the announcement, and waits for its outcome.
+    // Announce, and then read again. That reading sees every process that has added its row so far. A process that adds
+    // its row later finds the announcement, and waits for the outcome.
     this.#announced.set(question, this.#node.nowMs() + ANNOUNCED_MS)
     this.#beatOftenFor(ANNOUNCED_MS)
     await this.#refreshBy(deadline, { heartbeat: true })
@@ -237,7 +277,11 @@ export class Processes implements OtherMembers {
     return late
   }
 
-  /** Waits out the notice if only overdue processes object: this process may be the only one, and end after its call. */
+  /**
+   * If all objections come from overdue processes, waits a few seconds for their rows to be removed. A row is removed
+   * only after a heartbeat has given it notice, and `NOTICE_MS` have passed. Failing at once would not do: this process
+   * may be the only one left, and may exit after its call, so that the rows would stay.
+   */
   async #awaitRemovals(question: SupportQuestion, deadline: CallDeadline): Promise<void> {
     const endMs = Math.min(this.#node.nowMs() + NOTICE_MS + 2 * SOON_MS, deadline.deadlineMs - ANSWER_MS / 2)
     const isWorthWaiting = (): boolean => {
@@ -264,7 +308,10 @@ export class Processes implements OtherMembers {
     })
   }
 
-  /** Whether the state lacks what the question is about. */
+  /**
+   * Whether the change in question could stop a process that does not support it. That is so if the state does not have
+   * the setting's value or the slice's version yet, or if the slice is about to be used for the first time.
+   */
   #couldStopOthers(question: SupportQuestion): boolean {
     const { machine } = this.#node
     if (question.kind === 'settings')
@@ -277,12 +324,13 @@ export class Processes implements OtherMembers {
     return question.isFirstUse === true && isUnused(machine, active)
   }
 
-  /** Ends announcements, from the next heartbeat on. */
+  /** Ends the announcements for which `isOver` is true. The other processes see that after the next heartbeat. */
   #withdraw(isOver: (question: SupportQuestion, untilMs: number) => boolean): void {
     for (const [question, untilMs] of this.#announced)
       if (isOver(question, untilMs)) this.#announced.delete(question)
   }
 
+  /** Whether another process's row has a recent announcement of something that this process does not support. */
   #announcesUnsupported({ ageMs, report }: ProcessRow): boolean {
     if (report === undefined || ageMs > ANNOUNCED_MS) return false
     return report.announced.some((question) =>
@@ -292,7 +340,7 @@ export class Processes implements OtherMembers {
     )
   }
 
-  /** Several processes may have the same `node.id`. */
+  /** Names a process in an objection: by its configured `node.id`, or by its full id if several share that name. */
   #labelOf(id: string): string {
     const name = nameOf(id)
     return this.members.some((other) => other.name === name && other.id !== id) ? id : name
@@ -300,14 +348,18 @@ export class Processes implements OtherMembers {
 
   // ------------------------------------------------------------------------------------- the table
 
-  /** Waits a moment for the database, and goes on without it. */
+  /** Waits for `work` for at most `ANSWER_MS`, or half the time until the deadline. Ignores a failure or a timeout. */
   async #waitBriefly(work: Promise<void>, { deadlineMs }: CallDeadline): Promise<void> {
     const nowMs = this.#node.nowMs()
     const deadline = { deadlineMs: nowMs + Math.min(ANSWER_MS, (deadlineMs - nowMs) / 2) }
     await keepAliveDuring(this.#clock, deadline, within(this.#clock, deadline, work)).catch(() => undefined)
   }
 
-  /** @throws `NOT_READY` - the database has not answered by the deadline. `STOPPED`, `AbortError`. */
+  /**
+   * Reads the table, and retries until the deadline.
+   *
+   * @throws `NOT_READY` - the database has not answered by the deadline. `STOPPED`, `AbortError`.
+   */
   async #refreshBy(deadline: CallDeadline, needs?: Needs): Promise<void> {
     const late = (): Error => new Error('the database has not answered in time')
     const attempt = (): Promise<void> => within(this.#clock, deadline, this.#refresh(needs), late)
@@ -333,6 +385,11 @@ export class Processes implements OtherMembers {
     return this.#nextReading
   }
 
+  /**
+   * Does one reading. While this process is joining or has joined, the reading includes a heartbeat if one was asked
+   * for, or if the last one is `SOON_MS` old. Whole rows are fetched if they were asked for, if a report in the summary
+   * is unreadable, or if a process on this machine has ended.
+   */
   async #read(): Promise<void> {
     const { id } = this.#node
     const nowMs = this.#node.nowMs()
@@ -356,6 +413,7 @@ export class Processes implements OtherMembers {
     return listed
   }
 
+  /** Fetches the whole rows, and removes the rows of ended processes. While joining, it also removes very old rows. */
   async #readRows(): Promise<void> {
     const { id } = this.#node
     const all = await this.#table.read()
@@ -385,7 +443,10 @@ export class Processes implements OtherMembers {
     }
   }
 
-  /** Spares a restarted process the wait for the removal of its predecessor. */
+  /**
+   * Whether a listed process ran on this machine and no longer runs. Its row can then be removed at once, so a
+   * restarted process need not wait until its predecessor's row times out.
+   */
   #hasEnded({ brief }: ListedProcess): boolean {
     if (brief?.place.machine !== this.#place.machine) return false
     return !isRunning(brief.place.pid) && isSameBoot(brief.place.boot, bootId(this.#clock))
@@ -407,6 +468,10 @@ export class Processes implements OtherMembers {
     this.#compareHashes()
   }
 
+  /**
+   * Compares this process's state hashes with the hashes of the live processes. If a majority agrees on another hash,
+   * `compare` throws, and this process stops. While it is unclear whose state is right, it takes no snapshot.
+   */
   #compareHashes(): void {
     const node = this.#node
     if (node.refusal !== undefined) return
@@ -418,8 +483,9 @@ export class Processes implements OtherMembers {
       node.snapshots.inDoubt = isInDoubt
       if (found !== undefined) node.events.differing(found)
     } catch (error) {
-      // Read the log before stopping. After a failover the others may report a history that has replaced this one: the read
-      // then finds the loss, and the node starts again by itself. If it fails otherwise, the next heartbeat compares again.
+      // Read the log before stopping. A failover may have lost entries that this process has applied, which would
+      // explain the other hashes. The read then detects the loss, and the node can start again by itself. If the read
+      // fails for another reason, the next heartbeat compares again.
       node.snapshots.inDoubt = true
       node.readPoint('strong', 0, { deadlineMs: node.nowMs() + HEARTBEAT_MS }).then(
         () => node.fail(error as Error),
@@ -429,7 +495,7 @@ export class Processes implements OtherMembers {
   }
 }
 
-/** The error for an operation on members or the leader. */
+/** The error for an administrative operation that needs Raft: a change of the members, or a transfer of leadership. */
 export function needsRaft({ kind }: AdminRequest): ConcordError {
   const why =
     kind === 'transfer'
@@ -450,7 +516,10 @@ const memberOf = (id: string, place: Place | undefined): Member => ({
   leader: false,
 })
 
-/** Includes the network addresses, because clones of a virtual machine have the same name and boot id. */
+/**
+ * Describes where this process runs. The digest `machine` includes the network addresses, because clones of a virtual
+ * machine have the same host name and boot id.
+ */
 function placeOfThisProcess(clock: Clock): Place {
   const host = hostname()
   const machine = digest(JSON.stringify([host, pidNamespace(), addresses()]))

@@ -1,12 +1,23 @@
 /**
- * The exchange with the log in the database, one round at a time. A round appends the commands that have accumulated as one
- * entry, returns the entries that this process lacks, and is the barrier of all reads that began before it was sent.
+ * Sends a process's writes to the log in PostgreSQL, and fetches the entries of all processes from it. This happens in
+ * "rounds", one at a time. A round appends the commands that have accumulated, if any, as one entry. Its answer
+ * contains the entries that this process lacks. It also serves as the "barrier" for consistent reads that began before
+ * it was sent: it tells them up to which index the process must apply the log. `PostgresNode` (node.ts) calls `advance`
+ * in every "turn", which is one run of its main loop.
  *
- * An entry has a unique origin, and the database appends an origin once. So after a lost answer the entry is sent again
- * until its row arrives, and only then the next one: outcomes are exact, and the writes of a process keep their order.
+ * An answer can get lost, and the process then does not know whether its entry was appended. So each entry has a unique
+ * id, its "origin", and the database appends an origin only once. The process resends the entry until it receives the
+ * entry's row, and only then sends the next entry. So the process learns the outcome, and its writes keep their order.
  *
- * A read-only server may have a full disk, or be the old primary after a switchover. Only a new connection shows whether the
- * URL still leads to it, so its answer counts only if the round has begun by connecting.
+ * After an append, a process sends the others a "hint": a notification with the new index, which makes them start a
+ * round. Hints can get lost, so idle processes also poll.
+ *
+ * Three kinds of answer need special care:
+ * - `compacted`: the entries that this process lacks have been deleted. The process loads a snapshot instead.
+ * - `forked`: the database has lost entries that this process has received, as in a failover. The node stops.
+ * - The server is read-only. Its disk may be full, or it may be a former primary whose log is out of date. Only a new
+ *   connection shows whether the URL still leads to that server. So its answer counts only if the round began by
+ *   opening a new connection.
  */
 import { Backoff } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -21,19 +32,26 @@ import type { PostgresNode } from './node.ts'
 
 /** Delays between attempts while the database fails. */
 const RETRY = { firstMs: 50, maxMs: 1000 } as const
-/** Least time between two hints from this process, and more for each process that has to receive them. */
+/**
+ * The least time between two hints from this process: `perProcessMs` for each process of the store, and at least
+ * `leastMs`. With 50 processes, that is 100 ms.
+ */
 const HINT = { leastMs: 20, perProcessMs: 2 } as const
-/** Least time between two rounds that reconnect, and more for each process that does the same. */
+/** The least time between two rounds that reconnect to a read-only server. See `#reconnectGapMs`. */
 const RECONNECT = { leastMs: 50, perProcessMs: 10 } as const
-/** The ticker keeps the process alive while a caller waits. */
+/** Rounds do not keep the process alive. The node's timer does that, as long as a caller waits. */
 const IN_BACKGROUND = { background: true } as const
 const RECONNECTING = { ...IN_BACKGROUND, reconnect: true } as const
 const NO_COMMANDS = new Uint8Array(0)
 
-/** Times between the rounds of an idle process, which are most of what an idle fleet costs the server. */
+/** The intervals between the rounds of an idle process. These polls are most of the load that idle processes cause. */
 export interface Polling {
+  /** The interval when hints cannot arrive, as behind a connection pooler. */
   readonly pollMs: number
-  /** While hints arrive, a poll only confirms the contact, and finds entries whose hint was lost. */
+  /**
+   * The interval when hints arrive, or the server is read-only. With hints, a poll only confirms that the database
+   * answers, and finds entries whose hint was lost.
+   */
   readonly listeningMs: number
 }
 
@@ -42,16 +60,16 @@ interface PendingEntry {
   readonly taken: TakenBatches
   readonly origin: string
   readonly takenAtMs: number
-  /** An earlier attempt may have appended it, or still may. */
+  /** An earlier attempt may have appended the entry, or may still do so. */
   isInDoubt: boolean
-  /** An append has answered that it is on the disk and the synchronous standbys. */
+  /** An append has confirmed that the entry is on the server's disk, and on its synchronous standbys (replicas). */
   isDurable: boolean
 }
 
 export class Rounds {
   /** The last entry that has been received. */
   position: Position
-  /** The last entry that the database is known to have. */
+  /** The index of the last entry that the database is known to have. It is never below `position.index`. */
   headIndex: number
   /** The last answer came from a read-only server. */
   isReadOnly = false
@@ -61,21 +79,23 @@ export class Rounds {
   readonly #polling: Polling
   readonly #originPrefix: string
   #originCount = 0
+  /** While this is set, no further commands are taken for sending. That keeps this process's writes in order. */
   #pending: PendingEntry | undefined
   #isRunning = false
   /** The last answer was that the entries after `position` have been compacted. */
   #needsSnapshot = false
   #isRequested = true
+  /** The highest index that a hint has named since the last round was sent. */
   #hintedIndex = 0
   #sentAtMs = -Infinity
-  /** When the last round was sent that returned all entries. */
+  /** When this process was last known to have all entries: the time at which the round that showed it was sent. */
   #currentAtMs = -Infinity
-  /** The database's cluster time in the last answer, and when that arrived. */
+  /** The cluster time (the store's clock, which the server keeps) in the last answer, and when that answer arrived. */
   #stamp = { clusterTime: 0, atMs: Infinity }
-  /** Appends have a backoff of their own, because a database that refuses them may still serve reads. */
+  /** Reads and appends back off separately, because a database that refuses appends may still serve reads. */
   readonly #reads = { backoff: new Backoff(RETRY.firstMs, RETRY.maxMs), notBeforeMs: -Infinity }
   readonly #appends = { backoff: new Backoff(RETRY.firstMs, RETRY.maxMs), notBeforeMs: -Infinity }
-  /** The last entry of this process that the others have had no hint of; 0 if there is none. */
+  /** The index of this process's last entry, if no hint has been sent for it yet. Otherwise 0. */
   #unannouncedIndex = 0
   #announceAtMs = -Infinity
   #reconnectAtMs = -Infinity
@@ -94,23 +114,23 @@ export class Rounds {
     })
   }
 
-  /** Cluster time as of the last answer: no later entry has an earlier one, unless the server's clock is set back. */
+  /** The cluster time of the last answer. No later entry has an earlier time, unless the server's clock is set back. */
   get confirmedTime(): number {
     return this.#stamp.clusterTime
   }
 
-  /** Estimates the cluster time, too early by the way of one answer. */
+  /** Estimates the current cluster time. The estimate is behind by the time that the last answer took to arrive. */
   clusterTimeNow(): number {
     const { clusterTime, atMs } = this.#stamp
     return clusterTime + Math.max(0, this.#node.nowMs() - atMs)
   }
 
-  /** Since this process was last known to have all entries, in ms. */
+  /** The ms that have passed since this process was last known to have all entries. */
   get contactMs(): number {
     return this.#node.nowMs() - this.#currentAtMs
   }
 
-  /** Monotonic time at which a turn is needed, if that should not wait for the next regular tick. */
+  /** The monotonic time at which the next hint is to be sent, so that the node runs a turn then. Infinity if none. */
   get dueMs(): number {
     return this.#unannouncedIndex === 0 ? Infinity : this.#announceAtMs
   }
@@ -119,13 +139,20 @@ export class Rounds {
     return this.position.index < this.headIndex
   }
 
-  /** Never so long that an idle process loses contact. */
+  /**
+   * The pause between two rounds that reconnect. It grows with the number of processes, because all of them reconnect.
+   * Its growth ends at the polling interval, so that an idle process does not seem to have lost contact.
+   */
   get #reconnectGapMs(): number {
     const sharedMs = RECONNECT.perProcessMs * this.#node.processes.members.length
     return Math.max(RECONNECT.leastMs, Math.min(sharedMs, this.#polling.listeningMs))
   }
 
-  /** Called at every tick. While a restore is applied, no process fetches entries, and none lags. */
+  /**
+   * Tells the node's `lag` how far this process is behind the database. Called at every tick of the node's timer.
+   * Unfetched entries do not count while the applier is busy. During the restore of a backup, for example, no process
+   * fetches entries, and that is not a lag.
+   */
   measureLag(): void {
     const { lag, applier } = this.#node
     const { index } = this.position
@@ -159,7 +186,7 @@ export class Rounds {
     )
   }
 
-  /** Tells the other processes of this one's new entries. They also poll, so a hint may be lost. */
+  /** Sends a hint of this process's last entry, unless that has been done. The others also poll, so it may be lost. */
   announce(): void {
     if (this.#unannouncedIndex === 0) return
     const gapMs = Math.max(HINT.leastMs, HINT.perProcessMs * this.#node.processes.members.length)
@@ -168,7 +195,11 @@ export class Rounds {
     this.#unannouncedIndex = 0
   }
 
-  /** Commands are taken only while the database answers: until then their callers can be told `not-applied`. */
+  /**
+   * Returns the entry for the next round: the pending entry, or a new one from the waiting commands. Returns undefined
+   * if the round should not append. Commands are taken only while the database answers. As long as a command has not
+   * been taken, its caller can be told for certain that it was `not-applied`.
+   */
   #entryToSend(nowMs: number): PendingEntry | undefined {
     const { proposals, database, availability } = this.#node
     const isPossible = database.isConnected && !availability.hasFailed && !this.#isBehind
@@ -189,7 +220,7 @@ export class Rounds {
     return nowMs - this.#sentAtMs >= (database.isListening || this.isReadOnly ? listeningMs : pollMs)
   }
 
-  /** Rejects with an error that must stop the node. */
+  /** Runs one round, which appends `entry` if there is one. Rejects only with an error that must stop the node. */
   async #run(entry: PendingEntry | undefined, sentAtMs: number): Promise<void> {
     const node = this.#node
     const reads = node.reader.takeUnconfirmed()
@@ -210,6 +241,8 @@ export class Rounds {
     }
     if (node.isStopped) return
     this.isReadOnly = round.isReadOnly
+    // Do not trust a read-only server over an old connection: request a round that reconnects. If the server lacks this
+    // process's last entry even then, count the round as failed.
     if (round.isReadOnly && (!reconnects || round.status === 'forked')) {
       node.reader.putBack(reads)
       return reconnects ? this.#failed(outdatedError(this.position)) : this.request()
@@ -237,8 +270,9 @@ export class Rounds {
   }
 
   /**
-   * If all callers have given up, the origin is sent without their commands. Then these are in the log already or never
-   * will be, and an entry that the database always refuses does not block the later ones.
+   * Sends the entry. If an entry must be resent, but all of its callers have given up, its origin is sent without the
+   * commands. Once that has succeeded, the commands are either in the log already, or never will be. This way, an entry
+   * that the database always refuses does not block the later entries.
    */
   #append({ taken, origin, isInDoubt }: PendingEntry): Promise<Round> {
     const isAbandoned = isInDoubt && !this.#node.proposals.isAwaited(taken)
@@ -247,8 +281,10 @@ export class Rounds {
   }
 
   /**
-   * A commit whose wait for the standby was canceled is visible, and a failover can still lose it. So while a caller waits
-   * for the pending entry, the log ends before its row until a resend has waited for the standby.
+   * Returns the rows that may be applied now. It holds back the pending entry's row, and all later rows, while a caller
+   * waits for that entry and no append has confirmed it as durable. The reason is that PostgreSQL shows a commit even
+   * if its wait for the standby was canceled, and a failover can still lose such a commit. Resending the entry waits
+   * for the standby again.
    */
   #receivable(rows: readonly LogRow[]): readonly LogRow[] {
     const entry = this.#pending
@@ -263,12 +299,14 @@ export class Rounds {
     if (epoch !== this.position.epoch) this.#node.serverChanged()
     this.position = { index, origin, epoch }
     this.#seen.received(this.position)
-    // Not by the index in the answer: a database that loses the entry may put another one there.
+    // Recognize the pending entry by its origin, not by the index that the append has answered. A database that loses
+    // the entry may put another entry at that index.
     if (origin === this.#pending?.origin) this.#placed(this.#pending, row)
     this.#seen.applied(this.#node.machine)
     this.#node.applier.add(entry, this.#currentAtMs)
   }
 
+  /** The pending entry's row has arrived. Tells the waiting commands their index, and makes a hint due. */
   #placed({ taken, takenAtMs }: PendingEntry, { index, data }: LogRow): void {
     const { proposals, appendEvent, commitEvent } = this.#node
     const ids = [{ index, term: TERM }]
@@ -282,7 +320,12 @@ export class Rounds {
     if (commitEvent.isWanted) commitEvent.emit({ index, term: TERM, ...facts })
   }
 
-  /** @throws the error, unless another attempt may succeed. */
+  /**
+   * Handles a failed round: delays the next attempt, and notes whether the entry may have reached the server. If no
+   * attempt can have reached it, the entry's commands go back into the queue.
+   *
+   * @throws the error, unless another attempt may succeed.
+   */
   #failed(error: unknown, entry?: PendingEntry): void {
     const node = this.#node
     if (node.isStopped) return
@@ -300,7 +343,10 @@ export class Rounds {
     this.#pending = undefined
   }
 
-  /** Throws the error that stops the node. If the database fails first, the next round leads here again. */
+  /**
+   * Handles the answer `forked`. Makes sure that the lost revisions are not used again, and then throws the error that
+   * stops the node. If the database fails before that, the next round gets the same answer and tries again.
+   */
   async #forked(): Promise<void> {
     this.#seen.applied(this.#node.machine)
     const loss = await this.#seen.settleLoss(this.position).catch((error: unknown) => this.#failed(error))
@@ -312,14 +358,15 @@ export class Rounds {
     const node = this.#node
     const entry = this.#pending
     if (entry !== undefined && !entry.isInDoubt) this.#requeue(entry)
-    // Its row may be among the deleted ones, so sending it again could apply it twice.
+    // The entry may be among the deleted rows, where the database no longer finds its origin. Resending it could then
+    // apply it twice, so its callers are told that the outcome is unknown.
     else if (entry !== undefined) node.proposals.failUnknown(entry.taken, skippedBySnapshot)
     this.#pending = undefined
     this.#isRequested = true
     const loaded = await node.sharedSnapshots
       .load(this.position)
       .catch((error: unknown) => this.#failed(error))
-    // The next round tells what the present server has.
+    // The load has failed, or has reached another server after a failover. The next round shows what to do.
     if (loaded === undefined || node.isStopped) return
     this.#needsSnapshot = false
     this.position = loaded.position
@@ -330,6 +377,9 @@ export class Rounds {
   }
 }
 
-/** Not a fork: the primary may still have the entry. */
+/**
+ * The error for a read-only server that lacks this process's last entry. The node does not treat that as `forked`,
+ * because the primary may still have the entry.
+ */
 const outdatedError = ({ index }: Position): ConcordError =>
   new ConcordError('STORAGE_FAILED', `the server is read-only and lacks entry ${index}, expected the primary`)

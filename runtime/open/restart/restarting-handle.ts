@@ -1,6 +1,17 @@
 /**
- * What `open` returns for a node in this thread that can start again. It offers all that the node does, and passes each call to the
- * current node. What the application holds belongs to the handle: stores of `with`, listeners, and the methods of plugins.
+ * Keeps the application's `db` usable when the node behind it fails and is replaced. A node is one running instance of
+ * the store. Some failures are cured by opening a new node in the same thread: PostgreSQL has lost log entries in a
+ * failover, the node was removed from its cluster while it was away, or its cluster has ended. The last two apply when
+ * a plugin manages the cluster's members.
+ *
+ * If the config allows such a restart, `open` returns a "handle" instead of the node itself. The handle has the methods
+ * of a node, and passes each call to the current node. During a restart, calls wait in a bounded queue, and run when
+ * the next node is there. `Restarter` (restarter.ts) does the closing and opening. Its `obstacle` is the error that
+ * explains why no node takes calls, and is set only during a restart. Its `result` is set once no node will take calls
+ * again.
+ *
+ * Things that the application keeps must outlive a node, so they belong to the handle: the stores that `db.with()`
+ * returns, event listeners, and the methods that plugins add to `db`.
  */
 import { firstBatchMs } from '../../../core/base/first-batch.ts'
 import type { LocalReads, Store, StoreDefaults } from '../../../core/api/store.ts'
@@ -54,7 +65,10 @@ const MAX_WAITING = 65_536
 /** A node, or the handle of one that can start again. */
 export type NodeHandle = Concord & Pick<OpenNode, typeof CONTROL>
 
-/** Opens a node in this thread. Only one that can start again gets a handle, which costs each call a promise. */
+/**
+ * Opens a node in this thread. The node is wrapped in a handle only if the config allows restarts, because the handle
+ * costs an extra promise for each call.
+ */
 export async function openNode(
   config: ResolvedConfig,
   act: StartAct,
@@ -69,9 +83,13 @@ class RestartingHandleState {
   readonly restarter: Restarter
   readonly methods: MethodRunner
   readonly waiting: WaitingCalls
-  /** The stores of the current node. Not fields of the derived stores, because an unused one would keep its node in memory. */
+  /**
+   * For each store that `with` has derived from the handle, the matching store of the current node. The map is replaced
+   * when the node changes. If each derived store had a field for this instead, a derived store that is no longer called
+   * would keep a stopped node in memory.
+   */
   stores = new WeakMap<RestartingStore, Kv>()
-  /** The failures after which another node was to follow. */
+  /** The errors that have begun a restart. `rethrow` uses them to recognize a call that a restart has interrupted. */
   readonly #causes = new WeakSet<object>()
 
   constructor(restarter: Restarter) {
@@ -98,6 +116,7 @@ class RestartingHandleState {
     this.#changed()
   }
 
+  /** Follows the restarter's state. When a restart is over, successful or not, this releases the waiting calls. */
   #changed(): void {
     const { obstacle, result } = this.restarter
     this.stores = new WeakMap()
@@ -109,10 +128,15 @@ class RestartingHandleState {
     this.waiting.release()
   }
 
-  /** `STOPPED` tells a caller to give up, which is wrong if another node follows, and misleading if that one could not start. */
+  /**
+   * Rethrows the error of a call, but replaces a `STOPPED` that comes from a restart. `STOPPED` tells the caller to
+   * give up, which is wrong while another node follows. The caller gets `NOT_READY` instead, or `CONNECTION_LOST` if
+   * the call may have taken effect. If no node follows after all, a call that had no effect gets a new `STOPPED` with
+   * the final reason: `close` was called, or a later node has failed or could not start.
+   */
   readonly rethrow = (error: unknown): never => {
     if (!isStopped(error)) throw error
-    // An operation of a plugin wraps the error of the call that it has made.
+    // Find the node's failure. A plugin's operation wraps the error of its store call in a second `STOPPED`.
     const cause = (isStopped(error.cause) ? error.cause : error).cause as Error
     if (!this.#causes.has(cause)) throw error
     const { result } = this.restarter
@@ -125,6 +149,7 @@ class RestartingHandleState {
 const isStopped = (error: unknown): error is ConcordError =>
   ConcordError.is(error) && error.code === 'STOPPED'
 
+/** A store that passes each call to the current node. It is the handle's base class, and what `with` returns. */
 class RestartingStore extends StoreMethods {
   readonly #common: RestartingHandleState
   readonly #restarter: Restarter
@@ -139,7 +164,7 @@ class RestartingStore extends StoreMethods {
     this.#defaults = defaults
   }
 
-  /** On the current node. While the next one starts, on the stopped one. */
+  /** The current node's store with this store's defaults. During a restart, it is still the stopped node's store. */
   get #store(): Kv {
     const { node } = this.#restarter
     if (this.#defaults === NO_DEFAULTS) return node
@@ -153,6 +178,7 @@ class RestartingStore extends StoreMethods {
     return this.#restarter.obstacle !== undefined
   }
 
+  /** The store that takes calls during a restart. It queues each call, and later repeats the call on this store. */
   get #later(): DeferredStore {
     const defaults = this.#defaults
     return (this.#deferred ??= new DeferredStore({
@@ -192,7 +218,10 @@ class RestartingStore extends StoreMethods {
     return this.#read(this.#store.getEntry<T>(key, options), options)
   }
 
-  /** A read from memory has ended already, and would be slowed noticeably by another promise. */
+  /**
+   * Adds `rethrow` to a read, unless the read was answered from memory and has therefore succeeded or failed already.
+   * The extra promise would slow such a read noticeably.
+   */
   #read<R>(result: Promise<R>, options: ReadOptions | undefined): Promise<R> {
     const consistency =
       options?.consistency ?? this.#defaults.consistency ?? this.#restarter.config.reads.consistency
@@ -222,7 +251,11 @@ class RestartingStore extends StoreMethods {
     return relayedEntries(open, this.#common.rethrow)
   }
 
-  /** A stream ends with its node, and with that node's reason: it must not continue in another history. A rejoin keeps the history. */
+  /**
+   * Calls an operation of a plugin. A stream, such as a watch, normally ends with its node's error, because the next
+   * node may have a different history of writes. The exception is a node that was removed from its cluster and joins it
+   * again. The history is then the same, so `continuedStream` resumes a resumable stream on the next node.
+   */
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
     const result = this.#invokePlugin(name, method, given)
     if (!method.isStream || this.#restarter.config.membershipPlugin === undefined) return result
@@ -261,6 +294,7 @@ class RestartingStore extends StoreMethods {
   }
 }
 
+/** The `db` of the application: a store, plus the methods that concern the node itself, such as `close`. */
 class RestartingHandle extends RestartingStore implements NodeHandle {
   readonly #common: RestartingHandleState
   readonly #services = new Map<unknown, object>()
@@ -286,7 +320,8 @@ class RestartingHandle extends RestartingStore implements NodeHandle {
       try {
         return await restarter.node.ready(copy)
       } catch (error) {
-        // A node that returns with its disk learns of its removal, or of the end of its cluster, just after `open`, while the application waits here.
+        // A node that starts from its old data directory may learn just after `open` that it was removed, or that its
+        // cluster has ended. The application is then waiting here. In that case, go on to wait for the next node.
         if (!isStopped(error) || !needsNewIncarnation(restarter.obstacle)) return rethrow(error)
       }
     }
@@ -295,7 +330,11 @@ class RestartingHandle extends RestartingStore implements NodeHandle {
     return waiting.add(call, undefined, () => this.ready({ ...copy, timeoutMs: leftMs() }))
   }
 
-  /** The service of a plugin of the application keeps its identity: that plugin knows of each `setup`. */
+  /**
+   * Returns a plugin's service, the object that the plugin offers to the application. A built-in plugin's service is
+   * wrapped in a proxy that follows restarts. The service of a plugin from the config's `use` is returned as it is, so
+   * that it keeps its identity. That plugin's `setup` runs for each node, so the plugin knows of restarts itself.
+   */
   plugin<R extends PluginName | Plugin>(ref: R): ServiceOf<R> {
     const { restarter } = this.#common
     const service = restarter.node.plugin(ref)
@@ -318,7 +357,10 @@ class RestartingHandle extends RestartingStore implements NodeHandle {
   }
 }
 
-/** The service of the current node, also for a caller that keeps it, or one of its functions. */
+/**
+ * Returns a proxy that forwards to the service of the plugin `name` on the current node. A caller can keep the proxy,
+ * or a function taken from it, across restarts.
+ */
 function followService({ restarter, rethrow }: RestartingHandleState, name: string): object {
   const service = (): Record<PropertyKey, unknown> => restarter.node.plugin(name as never)
   const functions = new Map<PropertyKey, unknown>()
