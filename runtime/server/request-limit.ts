@@ -19,9 +19,9 @@ export class RequestLimit {
     this.#max = max
   }
 
-  /** @param own the requests that the client has in flight. */
-  isFullFor(own: number): boolean {
-    return this.#inFlight >= (own < BUSY_REQUESTS ? this.#max : this.#max / 2)
+  /** @param running the requests that the client has in flight. */
+  isFullFor(running: number): boolean {
+    return this.#inFlight >= (running < BUSY_REQUESTS ? this.#max : this.#max / 2)
   }
 
   begin(): void {
@@ -35,9 +35,9 @@ export class RequestLimit {
     if (this.#busyWaiting.size > 0) this.#wake(this.#busyWaiting, BUSY_REQUESTS)
   }
 
-  /** Calls `onCapacity` when there may be capacity for a client with `own` requests in flight. */
-  await(onCapacity: () => void, own: number): void {
-    const waiting = own < BUSY_REQUESTS ? this.#waiting : this.#busyWaiting
+  /** Calls `onCapacity` when there may be capacity for a client with `running` requests in flight. */
+  await(onCapacity: () => void, running: number): void {
+    const waiting = running < BUSY_REQUESTS ? this.#waiting : this.#busyWaiting
     waiting.add(onCapacity)
   }
 
@@ -46,9 +46,9 @@ export class RequestLimit {
     this.#busyWaiting.delete(onCapacity)
   }
 
-  #wake(waiting: Set<() => void>, own: number): void {
+  #wake(waiting: Set<() => void>, running: number): void {
     for (const onCapacity of waiting) {
-      if (this.isFullFor(own)) return
+      if (this.isFullFor(running)) return
       waiting.delete(onCapacity)
       onCapacity()
     }
