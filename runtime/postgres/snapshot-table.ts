@@ -1,11 +1,17 @@
 /**
- * The SQL for snapshots, and for the compaction of the log behind them (docs/internals/postgres-format.md).
+ * The SQL for the snapshots of a store on PostgreSQL. All processes of such a store replay one log, which is a table. A
+ * snapshot is a copy of the state at one entry of the log. A new process starts from the snapshot, so older entries can
+ * be deleted ("compaction"). snapshot-writer.ts and shared-snapshots.ts use this class, and
+ * docs/internals/postgres-format.md describes the tables. In the SQL, `s` is the name of the schema.
  *
- * A snapshot is a row and its parts. While it is written, the row is a lease that keeps other processes from taking one
- * too. Each method is safe beside the same method of another process, and after its own failure.
+ * A snapshot is one row in `snapshots`, and its bytes are split into compressed "parts". While the snapshot is written,
+ * its row acts as a "lease": it keeps other processes from taking a snapshot too, and it expires unless the writer
+ * renews it. A process that reads a complete snapshot can "pin" it, which delays its deletion. Each method may run
+ * while another process runs the same method, and may be called again after it has failed.
  *
- * Any two statements may reach two servers, without an error between them: a pooler keeps the connection through a failover,
- * and the new server may lack the latest commits. So each statement checks what it relies on itself.
+ * Two consecutive statements may reach different servers, without an error between them, because a connection pooler
+ * keeps the connection open through a failover. The new server may lack the latest commits, and so have another
+ * "history" of the log. So each statement checks the facts that it relies on, instead of trusting an earlier statement.
  */
 import { promisify } from 'node:util'
 import * as zlib from 'node:zlib'
@@ -13,23 +19,30 @@ import { ConcordError, messageOf } from '../../core/errors.ts'
 import type { Database } from './connection/database.ts'
 import { type Position, START } from './log-table.ts'
 
-/** A snapshot whose writer or pinning reader has been silent for this long is given up. */
+/** When a lease or a pin expires, unless it is renewed. */
 const HELD_UNTIL = `clock_timestamp() + interval '30 seconds'`
 /**
- * A condition that lets its statement commit at once. While a synchronous standby is away, a commit that waits for it would
- * keep its session and its locks, and each new attempt one more. A server that loses such a commit loses all that it made
- * later, so it never keeps a deletion without the snapshot that the deletion has seen.
+ * An SQL condition that is always true. Its side effect is that the statement commits without waiting for the disk or
+ * for a standby server. Otherwise, while a synchronous standby is unreachable, the commit would hang and keep its
+ * session and its locks, and each new attempt would take one more session.
+ *
+ * Such a commit can be lost. That is safe, because a server that loses a commit also loses all later commits. So it
+ * cannot lose a snapshot, and yet keep a deletion that relied on that snapshot.
  */
 export const WITHOUT_WAITING = `set_config('synchronous_commit', 'off', true) = 'off'`
-/** The same, but the commit waits for the server's own disk. */
+/** Like `WITHOUT_WAITING`, but the commit waits for the server's own disk. */
 const ON_DISK = `set_config('synchronous_commit', 'local', true) = 'local'`
-/** What a row costs beside its data. */
+/** An estimate of the space that a row takes in addition to its data. */
 export const ROW_OVERHEAD_BYTES = 100
-/** Rows of the log that one statement deletes. */
+/** The most rows of the log that one statement deletes. */
 const DELETED_ROWS = 10_000
-/** For statements whose duration depends on the size of the tables. */
+/** Query options with a long timeout, for statements whose duration depends on the size of the tables. */
 export const SLOW = { timeoutMs: 120_000 }
 
+/**
+ * Returns the SQL that creates the tables. `changes` holds the change log (the record of past changes of keys) in
+ * "blocks", each of which covers a range of revisions. The blocks are saved together with a snapshot.
+ */
 export const snapshotTables = (s: string): string => `
   create table ${s}.snapshots (
     id text primary key,
@@ -72,19 +85,20 @@ export interface StoredSnapshot extends Position {
 }
 
 export interface SnapshotOverview {
-  /** Null if there is none. */
+  /** The newest complete snapshot, or null if there is none. */
   readonly newest: StoredSnapshot | null
-  /** A process holds the lease. */
+  /** Whether some process holds the lease, and so is taking a snapshot. */
   readonly isBeingTaken: boolean
-  /** The log has the entries after this one. */
+  /** The index of the oldest row of the log. All entries after it can still be read. */
   readonly baseIndex: number
-  /** The position that the caller has named, if any, is one of this server's history. */
+  /** Whether the `position` that was passed to `overview` belongs to this server's history. */
   readonly hasPosition: boolean
 }
 
 /**
- * A condition: the entry at an index, in an epoch, belongs to the history of the store `$1` on this server. Unlike its row in
- * the log, this outlasts a compaction.
+ * Returns an SQL condition: the entry with this index and epoch belongs to the history of the store `$1` on this
+ * server. An epoch is a number that rises when the server restarts or is replaced. The condition looks in the table
+ * `epochs`, so it works even after a compaction has deleted the entry's row.
  */
 export const isInHistory = (s: string, index: string, epoch: string): string => `(
   ${epoch} = (select max(epoch) from ${s}.epochs where store = $1 and idx <= ${index})
@@ -131,9 +145,10 @@ export class SnapshotTable {
   // ------------------------------------------------------------------------------------------ reading
 
   /**
-   * Undefined if a newer snapshot has replaced this one, or a failover has lost it.
+   * Reads one part of a snapshot, and decompresses it. Returns undefined if the snapshot is gone, because a newer one
+   * has replaced it or a failover has lost it.
    *
-   * @throws `CORRUPTED`
+   * @throws `CORRUPTED` - the part is missing or damaged.
    */
   async readPart({ id, index }: StoredSnapshot, part: number): Promise<Buffer | undefined> {
     const { schema: s } = this.#db
@@ -148,7 +163,7 @@ export class SnapshotTable {
     return decompress(row.data, where)
   }
 
-  /** Keeps a complete snapshot and the log after it for a while, even if a newer one is taken. */
+  /** Protects a complete snapshot and the log after it from deletion for 30 s, even if a newer snapshot is taken. */
   async pin({ id }: StoredSnapshot): Promise<void> {
     await this.#db.query(
       `update ${this.#db.schema}.snapshots set held_until = ${HELD_UNTIL} where id = $1 and ${WITHOUT_WAITING}`,
@@ -183,7 +198,7 @@ export class SnapshotTable {
     return (await this.#db.query(renewal(this.#db.schema), [id])).length > 0
   }
 
-  /** Also renews the lease. False if it has been lost. */
+  /** Compresses and stores one part, and renews the lease. Returns false if the lease has been lost. */
   async addPart(id: string, part: number, bytes: Uint8Array): Promise<boolean> {
     const { schema: s } = this.#db
     const data = await compress(bytes)
@@ -195,11 +210,12 @@ export class SnapshotTable {
   }
 
   /**
-   * Makes the snapshot visible, and ends the lease. False if the lease, a part or a block of changes has been lost, or if
-   * the log lacks `seen`: the state then belongs to a history that a failover has replaced.
+   * Makes the snapshot visible to readers, and ends the lease. Returns false if the lease, a part or a block of changes
+   * has been lost. Also returns false if the log lacks the snapshot's entry or the entry `seen`. Without `seen`, the
+   * snapshot may hold the state of a history that a failover has replaced.
    *
-   * @param seen the entry of the snapshot, or a later one.
-   * @param blocks the revisions of the blocks of changes that were added for it.
+   * @param seen an entry that this process has received: the entry of the snapshot, or a later one.
+   * @param blocks the revisions of the blocks of changes that were saved for this snapshot.
    */
   async complete(
     snapshot: Omit<StoredSnapshot, 'origin' | 'epoch'>,
@@ -245,7 +261,10 @@ export class SnapshotTable {
     )
   }
 
-  /** Deletes the log up to `keepBytes` before the oldest snapshot. The row at the index of a snapshot always stays. */
+  /**
+   * Deletes old entries of the log. Keeps the entry of the oldest complete snapshot, about `keepBytes` of the entries
+   * before it, and all entries after it.
+   */
   async compactLog(keepBytes: number): Promise<void> {
     const { schema: s } = this.#db
     const [range] = await this.#db.query<{ first: number; kept: number }>(
@@ -258,7 +277,8 @@ export class SnapshotTable {
       SLOW,
     )
     if (range === undefined) return
-    // Oldest first, and without a lower bound: the log must not have a hole at any time.
+    // Delete in batches, oldest first. The statement has no lower bound, because the log must never have a hole, even
+    // if a failover has undone an earlier batch.
     for (let below = range.first; below < range.kept;) {
       below = Math.min(below + DELETED_ROWS, range.kept)
       await this.#db.query(
@@ -267,7 +287,8 @@ export class SnapshotTable {
         SLOW,
       )
     }
-    // Sessions that were ended while they waited for the lock have left these.
+    // A new entry waits in the table `inbox` while another process holds the lock for appending to the log. If its
+    // database session is ended during that wait, the row stays behind. Delete the old rows of this kind.
     await this.#db.query(
       `delete from ${s}.inbox
       where store = $1 and after_idx < (select min(idx) from ${s}.log where store = $1) and ${WITHOUT_WAITING}`,
@@ -281,7 +302,7 @@ export class SnapshotTable {
    */
   async vacuum(): Promise<void> {
     const { schema: s } = this.#db
-    // Truncating the file would lock the rounds out.
+    // Do not truncate the files of these tables. That takes a lock which would block all reads and writes of the log.
     await this.#db.query(
       `vacuum (skip_locked, truncate false) ${s}.log, ${s}.inbox, ${s}.snapshots`,
       [],
@@ -291,14 +312,17 @@ export class SnapshotTable {
   }
 }
 
-/** One zstd frame with a checksum. The server's own compression is many times slower, and its CPU is shared. */
+/**
+ * Compresses the bytes into one zstd frame with a checksum. PostgreSQL's own compression is many times slower, and
+ * would use the server's CPU, which all processes share.
+ */
 export function compress(bytes: Uint8Array): Promise<Buffer> {
   const { ZSTD_c_compressionLevel, ZSTD_c_checksumFlag } = zlib.constants
   const params = { [ZSTD_c_compressionLevel]: 1, [ZSTD_c_checksumFlag]: 1 }
   return promisify(zlib.zstdCompress)(bytes, { params, chunkSize: ZLIB_CHUNK_BYTES })
 }
 
-/** Each chunk of output takes a pass of the event loop. */
+/** The chunks of zlib's output are large, because each chunk takes a pass of the event loop. */
 const ZLIB_CHUNK_BYTES = 256 * 1024
 /** More than the largest block of changes. */
 const MAX_DECOMPRESSED_BYTES = 128 * 1024 * 1024

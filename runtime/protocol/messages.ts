@@ -1,6 +1,18 @@
 /**
- * The messages that both sides of a connection share: the hello, requests, errors, and entries and operations
- * with their values stored separately. No sockets here.
+ * Defines the messages between a client and a node, for both sides. A node is the part of Concord that holds the data.
+ * A client calls it from another process or thread. frames.ts turns the messages into bytes.
+ *
+ * A connection begins with one "hello" from each side, which says what that side supports. The client then sends
+ * requests, each with an id, and the node ends each request with an answer or a failure. The two sides may run
+ * different versions of Concord, which is why many fields are optional.
+ *
+ * A message has a "head", an object with the fields of the protocol, and a list of "values", which are the user's data.
+ * Each value is encoded separately ("set aside"), and the head refers to it by its index. For example, an entry with
+ * the value 'Ada' travels as `{ key, value: 0, … }` in the head, with the values `['Ada']`.
+ *
+ * An "operation" is a method that a plugin adds to the store (but a `TxnOperation` is one step of a transaction). A
+ * long result, or a stream such as a watch, stays on the node as an "iterator". The client reads its items, the
+ * "records", in "pages", with the request `next`.
  */
 import { stoppedByNode } from '../../core/base/temporary-errors.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
@@ -15,27 +27,30 @@ export interface ClientHello {
   readonly protocols: readonly number[]
   /** The version of its package. */
   readonly version: string
-  /** It can tell a `Buffer` from another `Uint8Array`. Absent: it is of a version that cannot. COMPAT(wire, b806cff) */
+  /**
+   * Whether the client's encoding tells a `Buffer` from another `Uint8Array`. Absent in versions that cannot.
+   * COMPAT(wire, b806cff)
+   */
   readonly buffers?: boolean | undefined
   /**
-   * It decodes records (frames.ts), in pages up to the node's `recordBytes`. Absent: it is of a version that does not.
-   * COMPAT(wire, 1d2f6fa6)
+   * Whether the client decodes the record format of frames.ts, which may exceed the size limits of a value. It then
+   * accepts pages up to the node's `recordBytes`. Absent in versions that do not. COMPAT(wire, 1d2f6fa6)
    */
   readonly records?: boolean | undefined
 }
 
 /** The cluster of a node. Nodes of earlier versions send only `clusterId`. COMPAT(wire, e996b295) */
 export interface NodeCluster {
-  /** Absent until it belongs to a cluster. */
+  /** Absent until the node belongs to a cluster. */
   readonly clusterId?: string | undefined
-  /** The node serves no calls yet, and cannot tell whether its cluster begins with a backup. */
+  /** True while the node serves no calls yet, and does not know whether its cluster was created from a backup. */
   readonly awaitsState?: boolean | undefined
-  /** Present if the cluster has restored a backup at its founding. */
+  /** Present if the cluster was created from a backup. */
   readonly restoredFrom?: RestoredFrom | undefined
 }
 
 interface RestoredFrom {
-  /** Ids of the cluster that made the backup, and of those that it had continued. */
+  /** The id of the cluster that made the backup, and the ids of the clusters from which that cluster was restored. */
   readonly clusters: readonly string[]
   /** Time of the restore, in ms since 1970 UTC. */
   readonly atMs: number
@@ -58,7 +73,7 @@ export interface NodeHello extends NodeCluster {
   /** From the node's config: deadline and consistency of calls that do not set them. */
   readonly timeoutMs: number
   readonly consistency: Consistency
-  /** Options of calls that plugins declare: option -> plugin. */
+  /** The options that plugins add to calls. Maps the name of each option to its plugin. */
   readonly callOptions: Readonly<Record<string, string>>
   /**
    * The operations that plugins add to the store on that node, by name. Absent on nodes of versions without
@@ -66,24 +81,32 @@ export interface NodeHello extends NodeCluster {
    */
   readonly operations?: Readonly<Record<string, OfferedOperation>> | undefined
   /**
-   * The `methods` of the plugins that are on there: method -> plugin. Absent on nodes of versions without them.
-   * COMPAT(wire, 1d2f6fa6)
+   * The `methods` that the node's enabled plugins declare. Maps the name of each method to its plugin. Absent on nodes
+   * of versions without them. COMPAT(wire, 1d2f6fa6)
    */
   readonly methods?: Readonly<Record<string, string>> | undefined
-  /** Plugins that are off on that node, for the error about an option of theirs. */
+  /**
+   * The plugins that are off on the node. If a call uses one of their options, the client's error can name the plugin.
+   */
   readonly offPlugins?: OffPlugins | undefined
   /**
-   * Transactions of clients use the locks of that node (`ClientTransaction`); absent on nodes of versions without this.
-   * COMPAT(wire, b806cff)
+   * Whether the node lets the transactions of clients take its locks on keys (see `ClientTransaction`). Absent on nodes
+   * of versions without this. COMPAT(wire, b806cff)
    */
   readonly turns?: boolean | undefined
-  /** The node knows `written` of `ClientTransaction`. Without this, only reads take locks. COMPAT(wire, 610fec7c) */
+  /**
+   * Whether the node knows the field `written` of `ClientTransaction`, so that a commit can take locks. Otherwise only
+   * reads take locks. COMPAT(wire, 610fec7c)
+   */
   readonly locksAtCommit?: boolean | undefined
-  /** The node checks all guards of a write. Absent on nodes of versions that would check only one. COMPAT(wire, a02cb9ec) */
+  /**
+   * Whether the node checks all guards of a write. A guard is a condition for the write, such as that a lock is still
+   * held. Absent on nodes of versions that would check only one. COMPAT(wire, a02cb9ec)
+   */
   readonly combinesGuards?: boolean | undefined
   /**
-   * The largest credit that a request `next` can have. Absent on nodes of versions that do not push pages.
-   * COMPAT(wire, a02cb9ec)
+   * The largest credit that a request `next` can have (see `CREDIT_BYTES`). Absent on nodes of versions that send only
+   * one page for each request. COMPAT(wire, a02cb9ec)
    */
   readonly creditBytes?: number | undefined
   /** As in `ClientHello`. */
@@ -101,19 +124,25 @@ export interface NodeProgress {
   readonly contactMs: number
 }
 
-/** The method that the user has called, when a `txn` reads for its condition: `for` in the head. */
+/**
+ * The field `for` in the head of a `txn` request. To evaluate the condition of a `putIf` or `deleteIf`, a client reads
+ * the key with a `txn`. This field lets the node report that read under the method that the user has called.
+ */
 export type ReadsFor = 'putIf' | 'deleteIf'
 
-/** Which transaction of the client a request belongs to: `turn` in the head of `txn` and `commitJudged`. */
+/**
+ * Tells the node which of the client's transactions a request belongs to, so that the node can lock keys for it. This
+ * is the field `turn` in the head of the requests `txn` and `commitJudged` (the write of a `putIf` or `deleteIf`).
+ */
 export interface ClientTransaction {
   /** Id of the transaction, unique within its client. */
   readonly id: number
   /** Time since the transaction was called, in ms. */
   readonly waitedMs: number
   /**
-   * The keys that the transaction both reads and writes. Their locks are exclusive, and those of its other keys shared. A
-   * read without this field locks all keys exclusively. A commit with this field takes the locks, or fails if it would have
-   * to wait for one.
+   * The keys that the transaction both reads and writes. It locks these keys exclusively, and shares the locks of its
+   * other keys. A read without this field locks all its keys exclusively. A commit with this field takes the locks, or
+   * fails if it would have to wait for one.
    */
   readonly written?: readonly string[] | undefined
 }
@@ -123,15 +152,20 @@ export interface OfferedOperation {
   readonly plugin: string
   readonly effect: Effect
   readonly isStream: boolean
-  /** It takes a `requestId`. */
+  /** Whether the operation takes a `requestId`, with which a repeated call is applied only once. */
   readonly isGuarded: boolean
   /** It refuses undefined fields in its input. Absent on nodes of versions that do not report this. COMPAT(wire, b806cff) */
   readonly isStrict?: boolean | undefined
-  /** Fields that may be undefined even so. Absent: none. */
+  /** The fields that may be undefined although `isStrict` is set. Absent if there are none. */
   readonly tolerated?: readonly string[] | undefined
-  /** A stream that clients resume by themselves. Absent on nodes of versions that do not report this. COMPAT(wire, b806cff) */
+  /**
+   * Whether the operation is a stream that clients resume by themselves after an interruption. Absent on nodes of
+   * versions that do not report this. COMPAT(wire, b806cff)
+   */
   readonly isResumable?: boolean | undefined
-  /** The waiting calls that its calls pass. Absent: none. */
+  /**
+   * Which waiting calls a call of this operation may overtake: all of them, or only reads. Absent if it overtakes none.
+   */
   readonly passes?: 'all' | 'reads' | undefined
   /** Default timeout of a call, in ms. Absent: as for any call. */
   readonly timeoutMs?: number | undefined
@@ -149,9 +183,12 @@ export interface TraceFields {
 /** The head of a request. The parameters of the method are further fields. */
 export interface RequestHead extends TraceFields {
   readonly method: string
-  /** Time left when it was sent; absent: no deadline. */
+  /** The time that the call had left when the request was sent. Absent if it has no deadline. */
   readonly timeoutMs?: number | undefined
-  /** How long the call of an operation has waited for the client's window of writes; absent: less than half a second. */
+  /**
+   * How long a write by a plugin's operation has waited in the client before it was sent (client/send-window.ts).
+   * Absent if that was less than half a second.
+   */
   readonly waitedMs?: number | undefined
   /** The options of the call, except its deadline and its signal. */
   readonly options?: Readonly<Record<string, unknown>> | undefined
@@ -163,20 +200,26 @@ export interface Answer {
   readonly values: readonly unknown[]
 }
 
-/** The node closes an iterator over entries from which no page is read for this long, if a call needs its place. */
+/**
+ * The node closes an iterator over entries from which no page was read for this long, but only if another request has
+ * run into the limit on open iterators meanwhile.
+ */
 export const ITERATOR_IDLE_MS = 60_000
 
-/** The largest credit: bytes of encoded records that the node sends for one request `next` before they are read. */
+/**
+ * The largest credit. A request `next` for a stream may carry a "credit": a number of bytes of encoded records. While
+ * the credit lasts, the node sends further pages for that request without being asked again.
+ */
 export const CREDIT_BYTES = 32 * 1024
 
-/** Records of an iterator, and how to get the next. */
+/** One page of an iterator's records. */
 export interface Page {
   readonly records: readonly unknown[]
-  /** Absent after the last page. */
+  /** The id with which the client requests the next page. Absent on the last page. */
   readonly iterator?: number | undefined
   /**
-   * The revision of the store that the entries are from; in the answer that opens a stream, the revision at
-   * its call.
+   * For entries, the revision of the store at which they were read. In the answer that opens a stream, the revision at
+   * the moment when the stream was called.
    */
   readonly revision?: Revision | undefined
   /** For a stream from one consistent view: its revision. Absent on nodes of earlier versions. COMPAT(wire, 1d2f6fa6) */
@@ -190,11 +233,11 @@ export const carriesRecords = (method: string): boolean => method === 'operation
 export const usesIteratorOrLocks = (method: string): boolean =>
   method === 'next' || method === 'close' || method === 'leave'
 
-/** What the node has said of the plugin's operation that a request calls; undefined for other requests. */
+/** Returns the hello's description of the plugin's operation that a request calls. Undefined for other requests. */
 export const offeredFor = (head: RequestHead, { operations }: NodeHello): OfferedOperation | undefined =>
   head.method === 'operation' ? operations?.[String(head['name'])] : undefined
 
-/** The iterator that an answer to this method leaves open. */
+/** Returns the id of the iterator that an answer leaves open, if any. `head` is the head of the answer. */
 export function iteratorIn(method: string, head: unknown): number | undefined {
   if (method === 'entries' || method === 'next') return (head as Page | undefined)?.iterator
   if (carriesRecords(method)) return (head as { readonly page?: Page } | undefined)?.page?.iterator
@@ -203,7 +246,7 @@ export function iteratorIn(method: string, head: unknown): number | undefined {
 
 // ------------------------------------------------------------------------------------ values set aside
 
-/** Stores a value separately from the head. Returns its position, which represents it there. */
+/** Appends a value to the values of a message. Returns its index, which stands for the value in the head. */
 export const setAside = (values: unknown[], value: unknown): number => values.push(value) - 1
 
 export function valueAt(values: readonly unknown[], place: unknown): unknown {
@@ -213,13 +256,16 @@ export function valueAt(values: readonly unknown[], place: unknown): unknown {
   throw new MalformedError('expected the index of a value', 0)
 }
 
-/** For a value that may be absent: `null` is not a position. */
+/** Like `setAside`, but returns null instead of an index if the value is undefined. */
 export const setAsideIfAny = (values: unknown[], value: unknown): number | null =>
   value === undefined ? null : setAside(values, value)
 
 export const valueIfAny = (values: readonly unknown[], place: unknown): unknown =>
   place === null ? undefined : valueAt(values, place)
 
+/**
+ * Prepares an entry for sending, by setting its value aside. Each "Out" function has an "In" function that undoes it.
+ */
 export function entryOut(values: unknown[], entry: Entry | undefined): object | null {
   return entry === undefined ? null : { ...entry, value: setAside(values, entry.value) }
 }
@@ -240,7 +286,7 @@ export function operationIn(values: readonly unknown[], head: unknown): TxnOpera
   return { ...operation, value: valueAt(values, operation.value) } as TxnOperation
 }
 
-/** The same for one field of an answer, which may hold an entry or a value. */
+/** Applies `entryOut` to one field of an answer. The next three functions likewise convert one field. */
 export const withEntryOut = (values: unknown[], field: string, answer: object): object =>
   replaced(answer, field, (entry) => entryOut(values, entry as Entry | undefined))
 
@@ -274,11 +320,12 @@ const EARLIER_CODES: { readonly [Code in ErrorCode]?: ErrorCode } = {
   LOCK_LOST: 'INVALID_ARGUMENT',
 }
 
+/** An error, as it is sent in the head of a failure. */
 interface Failure {
   readonly abort?: boolean | undefined
   /** A code that clients of every version know. */
   readonly code: string
-  /** The actual code, if it is another one. */
+  /** The error's actual code, if `code` is a substitute from `EARLIER_CODES`. */
   readonly ownCode?: string | undefined
   readonly message: string
   readonly outcome: Outcome
@@ -291,7 +338,8 @@ interface Failure {
 export function failureOf(error: unknown): Failure {
   const { message, cause, ...rest } = error as Error & { readonly outcome?: Outcome }
   if (error instanceof AbortError) {
-    // The caller has not aborted the call: the node stops.
+    // A `ConcordError` as the reason means that the node has aborted the call because it stops. The caller did not
+    // abort, so send that reason instead of an `AbortError`.
     if (ConcordError.is(cause)) {
       return { code: cause.code, message: cause.message, outcome: error.outcome, retryable: false }
     }
@@ -309,20 +357,28 @@ export function failureOf(error: unknown): Failure {
 }
 
 /**
- * The head of an answer with id 0, which earlier clients take for a sign of life: the node has failed, and another
- * follows. COMPAT(wire, a02cb9ec)
+ * Tells a client that the node has failed, and that a new node will replace it. It is sent as the head of an answer
+ * with id 0, which belongs to no request. Earlier clients take such an answer for a mere sign of life.
+ * COMPAT(wire, a02cb9ec)
  */
 export interface RestartNotice {
   /** The error with which resumable streams end. */
   readonly restart: Failure
 }
 
-/** Sent like a `RestartNotice`, to a client that has connected before the node knew its cluster and had its state. */
+/**
+ * Tells a client which cluster the node belongs to, if the client connected before the node knew its cluster and had
+ * its state. It is also sent as an answer with id 0.
+ */
 export interface ClusterNotice {
   readonly cluster: NodeCluster
 }
 
-/** @param reason of the caller's signal, when the call was aborted. */
+/**
+ * Turns a failure from the node back into an error. A code that this version does not know becomes `INTERNAL`.
+ *
+ * @param reason the reason of the caller's signal, which is used if the call was aborted.
+ */
 export function errorOf(head: unknown, reason: unknown): Error {
   const { abort, ownCode, message, outcome, retryable, details, cause, ...known } = Object(head) as Failure
   if (abort === true) return new AbortError(reason, outcome)

@@ -1,8 +1,18 @@
 /**
- * The locks of one client's transactions on its node. Transaction functions run in the client. For the keys
- * that they read, they use the same locks as the node's own transactions and those of other clients. Each
- * request names the transaction it belongs to, and the client reports when that has ended. A client that
- * does not, because it is of an earlier version, holds no locks and waits for none. COMPAT(wire, b806cff)
+ * Lets the transactions of one client take locks on keys at the node. methods.ts passes their reads and commits through
+ * this class.
+ *
+ * A transaction function runs in the client. It reads keys, and then commits only if those keys are unchanged.
+ * Otherwise it runs again. So that transactions on the same key do not keep making each other run again, they queue for
+ * the key's lock (core/store/txn/key-locks.ts). The locks are shared with the node's own transactions and with other
+ * clients. They only save work: a transaction that continues without a lock is still correct.
+ *
+ * Each request names its transaction in a `ClientTransaction`. The transaction gets a `LockOwner` here when it first
+ * asks for locks. The locks are released when its commit succeeds, when the client reports its end with the request
+ * `leave`, or when the client disconnects. Calls of the store are wrapped in `owner.during`, which keeps the locks from
+ * being taken away from a slow holder during the call.
+ *
+ * A client of an earlier version names no transactions. It holds no locks, and waits for none. COMPAT(wire, b806cff)
  */
 import { conflict } from '../../core/store/txn/optimistic.ts'
 import type { KeyLocks, LockOwner } from '../../core/store/txn/key-locks.ts'
@@ -11,11 +21,11 @@ import type { Clock } from '../../core/ports.ts'
 import type { Key, TxnResult } from '../../core/api/types.ts'
 import type { ClientTransaction } from '../protocol/messages.ts'
 
-/** Most transactions of one client that hold locks; further ones continue without. */
+/** The most transactions of one client that may hold locks. Further transactions continue without locks. */
 const MAX_TRANSACTIONS = 1024
 /**
- * Most requests of one client that wait for a lock; further ones continue without. Fewer than a client may
- * have in flight, so that the commit of a transaction that the others wait for is always accepted.
+ * The most reads of one client that may wait for a lock. Further reads continue without the lock. This is less than the
+ * number of requests that a client may run at once. So the waiting reads cannot keep out the commit that they wait for.
  */
 const MAX_WAITING = 128
 
@@ -33,14 +43,15 @@ export class ClientLocks {
     this.#clock = clock
   }
 
-  /** Reads `keys` when the transaction holds their locks. */
+  /** Reads `keys` and takes their locks. If it has to wait for a lock, it reads the keys again afterwards. */
   async read(transaction: unknown, keys: readonly Key[], send: Send, limits: CallLimits): Promise<TxnResult> {
     const { timeoutMs = Infinity, signal } = limits
     const deadlineMs = this.#clock.monotonicMs() + timeoutMs
-    // Before any wait, because the transaction may end during this read.
+    // Register the owner before the first `await`. The transaction may end during this read, and `release` must find
+    // it.
     const owner = this.#ownerOf(transaction)
     if (owner === undefined) return send(limits.timeoutMs)
-    // Read before waiting: a client without permission for a key must not keep others from it.
+    // Read before locking, because the read checks permissions. A client that may not read a key must not lock it.
     const found = await owner.during(send(limits.timeoutMs))
     const lock = this.#waiting < MAX_WAITING ? owner.acquire(keys, writtenOf(transaction, keys)) : undefined
     if (lock === undefined) return found
@@ -56,9 +67,10 @@ export class ClientLocks {
   }
 
   /**
-   * The transaction has ended when its commit has succeeded; otherwise it keeps its locks, and runs again.
+   * Sends the commit of a transaction, without taking further locks. If the commit succeeds, the transaction has ended,
+   * and its locks are released. If a comparison fails, the transaction keeps its locks for its next run.
    *
-   * @param key one that it has read.
+   * @param key a key that the transaction has read, which is recorded as the cause of a conflict.
    */
   async commit(
     transaction: unknown,
@@ -74,8 +86,11 @@ export class ClientLocks {
   }
 
   /**
-   * Commits a run that has read `keys` without their locks. If another transaction holds one of the locks, the commit would
-   * fail, or make that transaction fail. The commit is then refused, and the next run waits with its first read.
+   * Takes the locks of `keys`, and commits a transaction that has read these keys without their locks.
+   *
+   * If another transaction holds one of the locks, committing would either fail or make that other transaction fail. So
+   * `refuse` answers instead, as if a comparison had failed. The client then runs the function again, and this time its
+   * first read waits for the lock.
    */
   async lockAndCommit(
     transaction: ClientTransaction,
@@ -89,13 +104,14 @@ export class ClientLocks {
     try {
       const lock = owner.acquire(keys, writtenOf(transaction, keys))
       if (lock === undefined) {
-        // The locks stay revocable (no `during`): the commit may wait for an earlier call that needs them.
+        // Do not use `during` here, so that the locks can still be taken away. The commit may have to wait for an
+        // earlier call that needs the same locks.
         const done = await send()
         keepsLocks = !done.succeeded
         if (keepsLocks) owner.conflicted(keys[0]!)
         return done
       }
-      // The release below ends this wait with an error.
+      // The lock is not free. The release below cancels the wait for it, which rejects this promise.
       lock.catch(() => undefined)
     } finally {
       if (!keepsLocks) this.release(transaction.id)
@@ -114,11 +130,12 @@ export class ClientLocks {
     owner?.release()
   }
 
-  /** The client has disconnected. */
+  /** Releases the locks of all transactions. Called when the client has disconnected. */
   end(): void {
     for (const id of this.#owners.keys()) this.release(id)
   }
 
+  /** Finds or creates the transaction's owner. Undefined if the request names no transaction, or there are too many. */
   #ownerOf(transaction: unknown): LockOwner | undefined {
     if (!isTransaction(transaction)) return undefined
     const known = this.#owners.get(transaction.id)
@@ -139,8 +156,8 @@ export const namesWrittenKeys = (found: unknown): found is ClientTransaction =>
   isTransaction(found) && Array.isArray(found.written)
 
 /**
- * Returns the keys that the transaction locks exclusively. COMPAT(wire, 610fec7c): for clients of that build, these are all
- * `keys`.
+ * Returns those of `keys` that the transaction locks exclusively. COMPAT(wire, 610fec7c): clients of that build do not
+ * name their written keys, so they lock all `keys` exclusively.
  */
 function writtenOf(transaction: unknown, keys: readonly Key[]): readonly Key[] {
   if (!namesWrittenKeys(transaction)) return keys

@@ -1,18 +1,27 @@
 /**
- * Limits the iterators and streams that clients have open. Their pages count against the read budget; this bounds what each
- * of them takes even when it is idle. A request takes a place before it opens one, and may wait for that.
+ * Limits the number of iterators that clients have open on a node. An iterator is a result that a client reads page by
+ * page, such as `entries` or a watch. Large pages count against the node's memory budget for reads. But even an idle
+ * iterator takes some memory, and this limit bounds that memory.
+ *
+ * A "place" is the permission to have one iterator open. A request takes a place before it opens an iterator, and may
+ * wait for one. All connections share one `IteratorLimit`, through their `Iterators` (iterators.ts).
+ *
+ * With `limitBytes` of 16 MiB, for example, there are 1,024 places. If one connection has taken them all, it must wait
+ * for more. A second connection can still take 128 places, which every connection is guaranteed.
  */
 import { within } from '../../core/base/deadline.ts'
 import type { Clock, Deadline } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
 
-/** Memory of an idle stream, with a page that is too small for the read budget to count. */
+/** The assumed memory of an idle iterator, including a page that is too small to count against the budget for reads. */
 const ITERATOR_BYTES = 16 * 1024
 const MAX_PER_CONNECTION = 16_384
 /** A connection may open this many, whatever the others have open. */
 const MIN_PER_CONNECTION = 128
 
-/** The holders of the places of one connection. */
+/**
+ * The places that one connection has taken. Each is represented by its "holder", an object that identifies the request.
+ */
 export type Places = Set<object>
 
 interface Waiter {
@@ -25,21 +34,25 @@ export class IteratorLimit {
   readonly #clock: Clock
   readonly #max: number
   readonly #waiting = new Set<Waiter>()
+  /** The number of places taken by all connections. It can exceed `#max` because of `MIN_PER_CONNECTION`. */
   #taken = 0
-  /** When a request last found no place. */
+  /**
+   * When a request last found no free place. `Iterators` closes an idle iterator only if a place was wanted meanwhile.
+   */
   wantedAtMs = -Infinity
 
-  /** @param limitBytes for the iterators of all connections. */
+  /** @param limitBytes the memory that the iterators of all connections may take together. */
   constructor(clock: Clock, limitBytes: number) {
     this.#clock = clock
     this.#max = Math.floor(limitBytes / ITERATOR_BYTES)
   }
 
   /**
-   * Takes a place, which must be released even if the wait for it fails.
+   * Takes a place for `holder`, and waits for one if necessary. The caller must call `release` even if the wait fails,
+   * because the place may have been granted at the same moment.
    *
-   * @param waitMs 0: it does not wait.
-   * @returns undefined if a place was free. The promise rejects with `OVERLOADED`, or `AbortError`.
+   * @param waitMs how long to wait. With 0, the request is refused at once if no place is free.
+   * @returns undefined if a place was free. Otherwise a promise, which may reject with `OVERLOADED` or `AbortError`.
    */
   take(
     places: Places,
@@ -63,7 +76,7 @@ export class IteratorLimit {
     })
   }
 
-  /** Passes the place of the holder, if it has one, to the first request that may have it. */
+  /** Frees the holder's place, if it has one, and passes it to the first waiting request whose connection has room. */
   release(places: Places, holder: object): void {
     if (!places.delete(holder)) return
     this.#taken--
@@ -72,7 +85,8 @@ export class IteratorLimit {
       this.#waiting.delete(waiter)
       this.#give(waiter.places, waiter.holder)
       waiter.resolve()
-      // Otherwise its own connection may have room, too.
+      // One release can admit a second request. If the place went to another connection, the releasing connection may
+      // still have room, because it has fallen below one of the limits per connection. Go on looking in that case.
       if (waiter.places === places || !this.#hasRoom(places)) return
     }
   }

@@ -1,7 +1,12 @@
 /**
- * Limits the requests that all clients of a node together have in flight, so that they do not use up the
- * node's capacity for waiting reads. Sessions that reach the limit wait, and continue in the order in which
- * they came.
+ * Limits how many requests all clients of a node together have in flight (started, and not yet answered). Without this
+ * limit, clients could use up the node's capacity for waiting reads. Each client's `RequestQueue` (request-queue.ts)
+ * checks the limit before a request starts. If it is reached, the queue registers a callback here.
+ *
+ * A few busy clients must not shut out the others, so they may fill only half of the limit. With a limit of 16,384, a
+ * client that has 256 or more requests in flight must wait once the total reaches 8,192. Other clients go on until it
+ * reaches 16,384. When there is room again, the clients that are not busy are woken first, and each group is woken in
+ * the order in which it began to wait.
  */
 
 /** A client with this many requests in flight is busy. Busy clients leave half of the limit to the others. */
@@ -12,14 +17,14 @@ export class RequestLimit {
   readonly #waiting = new Set<() => void>()
   readonly #busyWaiting = new Set<() => void>()
   #inFlight = 0
-  /** Memory of the requests that wait in the queues of all clients. */
+  /** The memory of the requests that wait in the queues of all clients. The queues keep this sum up to date. */
   waitingBytes = 0
 
   constructor(max: number) {
     this.#max = max
   }
 
-  /** @param running the requests that the client has in flight. */
+  /** Whether a client that has `running` requests in flight must wait before it starts another. */
   isFullFor(running: number): boolean {
     return this.#inFlight >= (running < BUSY_REQUESTS ? this.#max : this.#max / 2)
   }
@@ -28,7 +33,10 @@ export class RequestLimit {
     this.#inFlight++
   }
 
-  /** The session that has waited longest continues. If it is still blocked, it registers again. */
+  /**
+   * Records the end of a request, and wakes waiting clients while there is room. A client that still cannot start its
+   * requests because of this limit registers again.
+   */
   end(): void {
     this.#inFlight--
     if (this.#waiting.size > 0) this.#wake(this.#waiting, 0)

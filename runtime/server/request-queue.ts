@@ -1,25 +1,37 @@
-/** What the requests of one client take of its node, and the requests that wait because they would take more. */
+/**
+ * Keeps one client from overloading its node. A `RequestQueue` counts the client's running requests and their bytes.
+ * When a limit is reached, further requests wait here in their order. The limit may be the client's own, or the
+ * `RequestLimit` that all clients share.
+ *
+ * The waiting requests take memory too, so `hasRoomToWait` limits them as well. Beyond that limit, the client's session
+ * stops reading from the socket. The session (session.ts) has two of these queues, for normal and for urgent requests,
+ * and it starts the requests itself.
+ *
+ * Concord's client also limits itself. It has a "window" for reads and another for writes: a budget for the requests
+ * that it has sent and that are not answered yet (client/send-window.ts). The limits here are chosen to fit those
+ * windows.
+ */
 import { Fifo } from '../protocol/fifo.ts'
 import type { RequestLimit } from './request-limit.ts'
 
 /**
- * Most requests of one client that run at a time. More than its windows for reads and writes hold (client/send-window.ts), so that
- * reads which wait for a write never keep that write out.
+ * The most requests of one client that run at a time. This is more than the client's windows for reads and writes hold
+ * together. So reads that wait for a write cannot take all the room and keep that write from starting.
  */
 const MAX_RUNNING = 5000
 
-/** Bytes of requests that may wait for each client, whatever waits for the others. */
+/** Each client may have this many bytes of waiting requests, however much the other clients have waiting. */
 export const OWN_WAITING_BYTES = 64 * 1024
-/** Most bytes of one client that wait: its windows for reads and writes, and the openings of its watches. */
+/** The most bytes of one client's waiting requests. It covers both windows, and the requests that open its watches. */
 const MAX_WAITING_BYTES = 24 * 1024 * 1024
-/** Most memory of the requests that wait for all clients together, beyond `OWN_WAITING_BYTES`. */
+/** Once the waiting requests of all clients take this much memory, each client is held to `OWN_WAITING_BYTES`. */
 const SHARED_WAITING_BYTES = 32 * 1024 * 1024
-/** Memory of a request that waits, in addition to its frame. */
+/** The assumed memory of a waiting request, in addition to its size on the wire. */
 const REQUEST_BYTES = 256
 
 interface Sized {
   readonly id: number
-  /** Of its frame. */
+  /** The size of the request on the wire. */
   readonly bytes: number
 }
 
@@ -30,11 +42,15 @@ export class RequestQueue<Request extends Sized> {
   readonly #waiting = new Fifo<number, Request>()
   #running = 0
   #runningBytes = 0
+  /**
+   * Invariant: this is the sum of `bytes` over `#waiting`. The queue's share of `limit.waitingBytes` is this sum plus
+   * `REQUEST_BYTES` for each waiting request.
+   */
   waitingBytes = 0
 
   /**
-   * @param maxBytes of the requests that run.
-   * @param onCapacity called when other clients have made room for a request that waits.
+   * @param maxBytes no further request starts while the running requests have this many bytes together.
+   * @param onCapacity called when the shared limit has room again for a request that waits.
    */
   constructor(limit: RequestLimit, maxBytes: number, onCapacity: () => void) {
     this.limit = limit
@@ -42,13 +58,13 @@ export class RequestQueue<Request extends Sized> {
     this.#onCapacity = onCapacity
   }
 
-  /** No further request may run. */
+  /** Whether a limit is reached, so that no further request may start. */
   get isFull(): boolean {
     const running = this.#running
     return running >= MAX_RUNNING || this.#runningBytes >= this.#maxBytes || this.limit.isFullFor(running)
   }
 
-  /** The requests that run, without those that another limit bounds. */
+  /** The number of running requests, not including those that began with `isCounted` false. */
   get running(): number {
     return this.#running
   }
@@ -62,14 +78,20 @@ export class RequestQueue<Request extends Sized> {
     return this.#waiting.values().next().value?.id ?? Infinity
   }
 
-  /** Whether a further request may wait, of which this many bytes have arrived. */
+  /**
+   * Whether there is room for another waiting request. `arrivedBytes` is how much has been received but not parsed yet.
+   */
   hasRoomToWait(arrivedBytes: number): boolean {
     const bytes = this.waitingBytes + arrivedBytes
     if (bytes < OWN_WAITING_BYTES) return true
     return bytes < MAX_WAITING_BYTES && this.limit.waitingBytes + arrivedBytes < SHARED_WAITING_BYTES
   }
 
-  /** @param isCounted false for a request that another limit bounds. */
+  /**
+   * Records that a request has started.
+   *
+   * @param isCounted false if only its bytes count. That is used for `next`, which the limit on iterators bounds.
+   */
   began(bytes: number, isCounted: boolean): void {
     this.#runningBytes += bytes
     if (isCounted) this.#running++
@@ -96,14 +118,14 @@ export class RequestQueue<Request extends Sized> {
     return request
   }
 
-  /** False if no such request waits. */
+  /** Removes a waiting request. Returns false if no request with this id waits. */
   remove(id: number): boolean {
     const request = this.#waiting.remove(id)
     if (request !== undefined) this.#count(-request.bytes, -1)
     return request !== undefined
   }
 
-  /** Asks for `onCapacity`, if the limit of all clients is the reason why requests wait. */
+  /** Registers `onCapacity` with the shared limit, if requests wait and that limit is reached. */
   awaitCapacity(): void {
     if (this.hasWaiting && this.limit.isFullFor(this.#running))
       this.limit.await(this.#onCapacity, this.#running)

@@ -1,6 +1,12 @@
 /**
- * The node's own socket: other processes of this machine, of the same user, reach the node here. It has no
- * port, does not keep its process alive, and is removed before the lock of the directory is released.
+ * Lets other processes on the same computer, such as the command line, reach a node without a network port. The node
+ * listens on a Unix socket, or on a named pipe on Windows, which is meant for processes of the same user. It records
+ * the socket's path in its data directory, where clients look it up. The socket and the files that name it are together
+ * called the "endpoint". Accepted connections are handed to `Sessions` (sessions.ts).
+ *
+ * The socket does not keep the process alive. If its files are deleted while the node runs, `repair` creates them
+ * again. The endpoint is removed before the node releases the lock on its data directory, because the files may belong
+ * to the next node after that.
  */
 import type { Socket } from 'node:net'
 import type { Log } from '../../core/host/context-types.ts'
@@ -25,6 +31,7 @@ export interface EndpointOptions {
   readonly verify?: (() => Promise<void>) | undefined
   /** Takes over incoming connections. */
   readonly sessions: Sessions
+  /** Further fields for the file that names the socket. */
   readonly from: Pick<EndpointFile, 'config' | 'mode'>
   readonly log: Log
 }
@@ -41,13 +48,13 @@ export interface RepairableEndpoint extends Endpoint {
   readonly name: string
   /** Whether the socket, or a file that names it, was deleted. */
   isDamaged(): Promise<boolean>
-  /** Creates them again. Open connections are not affected. */
+  /** Creates the socket and its files again where necessary. Open connections are not affected. */
   repair(): Promise<void>
 }
 
 /**
- * Listens, and records the path in the data directory. Undefined when there is no path to listen on, which is
- * logged: the node runs nevertheless, but cannot be reached from other processes.
+ * Starts listening, and records the socket's path in the data directory. If that fails, it logs a warning and returns
+ * undefined. The node then runs nevertheless, but other processes cannot reach it through a local socket.
  */
 export async function openEndpoint(options: EndpointOptions): Promise<RepairableEndpoint | undefined> {
   const endpoint = new SocketEndpoint(options)
@@ -94,6 +101,7 @@ class SocketEndpoint implements RepairableEndpoint {
     await writeEndpointFile(this.#options.dir, { path: this.path, ...this.#options.from })
   }
 
+  /** Tries the possible paths for the socket in turn, and listens on the first that works. */
   async #listen(): Promise<SocketListener> {
     const { dir, sessions, log } = this.#options
     const accept = (socket: Socket): void => void sessions.accept(socket, true)

@@ -1,13 +1,25 @@
 /**
- * Succession: decides which of the processes that share a node runs it next, whether the node closes for one of them, and whether
- * they agree on the settings of its slices.
+ * Decides which process runs a shared node next. With the option `shared`, several processes open the same data
+ * directory. One of them runs the node, and the others, the "standbys", connect to it as clients. Each standby
+ * describes its plugins and settings in a "candidacy". When the node closes, `appoint` chooses the successor among
+ * them. A "dedicated" process is there only to run the node, and makes no calls. Its `sinceMs` is Infinity.
  *
- * The settings in effect change when all processes request the same (core/node/agreement/slice-agreement.ts). Until then a plugin
- * keeps to them, and refuses what only its own options would allow. It runs only in the node, so the node can serve a process that
- * requests the settings in effect, or the same as the node. Any other process has to take the node over, or cannot connect.
+ * The processes may have different configs, for example during a rolling restart. That matters for a plugin's "slice",
+ * its part of the replicated state. A config only requests settings for a slice. The settings "in effect" change when
+ * all processes request the same (core/node/agreement/slice-agreement.ts), which `objectionTo` checks. Until then the
+ * plugin keeps to the settings in effect, and refuses what only its new options would allow.
  *
- * A claim is granted only to a process that has all plugins of the node, so no process loses a plugin by it. The node cannot move
- * back and forth: a claim adds a plugin, or replaces a node that requests the settings in effect, or comes from a call of `open`.
+ * The plugin runs only in the node's process. So the node can serve a standby that requests the settings in effect, or
+ * the same settings as the node. If A is in effect and the node requests B, it serves standbys with A or B. A standby
+ * with C is "unserved": it has to take the node over, or cannot connect.
+ *
+ * A standby can "claim" the node, which asks the node to close so that the standby can run it. A claim is granted only
+ * to a process that has all the node's plugins, so no process loses a plugin by it. Two processes cannot claim the node
+ * back and forth forever, because each granted claim needs one of these reasons:
+ *
+ * - The claimant has an additional plugin.
+ * - The claimant is unserved, and the node requests only settings that are already in effect.
+ * - The claimant is unserved, and is in its call of `open`.
  */
 import type { Clock } from '../../core/ports.ts'
 import { type Candidacy, type NodeProfile, type PluginVersions, unmetPlugins } from '../protocol/standby.ts'
@@ -18,11 +30,14 @@ const RECONNECT_MS = 1500
 
 /** The settings of one slice, as hashes. */
 export interface SettingsOfNode {
-  /** By the node's config. */
+  /** The settings that the node's config requests. */
   readonly wanted: string
-  /** Those in effect. Undefined before the first ones of this version of the slice, which need no consent of the processes. */
+  /**
+   * The settings in effect. Undefined until this version of the slice has got its first settings. Those first settings
+   * do not need the consent of the standbys.
+   */
   readonly agreed: string | undefined
-  /** The version of the slice. The settings of earlier ones cannot be compared. */
+  /** The version of the slice. Settings for a lower version cannot be compared with these. */
   readonly version: number
 }
 
@@ -30,18 +45,21 @@ export interface SuccessionOptions {
   readonly clock: Clock
   /** The names of the node's plugins. */
   readonly plugins: readonly string[]
-  /** See `NodeProfile`. */
+  /**
+   * This function and the next two supply fields of the `NodeProfile`, the node's description of itself for standbys.
+   */
   readonly configDigests: () => NodeProfile['config']
   readonly required: () => PluginVersions
   readonly hasTokens: () => boolean
-  /** Undefined unless the node has the plugin, and its slice has settings. */
+  /** Returns the settings of a plugin's slice. Undefined if the node lacks the plugin, or the slice has no settings. */
   readonly settingsOf: (plugin: string) => SettingsOfNode | undefined
   /** Begins to close the node for another process. Undefined if the node's process cannot go on as a client. */
   readonly handOver: (() => void) | undefined
-  /** The node follows a shared one, whose processes are about to connect. */
+  /** Whether this node has taken over from another shared node, whose standbys are about to connect. */
   readonly isTakeover: boolean
 }
 
+/** The session of a client, as far as this file needs it. `standby` is its candidacy. */
 export interface Standby {
   readonly standby: Candidacy | undefined
 }
@@ -49,8 +67,12 @@ export interface Standby {
 export class Succession {
   readonly #options: SuccessionOptions
   #isClosing = false
+  /** The standby whose claim was granted. Once it is set, `#isClosing` is true, so no second claim is granted. */
   #claimant: Standby | undefined
-  /** From this time on, all processes count as connected. */
+  /**
+   * The time from which all standbys are assumed to have connected. After a takeover, it is Infinity until the first
+   * standby connects.
+   */
   #completeAtMs: number
 
   constructor(options: SuccessionOptions) {
@@ -62,11 +84,17 @@ export class Succession {
     return this.#claimant !== undefined
   }
 
-  /** Returns a text if the process cannot connect now: the node closes, possibly because of this candidacy, or cannot serve it. */
+  /**
+   * Considers the candidacy of a standby that connects, or whose config has changed. If its claim is granted, the node
+   * begins to close.
+   *
+   * @returns the node's profile, or a text that says why the standby cannot connect now: the node is closing, possibly
+   *   for this very standby, or cannot serve it.
+   */
   admit(session: Standby, candidacy: Candidacy): NodeProfile | string {
     if (this.#isClosing) return CLOSING
     const { clock, configDigests, required, hasTokens, handOver } = this.#options
-    // The first process connects as soon as the socket is open.
+    // The first standby connects as soon as the socket is open, so the time for the others to reconnect starts then.
     this.#completeAtMs = Math.min(this.#completeAtMs, clock.monotonicMs() + RECONNECT_MS)
     const unserved = this.#unserved(candidacy)
     if (handOver !== undefined && this.#isGranted(candidacy, unserved.length > 0)) {
@@ -75,7 +103,8 @@ export class Succession {
       handOver()
       return CLOSING
     }
-    // A dedicated process makes no calls.
+    // Refuse an unserved standby, with two exceptions. A process that is in `open` gets the profile, and fails by
+    // itself when it sees `unserved`. A dedicated process makes no calls, so it need not be served.
     if (unserved.length > 0 && candidacy.isOpening !== true && candidacy.sinceMs !== Infinity)
       return `the replicated options of plugins.${unserved[0]} in this process are neither in effect nor those of the shared node: restart it with the node's config`
     const handsOver = handOver !== undefined
@@ -93,9 +122,15 @@ export class Succession {
   }
 
   /**
-   * Admits no further standby, and returns the successor. Without a claimant, that is the one that can start on the data and has
-   * most of the plugins that the standbys have on. Among equals it is one that waits for other settings, and would otherwise claim
-   * the node; then the youngest, because a rolling restart ends the older ones next.
+   * Returns the successor of the closing node, and admits no further standby. If a claim was granted, the claimant is
+   * the successor. Otherwise the standbys are ranked by these criteria, each of which breaks the ties of the one
+   * before:
+   *
+   * 1. The standby is willing to take over.
+   * 2. It has the plugins without which no node starts on this data.
+   * 3. It has the most plugins turned on.
+   * 4. It is dedicated, or it requests settings that are not in effect, and so would otherwise claim the node later.
+   * 5. It joined last, because a rolling restart ends the older processes next.
    */
   appoint(standbys: readonly Standby[]): Standby | undefined {
     this.#isClosing = true
@@ -113,11 +148,14 @@ export class Succession {
     return standbys.toSorted((a, b) => compareRanks(rankOf(a), rankOf(b))).at(-1)
   }
 
+  /** Lists the plugins for which the standby requests settings that are neither in effect nor requested by the node. */
   #unserved(candidacy: Candidacy): string[] {
     return this.#differing(candidacy, ({ wanted, agreed }) => [wanted, agreed])
   }
 
-  /** The plugins for which the process requests other settings than the accepted ones. */
+  /**
+   * Lists the plugins for which the standby requests settings whose hash is not among those that `accepted` returns.
+   */
   #differing(candidacy: Candidacy, accepted: (own: SettingsOfNode) => (string | undefined)[]): string[] {
     return this.#options.plugins.filter((plugin) => {
       const own = this.#options.settingsOf(plugin)
@@ -127,6 +165,7 @@ export class Succession {
     })
   }
 
+  /** Whether the standby claims the node, and the claim is granted. The head of this file lists the rules. */
   #isGranted({ claimsNode, isOpening, plugins }: Candidacy, isUnserved: boolean): boolean {
     if (claimsNode !== true || plugins === undefined) return false
     const { plugins: own, required, settingsOf } = this.#options
@@ -139,8 +178,9 @@ export class Succession {
 }
 
 /**
- * Undefined if the process lacks the plugin, or has a lower version of its slice, or an earlier version of Concord.
- * COMPAT(wire, e996b295)
+ * Returns the hash of the settings that a standby requests for a plugin. Undefined if there is nothing to compare: the
+ * standby lacks the plugin, has a lower version of its slice, or runs an earlier version of Concord that sends no
+ * settings. COMPAT(wire, e996b295)
  */
 function digestIn(candidacy: Candidacy | undefined, plugin: string, own: SettingsOfNode): string | undefined {
   const wanted = candidacy?.settings?.[plugin]
@@ -152,7 +192,7 @@ function compareRanks(one: readonly number[], other: readonly number[]): number 
   return at === -1 ? 0 : one[at]! - other[at]!
 }
 
-/** The fields that have the expected types: the rest of the node relies on them. */
+/** Reads a candidacy that a client has sent. Drops fields of the wrong type, because the node relies on their types. */
 export function candidacyIn(sent: unknown): Candidacy {
   const { sinceMs, plugins, settings, claimsNode, isOpening } = Object(sent) as Record<string, unknown>
   return {

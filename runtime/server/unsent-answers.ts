@@ -1,6 +1,14 @@
 /**
- * The answers that one client has not read yet, as part of the node's read budget. Large ones wait here until the socket has
- * taken those before them: unlike bytes in the socket, they can still be replaced by an error, and small answers pass them.
+ * Keeps a client that does not read its answers from filling the node's memory. `Answers` (answers.ts) has one
+ * `UnsentAnswers` for each connection.
+ *
+ * All reads of a node share a memory limit, the "read budget" (core/store/read-budget.ts). This class counts the bytes
+ * that wait in the socket against that budget. It also holds large answers back until the socket has room. That has two
+ * advantages over writing them at once: small answers can overtake them, and they can still be replaced by an error.
+ *
+ * Memory that only waits for the client to read is marked as "parked". If memory runs short and the client does not
+ * read, the budget "evicts" parked memory, by calling `#evict`. The client's waiting reads then fail with `OVERLOADED`.
+ * If no answer of a read is waiting here, the client is disconnected.
  */
 import type { Socket } from 'node:net'
 import type { ConcordError } from '../../core/errors.ts'
@@ -11,11 +19,11 @@ import { ReadMemory } from '../../core/store/read-memory.ts'
 const SOCKET_BYTES = 1024 * 1024
 
 export interface LargeAnswer {
-  /** Closed when the answer has been sent or refused. */
+  /** Counts the answer against the read budget. It is closed when the answer has been sent or refused. */
   readonly memory: ReadMemory
-  /** Writes it to the socket; returns a promise if that takes several steps. Never throws. */
+  /** Writes the answer to the socket. Returns a promise if that takes several steps. Never throws. */
   readonly send: () => Promise<void> | undefined
-  /** Sends the error instead. Undefined for the answer of a write, whose caller has to learn the outcome. */
+  /** Sends the error instead of the answer. Undefined for a write, because its caller has to learn the outcome. */
   readonly refuse: ((error: ConcordError) => void) | undefined
 }
 
@@ -23,17 +31,19 @@ export class UnsentAnswers {
   readonly #socket: Socket
   readonly #budget: ReadBudget
   readonly #disconnect: (error: ConcordError) => void
-  /** The bytes in the socket. */
+  /** Counts the bytes that wait in the socket's buffer against the read budget. */
   readonly #written: ReadMemory
   readonly #waiting = new Set<LargeAnswer>()
+  /** True while a large answer is being encoded and written. They are sent one at a time. */
   #isSending = false
   /** The client was evicted, and has not emptied its socket since. */
   #isStuck = false
+  /** True after `flush`. Answers then no longer wait for room in the socket. */
   #isFlushed = false
 
   /**
-   * @param client see `Holder`.
-   * @param disconnect called when only that can release the memory.
+   * @param client identifies the client to the read budget.
+   * @param disconnect called when only closing the connection can release the memory.
    */
   constructor(socket: Socket, budget: ReadBudget, client: object, disconnect: (error: ConcordError) => void) {
     this.#socket = socket
@@ -41,7 +51,8 @@ export class UnsentAnswers {
     this.#disconnect = disconnect
     this.#written = new ReadMemory(budget, client, true)
     this.#written.blocksClient = true
-    // A socket that was ended keeps its bytes until they are read.
+    // Release the memory at `close`, not at the end of the session. An ended socket keeps its bytes until they are
+    // read.
     socket.once('close', () => this.#written.close())
   }
 
@@ -57,7 +68,10 @@ export class UnsentAnswers {
     this.#send()
   }
 
-  /** Called after something was written to the socket. Only a socket that will emit `drain` is counted. */
+  /**
+   * Updates the count of the bytes in the socket. Called after each answer or page. The bytes count only if the socket
+   * will emit `drain`, because no other event would bring the count back to zero.
+   */
   count(): void {
     const written = this.#written
     const bytes = this.#socket.writableNeedDrain ? this.#socket.writableLength : 0
@@ -66,7 +80,10 @@ export class UnsentAnswers {
     written.hold(bytes - written.bytes)
   }
 
-  /** The socket is empty. */
+  /**
+   * Called when the socket emits `drain`. Sends further answers. The client has just read, so the waiting answers are
+   * parked anew, which restarts the time until their eviction.
+   */
   drained(): void {
     this.#isStuck = false
     this.count()
@@ -97,7 +114,11 @@ export class UnsentAnswers {
     memory.close()
   }
 
-  /** First refuses all reads of the client. If that was not enough, it is called again. */
+  /**
+   * Frees memory when the budget demands it. It fails the client's calls that wait for the budget, and replaces the
+   * waiting answers of its reads by the error. If that does not free enough, the budget calls this function again. When
+   * there is no such answer to replace, it asks to disconnect the client.
+   */
   readonly #evict = (error: ConcordError): void => {
     const reads = [...this.#waiting].filter(({ refuse }) => refuse !== undefined)
     this.#isStuck = this.#written.bytes > 0
