@@ -180,7 +180,7 @@ export class TestCluster implements AsyncDisposable {
   readonly #dns: SimulatedDns | undefined
   readonly #zones = new Map<string, string>()
   /** The nodes that have the address of a removed one, by its host. */
-  readonly #heirs = new Map<string, string>()
+  readonly #namesByHost = new Map<string, string>()
   /** The addresses of removed nodes, by their names. */
   readonly #removed = new Map<string, string>()
   readonly #computers = new Map<string, Computer>()
@@ -210,7 +210,7 @@ export class TestCluster implements AsyncDisposable {
     this.#network = new MemoryNetwork(this.#simulation.clock, {
       delayMs: () => 0.2 + chance.exponential(0.3),
       nodeOf: (end) => this.#nameOf(end),
-      receive: (to, arrive) => this.#hand(to, arrive),
+      receive: (to, arrive) => this.#deliver(to, arrive),
     })
   }
 
@@ -426,7 +426,7 @@ export class TestCluster implements AsyncDisposable {
   }
 
   /** If the process has ended, its computer handles what arrives. */
-  #hand(to: string, arrive: () => void): void {
+  #deliver(to: string, arrive: () => void): void {
     const name = this.#nameOf(to)
     if (this.#removed.has(name)) return
     const process = this.#computers.get(name)?.process
@@ -439,7 +439,7 @@ export class TestCluster implements AsyncDisposable {
     const slash = end.indexOf('/')
     if (slash >= 0) return end.slice(0, slash)
     const host = end.split(':', 1)[0]!
-    return this.#heirs.get(host) ?? host
+    return this.#namesByHost.get(host) ?? host
   }
 
   // ---------------------------------------------------------------------------------------- the end
@@ -457,7 +457,7 @@ export class TestCluster implements AsyncDisposable {
 
   #build(name: string, predecessor: string | undefined): Computer {
     const address = predecessor === undefined ? addressOf(name) : this.#freeAddress(predecessor)
-    this.#heirs.set(hostOf(address), name)
+    this.#namesByHost.set(hostOf(address), name)
     const builtAtMs = this.#removed.delete(name) ? this.now : undefined
     const chance = this.#simulation.stream(`disk:${name}`)
     const computer = new Computer(name, address, evenClocks(), {

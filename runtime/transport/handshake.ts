@@ -101,7 +101,7 @@ export class DiallingHandshake implements FramedSocketOwner {
     if (this.#welcome === undefined) {
       if (kind !== KIND.welcome)
         throw new MalformedError(`handshake failed: expected a welcome frame, found kind ${kind}`, 0)
-      return this.#welcomed(reader)
+      return this.#onWelcome(reader)
     }
     const { helloMessage, result } = this.#welcome
     if (kind !== KIND.ready || readReady(reader).echo !== this.#nonce) {
@@ -112,7 +112,7 @@ export class DiallingHandshake implements FramedSocketOwner {
     })
   }
 
-  #welcomed(reader: Reader): void {
+  #onWelcome(reader: Reader): void {
     const welcome = readHelloMessage(reader)
     if (welcome.echo !== this.#nonce || welcome.lane !== this.#lane) {
       throw new MalformedError('handshake failed: expected a welcome frame with our nonce and lane', 0)
@@ -165,7 +165,7 @@ export class ListeningHandshake implements FramedSocketOwner {
     if (this.#welcomed === undefined) {
       if (kind !== KIND.hello)
         throw new MalformedError(`handshake failed: expected a hello frame, found kind ${kind}`, 0)
-      return this.#hello(reader)
+      return this.#onHello(reader)
     }
     const { helloMessage, acknowledged } = this.#welcomed
     if (kind === KIND.refusal)
@@ -174,10 +174,10 @@ export class ListeningHandshake implements FramedSocketOwner {
     if (ready?.echo !== this.#nonce) {
       throw new MalformedError('handshake failed: expected a ready frame with our nonce', 0)
     }
-    this.#ready({ ...helloMessage, hello: { ...helloMessage.hello, last: ready.last } }, acknowledged)
+    this.#onReady({ ...helloMessage, hello: { ...helloMessage.hello, last: ready.last } }, acknowledged)
   }
 
-  #ready(helloMessage: HelloMessage, acknowledged: Acknowledged): void {
+  #onReady(helloMessage: HelloMessage, acknowledged: Acknowledged): void {
     const result = this.#checkPeer(helloMessage, acknowledged)
     if (result === undefined) return
     sendReady(this.#wire, this.#context, helloMessage.nonce)
@@ -197,7 +197,7 @@ export class ListeningHandshake implements FramedSocketOwner {
     return undefined
   }
 
-  #hello(reader: Reader): void {
+  #onHello(reader: Reader): void {
     let helloMessage: HelloMessage
     try {
       helloMessage = readHelloMessage(reader)
