@@ -1,10 +1,13 @@
 /**
- * The clock and the randomness of the system. `open` (runtime/open/open.ts), `connect` (runtime/connect.ts) and the command
- * line use them directly; all other code gets `SystemPorts` as an argument, which the simulators replace.
+ * Provides the real clock, timers and random numbers. A "port" is an interface through which a node reaches the outside
+ * world. `open` (runtime/open/open.ts) and `connect` (runtime/connect.ts) pass `systemPorts` to the node or client that
+ * they create, and the simulators pass simulated ports instead. Code around the store, such as the command line and the
+ * adapters for frameworks, imports `systemPorts` directly.
  *
- * The functions are taken when this module is loaded. Fake timers in an application's tests (vitest, jest, sinon) replace
- * the global ones later, and a node whose clock stands still, or goes back to 0, neither elects a leader nor ends a call.
- * They are imported from Node.js's modules, because jsdom replaces the globals.
+ * The clock has to keep running in an application's tests. Fake timers (vitest, jest, sinon) replace the global time
+ * functions, and a node whose clock stands still, or goes back to 0, neither elects a leader nor ends a call. So this
+ * module saves the real functions when it is loaded. It imports the timers and `performance` from the modules of
+ * Node.js, because jsdom replaces the globals.
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { performance } from 'node:perf_hooks'
@@ -22,8 +25,9 @@ export interface SystemPorts {
 }
 
 /**
- * Runs a function outside of the caller's `AsyncLocalStorage` context. Everything that is created in a request keeps its
- * context in memory, and a node creates timers, sockets and files that outlive all requests.
+ * Runs a function outside of the caller's `AsyncLocalStorage` context. A timer, socket or file that is created while
+ * the application handles a request keeps that request's context in memory. A node creates such resources that outlive
+ * all requests, so the context would never be freed.
  */
 export const outside = AsyncLocalStorage.snapshot()
 
@@ -32,12 +36,18 @@ const monotonicMs = performance.now.bind(performance)
 const wallMs = Date.now
 const { nodeTiming } = performance
 
-/** Node.js runs a longer timer at once. The longest timeout of a call exceeds this as soon as a margin is added. */
+/**
+ * The longest delay that Node.js supports. It runs a timer with a longer delay at once, so `after` caps the delay. The
+ * longest timeout that a call may have would exceed this limit as soon as a margin is added to it.
+ */
 const MAX_DELAY_MS = 2 ** 31 - 1
 
 const resolved = Promise.resolve()
 
-/** A tick that is requested by a microtask runs when no microtask is left; any other one runs before the first. */
+/**
+ * Calls `run` once no microtask is left. `atEndOfTick` is `process.nextTick`, whose callback would run before the
+ * pending microtasks if ordinary code requested it. Requested from inside a microtask, it runs after all of them.
+ */
 function afterMicrotasks(run: () => void): void {
   void resolved.then(() => atEndOfTick(run))
 }
@@ -45,9 +55,10 @@ function afterMicrotasks(run: () => void): void {
 const clock: Clock = {
   monotonicMs: () => monotonicMs(),
   wallMs: () => wallMs(),
-  // Deno has no `idleTime`, and Bun a constant one. All their time counts as work, so their nodes do not rest.
+  // How long the event loop has worked. A node slows down its regular timer only if its event loop is mostly idle. Deno
+  // has no `idleTime`, and in Bun it is constant. There all time counts as work, so the timer never slows down.
   busyMs: () => monotonicMs() - ((nodeTiming.idleTime as number | undefined) ?? 0),
-  // An embedded node must not keep its process alive, except while the application waits for it.
+  // A node inside an application must not keep the process alive, except while the application waits for the node.
   after: (delayMs, run, { keepAlive = false } = {}) => {
     const timer = outside(setTimeout, run, Math.min(delayMs, MAX_DELAY_MS))
     return keepAlive ? timer : timer.unref()
@@ -59,7 +70,7 @@ const clock: Clock = {
 
 const entropy: Entropy = {
   random: () => Math.random(),
-  // People paste ids into commands, where a word that starts with a hyphen is an option.
+  // An id must not start with a hyphen. People paste ids into commands, where it would be taken for an option.
   id: () => {
     let id = nanoid()
     while (id.startsWith('-')) id = nanoid()
@@ -69,5 +80,8 @@ const entropy: Entropy = {
 
 export const systemPorts: SystemPorts = { clock, entropy }
 
-/** The monotonic clock in ms since 1970, for comparisons with the timestamps of a library that uses it, such as Next.js. */
+/**
+ * Returns the monotonic time, expressed as milliseconds since 1970. Libraries such as Next.js take their timestamps in
+ * this way, so the result can be compared with theirs.
+ */
 export const timestamp = (): number => performance.timeOrigin + performance.now()

@@ -1,6 +1,15 @@
 /**
- * `testCluster`: a whole cluster in one process, with the real store, log, codec and consensus, over a network,
- * disks and clocks that are simulated. Nothing in it waits for real time, and a seed replays exactly.
+ * Lets a test run a whole cluster in one process and inject faults, such as crashes, pauses and network partitions.
+ * This file implements `testCluster`, which index.ts exports as part of `concord-kv/testing`.
+ *
+ * The nodes run the real store, log, codec and consensus. Only the network, the disks, the clocks and DNS are
+ * simulated. Each node has a `Computer`, which consists of clocks, a disk and at most one simulated process. The disk
+ * outlives the process, so a node that has crashed can start again with its data.
+ *
+ * Nothing waits for real time. Simulated time passes only while the test waits, for example for a call on a node or for
+ * `advance`. The random numbers of the simulation come from one seed, so the same seed replays a run exactly.
+ *
+ * To "found" a cluster is to form it for the first time, and the "founders" are the nodes that it starts with.
  */
 import type { StartAct } from '../open/accept-loss.ts'
 import { type Config, type ResolvedConfig, resolveConfig } from '../config/index.ts'
@@ -72,7 +81,7 @@ export interface TestStart extends StartAct {
   readonly addressOf?: string | undefined
 }
 
-/** What the nodes have in common, apart from their config. */
+/** Settings of the simulated cluster that apply to all nodes, and are not part of the option `config`. */
 interface Layout {
   readonly segmentBytes?: number | undefined
   readonly discovery?: (DnsFaults & { readonly lagMs: number; readonly expect: number }) | undefined
@@ -95,15 +104,24 @@ export interface TestNode {
   readonly metric: MetricValue
 }
 
-/** In simulated time: how long a test waits for a condition, and how often it checks it. */
+/** How long a test waits for a condition by default, and how often it checks the condition. Both are simulated time. */
 const PATIENCE_MS = 60_000
 const POLL_MS = 10
-/** Replaces `storage.segmentBytes`: simulated files are in memory, and a few hundred writes should fill more than one. */
+/**
+ * The size of one file of the Raft log, used instead of `storage.segmentBytes`. It is small because simulated files are
+ * kept in memory, and so that a few hundred writes already fill more than one file.
+ */
 const SEGMENT_BYTES = 256 * 1024
+/** The usual `cluster.expect` with `discovery`: how many nodes must find each other before they found the cluster. */
 const EXPECT = 3
+/** What the simulated wall clocks show when the simulation begins. */
 const FOUNDED_AT = Date.UTC(2026, 0, 1)
 
-/** Implements `testCluster` (see index.ts), with the plugins that a config may name. */
+/**
+ * Implements `testCluster` (see index.ts): checks the options, starts the founders, and waits until they are ready.
+ *
+ * @param builtins the built-in plugins, which a config may enable by name.
+ */
 export async function foundCluster(
   options: TestClusterOptions,
   builtins: BuiltinPlugins,
@@ -117,14 +135,16 @@ export async function foundCluster(
     throw invalidOption('nodes', nodes, `an integer from ${fewest} to 15`)
   if (!Number.isSafeInteger(seed)) throw invalidOption('seed', seed, 'a safe integer')
   if (!Array.isArray(zones)) throw invalidOption('zones', zones, 'an array of names')
-  // Simulated time would run on while the first `db.schedule` imports it, and no seed would replay the run.
+  // Load the cron parser now. Otherwise the first `db.schedule` would import it, which takes real time. Simulated time
+  // would run on meanwhile, by a different amount in each run, and the seed would no longer replay the run.
   await loadCronParser()
   const founders = Array.from({ length: nodes }, (_, at) => `n${at + 1}`)
   const cluster = new TestCluster(seed, founders, config, builtins, { discovery, voters, segmentBytes })
   if (nodes === 0) return cluster
   const start = (name: string, at: number) => cluster.start(name, { zone: zones[at % zones.length] })
   try {
-    // A plugin under test must start without a leader, as on the first real machine, so these nodes start one after another.
+    // If the config brings its own plugins (`use`), start the nodes one after another. That tests whether the plugins
+    // can start while there is no leader yet, as they must on the first machine of a real cluster.
     if (config.use === undefined) await Promise.all(founders.map(start))
     else for (const [at, name] of founders.entries()) await start(name, at)
     await cluster.leader()
@@ -162,7 +182,7 @@ const invalidOption = (name: string, found: unknown, expected: string): Error =>
 
 interface Running {
   readonly node: NodeHandle
-  /** The same node, wrapped for the test. */
+  /** The same node as the test sees it: simulated time passes during its calls, and they reject if it is killed. */
   readonly db: Concord
 }
 
@@ -179,15 +199,20 @@ export class TestCluster implements AsyncDisposable {
   readonly #layout: Layout
   readonly #dns: SimulatedDns | undefined
   readonly #zones = new Map<string, string>()
-  /** The nodes that have the address of a removed one, by its host. */
+  /**
+   * For each host, the name of the node that was last created there. The two are equal, unless a node has taken over
+   * the address of a removed node (see the option `addressOf`).
+   */
   readonly #namesByHost = new Map<string, string>()
-  /** The addresses of removed nodes, by their names. */
+  /** The address of each removed node, by its name. The entry is deleted when a new node gets that name. */
   readonly #removed = new Map<string, string>()
+  /** The computer of each node that was started and not removed, by the name of the node. */
   readonly #computers = new Map<string, Computer>()
-  /** What each write and fsync takes in addition, by the name of the node. */
+  /** The extra time that `slowDisk` adds to each write and fsync, by the name of the node. */
   readonly #diskDelaysMs = new Map<string, number>()
+  /** The nodes that have opened, and have neither closed nor crashed since. Paused nodes are included. */
   readonly #running = new Map<string, Running>()
-  /** Ends the calls on a node, by its name. */
+  /** For the latest start of each node, the object with which `crash` rejects the test's calls on that node. */
   readonly #ends = new Map<string, ProcessEnd>()
 
   constructor(
@@ -289,6 +314,10 @@ export class TestCluster implements AsyncDisposable {
     return this.node(name!)
   }
 
+  /**
+   * Returns the name of the leader with the highest term, if a majority of its voters names it as their leader. Paused
+   * nodes are not asked.
+   */
   async #agreedLeader(): Promise<string | undefined> {
     const awake = [...this.#running].filter(([name]) => !this.#computer(name).isPaused)
     const statuses = await Promise.all(awake.map(([, { node }]) => node[CONTROL].forPlugins.status()))
@@ -350,7 +379,8 @@ export class TestCluster implements AsyncDisposable {
   /**
    * Closes the node, as `db.close()` does, and ends its process.
    *
-   * @throws `INVALID_ARGUMENT` - it does not run.
+   * @throws `STOPPED` - the node is down.
+   * @throws `INVALID_ARGUMENT` - there is no node of that name.
    */
   async stop(name: string): Promise<void> {
     await this.#runningAt(name).db.close()
@@ -383,7 +413,8 @@ export class TestCluster implements AsyncDisposable {
   /**
    * Pauses the process, like SIGSTOP or a blocked event loop: everything that reaches it waits.
    *
-   * @throws `INVALID_ARGUMENT` - it does not run.
+   * @throws `STOPPED` - the node is down.
+   * @throws `INVALID_ARGUMENT` - there is no node of that name.
    */
   pause(name: string): void {
     this.#runningAt(name)
@@ -425,7 +456,11 @@ export class TestCluster implements AsyncDisposable {
     this.#network.heal()
   }
 
-  /** If the process has ended, its computer handles what arrives. */
+  /**
+   * Delivers network traffic to a node by calling `arrive`. A paused process gets the traffic when it resumes. If the
+   * process has ended, the traffic still reaches its computer, which can then refuse a connection. Traffic for a
+   * removed node vanishes.
+   */
   #deliver(to: string, arrive: () => void): void {
     const name = this.#nameOf(to)
     if (this.#removed.has(name)) return
@@ -434,7 +469,10 @@ export class TestCluster implements AsyncDisposable {
     else process.reach(arrive)
   }
 
-  /** The node name in an id (name and incarnation) or at an address (host and port). */
+  /**
+   * Returns the name of the node at one end of a network link. `end` is either an address (`host:port`) or a node id.
+   * An id has the form `name/incarnation`, where the incarnation tells apart nodes that have had the same name.
+   */
   #nameOf(end: string): string {
     const slash = end.indexOf('/')
     if (slash >= 0) return end.slice(0, slash)
@@ -455,6 +493,7 @@ export class TestCluster implements AsyncDisposable {
     return this.close()
   }
 
+  /** Creates the computer of a new node. If `predecessor` names a removed node, the new node gets its address. */
   #build(name: string, predecessor: string | undefined): Computer {
     const address = predecessor === undefined ? addressOf(name) : this.#freeAddress(predecessor)
     this.#namesByHost.set(hostOf(address), name)
@@ -475,6 +514,7 @@ export class TestCluster implements AsyncDisposable {
     return computer
   }
 
+  /** Returns the address of the removed node `predecessor`. Throws if the address is taken, or without `discovery`. */
   #freeAddress(predecessor: string): string {
     const address = this.#removed.get(predecessor)
     const isFree = address !== undefined && this.#removed.has(this.#nameOf(address))
@@ -521,6 +561,7 @@ export class TestCluster implements AsyncDisposable {
     return running
   }
 
+  /** Notes that a node has closed. Does nothing if `node` has crashed before, or a later start has replaced it. */
   #ended(name: string, node: NodeHandle): void {
     if (this.#running.get(name)?.node !== node) return
     this.#running.delete(name)
@@ -537,11 +578,12 @@ export class TestCluster implements AsyncDisposable {
 
 const addressOf = (name: string): string => `${name}:4100`
 
+/** Clocks that neither drift nor differ from the clocks of the other computers. */
 const evenClocks = (): Clocks => ({ rate: 1, origin: 0, wallOffset: FOUNDED_AT, suspendedMs: 0 })
 
 const isMs = (found: unknown): boolean => typeof found === 'number' && found >= 0 && found < Infinity
 
-/** Refuses durations that would never pass. */
+/** Throws unless `found` is a finite number from 0. A test would wait forever for a duration such as NaN to pass. */
 function checkMs(name: string, found: unknown): void {
   if (isMs(found)) return
   throw invalidArgument(name, found, 'a number of milliseconds from 0', { details: null })

@@ -1,28 +1,40 @@
 /**
- * A simulated disk with all faults that real disks have. After a power loss it keeps an arbitrary subset of the unsynced
- * sectors and directory entries. It can be full, write less than requested, fail a write, and fail an fsync once and
- * then report the pages as clean.
+ * A disk in memory that can fail like a real one, to test that the storage survives crashes. Each simulated computer
+ * (computer.ts) has one, and tests of the storage also use it directly. The disk can be full, write less than
+ * requested, or fail a write. It can also fail an fsync and then treat the unwritten data as clean, so that the next
+ * fsync succeeds without writing that data.
  *
- * `crash` stops it at once, `crashAt` at a given operation: operations in progress then never complete. `powerLoss`
- * returns the disk as it is found after a power loss, `processCrash` the one with its page cache intact.
+ * The disk keeps two states. The live state is what a process sees, as if through the page cache. The durable state is
+ * what has been synced. `Inode` keeps both states for the contents of one file, and this file keeps both for the
+ * directory entries, which map paths to inodes.
+ *
+ * A simulated crash has two steps:
+ *
+ * 1. Stop the disk, either at once with `crash()`, or at a chosen operation by setting `crashAt`. Operations that begin
+ *    afterwards never complete.
+ * 2. Get a new disk for the restart. `processCrash` returns one with the live state intact. `powerLoss` returns one
+ *    with the durable state, plus a random subset of the sectors and directory entries that were not synced.
  */
 import { dirname, sep } from 'node:path'
 
 import type { Disk, DiskFile, Done, OpenMode } from '../storage/file/disk.ts'
 import { BLOCK, Inode } from './inode.ts'
 
+/** The kind of a disk operation. A scheduler can use it to decide how long the operation takes. */
 export type Work = 'open' | 'read' | 'write' | 'sync' | 'size' | 'resize' | 'close' | 'space' | DirectoryWork
 type DirectoryWork = 'rename' | 'unlink' | 'list' | 'makeDir' | 'syncDir'
 
+/** The creation, renaming or deletion of a file in `dir`. `apply` performs it on a map of directory entries. */
 interface DirChange {
   readonly dir: string
   readonly apply: (names: Map<string, Inode>) => void
 }
 
+/** Functions with which a test injects faults. */
 export interface Faults {
-  /** Called before each write; may return how many bytes are written at most, or throw. */
+  /** Called before each write. It may throw to fail the write, or return a number to limit the bytes written. */
   write?: (path: string, bytes: number) => number | undefined
-  /** Called before each fsync; may throw. The pages are marked clean even then. */
+  /** Called before each fsync. If it throws, the fsync fails, and later ones do not write that unsynced data either. */
   sync?: (path: string) => void
   /** Like `sync`, for directories. */
   syncDir?: (dir: string) => void
@@ -30,31 +42,43 @@ export interface Faults {
 
 /** When a disk performs an operation, and how it delivers the result. */
 export interface DiskScheduler {
+  /** Calls `run` at the time when the operation is to take effect. */
   later(run: () => void, work: Work): void
+  /** Calls `answer`, which gives the result to the caller. A simulation delays this while the process is paused. */
   hand(answer: () => void): void
 }
 
 const AT_ONCE: DiskScheduler = { later: queueMicrotask, hand: (answer) => answer() }
 
-/** The name of a file or directory on this disk. It has `/` on every system, also where `join` writes `\`. */
+/** Converts a path to the form that this disk uses, with `/` as the separator on Windows too. */
 const nameOf = (path: string): string => (sep === '/' ? path : path.replaceAll(sep, '/'))
 
 export class CrashDisk implements Disk {
+  /** The live directory entries: the file at each path, as a process sees it. */
   names = new Map<string, Inode>()
+  /** The directory entries that have been synced. */
   durableNames = new Map<string, Inode>()
   readonly dirs = new Set<string>()
+  /** The changes that have been applied to `names` but not yet to `durableNames`, oldest first. */
   #dirChanges: DirChange[] = []
-  /** Operations so far; the one with this number is cut short. */
+  /** How many operations have begun. */
   operations = 0
+  /**
+   * The number of the operation that a crash interrupts. With 3, the first two operations complete normally, and the
+   * third is interrupted.
+   */
   crashAt = Infinity
   readonly crashed: Promise<void>
   #announce!: () => void
   faults: Faults = {}
   totalBytes = 1024 ** 3
-  /** Records the operations, for tests of their order; undefined: nothing is recorded. */
+  /** If a test sets this to an array, each operation is appended to it, so that the test can check their order. */
   journal: string[] | undefined
   readonly #scheduler: DiskScheduler
-  /** Operations in progress, each with the part of it that may take effect in a crash. */
+  /**
+   * The operations that are scheduled but have not run yet. Each maps to a function that performs the part of it that
+   * may still take effect in a crash. For a write that includes a sync, this part is the write without the sync.
+   */
   readonly #pending = new Map<() => unknown, () => unknown>()
 
   constructor(scheduler: DiskScheduler = AT_ONCE) {
@@ -66,7 +90,10 @@ export class CrashDisk implements Disk {
     return this.operations >= this.crashAt
   }
 
-  /** Stops the disk. Operations in progress may still take effect; their callers get no result. */
+  /**
+   * Stops the disk. The callers of pending operations get no result. Each of these operations still takes effect if
+   * `chance` returns less than 0.5 for it.
+   */
   crash(chance: () => number = () => 1): void {
     this.crashAt = this.operations
     for (const started of this.#pending.values()) if (chance() < 0.5) attempt(started)
@@ -74,7 +101,7 @@ export class CrashDisk implements Disk {
     this.#announce()
   }
 
-  /** Counts an operation; true if the crash interrupts it. */
+  /** Counts an operation. Returns true if the disk has crashed, or crashes at this operation. */
   #step(what: string): boolean {
     if (this.isCrashed) return true
     this.operations++
@@ -85,8 +112,8 @@ export class CrashDisk implements Disk {
   }
 
   /**
-   * Runs an operation; never settles after a crash. The operation that is interrupted takes effect in half of the
-   * cases.
+   * Schedules an operation, and resolves with its result. On a disk that has crashed, the promise never settles. The
+   * operation that `crashAt` interrupts takes effect if its number is even, so that tests cover both outcomes.
    */
   #run<T>(work: Work, path: string, operation: () => T): Promise<T> {
     return new Promise((resolve, reject) => {
@@ -96,6 +123,10 @@ export class CrashDisk implements Disk {
     })
   }
 
+  /**
+   * Has the scheduler run `operation` later and deliver its outcome. If `crash` comes first, `operation` is dropped,
+   * and `started` may run in its place.
+   */
   #begin<T>(
     work: Work,
     operation: () => T,
@@ -119,6 +150,7 @@ export class CrashDisk implements Disk {
 
   // ----------------------------------------------------------------------------------------- after a crash
 
+  /** Returns the disk as the next process finds it. Nothing is lost, and what was not synced is still not synced. */
   processCrash(): CrashDisk {
     const next = new CrashDisk(this.#scheduler)
     next.names = this.names
@@ -129,6 +161,10 @@ export class CrashDisk implements Disk {
     return next
   }
 
+  /**
+   * Returns the disk as it is found after a power loss. `chance` supplies random numbers from 0 to 1, which decide
+   * which of the unsynced changes survive.
+   */
   powerLoss(chance: () => number): CrashDisk {
     const next = new CrashDisk(this.#scheduler)
     const names = new Map(this.durableNames)
@@ -165,6 +201,7 @@ export class CrashDisk implements Disk {
     })
   }
 
+  /** Returns an open file. With `durable`, each write also syncs the file. */
   #file(path: string, inode: Inode, durable: boolean): DiskFile {
     return {
       write: (buffer, length, position, done) =>
@@ -227,7 +264,7 @@ export class CrashDisk implements Disk {
     inode.sync()
   }
 
-  /** How many bytes of a write fit on the disk; throws if none do. */
+  /** Allocates the blocks that a write needs, and returns how many of its bytes fit. Throws ENOSPC if none fit. */
   #allocate(inode: Inode, position: number, bytes: number): number {
     let free = this.#freeBytes()
     for (let at = position; at < position + bytes; at = (Math.floor(at / BLOCK) + 1) * BLOCK) {
@@ -308,12 +345,12 @@ export class CrashDisk implements Disk {
 
   // ------------------------------------------------------------------------------------------- for a test
 
-  /** Contents as a process would read them; a copy. */
+  /** Returns a copy of the contents of a file, as a process would read them. */
   contents(path: string): Buffer {
     return Buffer.from(this.names.get(nameOf(path))!.live)
   }
 
-  /** Replaces the contents, durable and cached: to damage a file, or to exchange it. */
+  /** Replaces the contents of a file, in both the live and the durable state. Tests damage or swap files with it. */
   replace(path: string, bytes: Uint8Array): void {
     this.#set(path, Buffer.from(bytes))
   }
@@ -326,7 +363,7 @@ export class CrashDisk implements Disk {
     this.durableNames.set(path, inode)
   }
 
-  /** Another program takes all free space. */
+  /** Fills the disk, as another program might, by creating a file at `path` that takes all free space. */
   fillUp(path: string): void {
     this.#set(path, Buffer.alloc(this.#freeBytes()))
   }
@@ -337,7 +374,7 @@ export class CrashDisk implements Disk {
     this.durableNames.delete(path)
   }
 
-  /** An independent copy of the current contents, all durable. */
+  /** Returns an independent disk with the live contents of this one, all of them durable. */
   copy(): CrashDisk {
     const next = new CrashDisk(this.#scheduler)
     for (const dir of this.dirs) next.dirs.add(dir)
@@ -355,6 +392,6 @@ function attempt(operation: () => unknown): void {
   try {
     operation()
   } catch {
-    // The caller no longer exists.
+    // Nobody is left to receive the error, because the caller has crashed.
   }
 }

@@ -1,13 +1,28 @@
 /**
- * The handshake, before which nothing else is accepted: hello -> welcome -> ready -> ready, or a refusal in
- * place of any of the last three. What does not need the node is checked here: versions, the cluster's name,
- * the intended node, and that no node connects to itself (which also prevents a hello from being sent back
- * to its sender). The `admit` of the node decides the rest.
+ * Decides whether two nodes may talk over a new connection, and if so creates their `PeerSession`. No other traffic is
+ * accepted before that. The side that has opened the connection, the dialler, runs a `DiallingHandshake` (from
+ * dialled-connection.ts). The other side runs a `ListeningHandshake` (from listener.ts). They exchange four frames:
  *
- * Each side returns the nonce of the other from this very connection, so a recorded handshake is useless
- * (H93). Each is admitted by what it reports of its log on request: a hello comes unasked, and may be
- * older than what its sender has acknowledged since on another connection. The owner limits the duration of
- * the handshake.
+ * 1. Dialler: hello. It names the node and its cluster, and reports the last entry of its Raft log.
+ * 2. Listener: welcome, with the same facts about itself.
+ * 3. Dialler: ready, which reports the last entry of its log again.
+ * 4. Listener: ready.
+ *
+ * A refusal can take the place of any of the last three. The handshake itself checks the wire versions, the
+ * certificate, the cluster's name, and that the dialler has reached the node that it wanted. It also refuses a
+ * connection from a node to itself, so nobody can get in by sending a node its own hello. The node's handler `admit`
+ * decides the rest.
+ *
+ * Each side sends a nonce, a random value, which the other side must return on the same connection. So replaying a
+ * recorded handshake is useless (H93 in docs/internals/hazards.md).
+ *
+ * `admit` refuses a peer whose log is shorter than what the peer has acknowledged, because that peer has lost data. But
+ * a report can be out of date. A peer may send a hello that reports entry 100, and acknowledge entry 101 on another
+ * connection before the hello arrives. So each side first notes what has been acknowledged, then sends a frame, and
+ * compares its note with the report in the answer: the welcome for the dialler, and the ready for the listener.
+ *
+ * A node id has the form `name/incarnation`, where the incarnation tells apart nodes that have had the same name. A run
+ * is one start of a node. The lane says what the connection is for: small, urgent traffic or bulk data.
  */
 import { OTHER_CLUSTER, idOf } from '../../core/base/address.ts'
 import { MalformedError, Reader } from '../../core/codec/bytes.ts'
@@ -37,17 +52,21 @@ import { type Credentials, isForNode } from './security.ts'
 import { PeerSession } from './session.ts'
 import type { Closing, FramedSocket, FramedSocketOwner } from './framed-socket.ts'
 
-/** Long enough for a refusal to arrive. */
+/** How long a connection may stay open after a refusal, so that the refusal can reach the other side. */
 const FLUSH_MS = 1000
 
+/** The code that has started the handshake and gets its result. It must also limit how long the handshake may take. */
 export interface HandshakeOwner {
   /** Address of the other side, for log messages. */
   readonly address: string
+  /** What TLS has found out about the other side's certificate. */
   readonly credentials: Credentials
+  /** Returns the runs of the node `id`, other than `runId`, that are connected to this node now. */
   otherRuns(id: NodeId, runId: string): HandshakeInfo['otherRuns']
   done(result: HandshakeResult): void
 }
 
+/** `refused` means that this node has refused the peer, and `refusedBy` that the peer has refused this node. */
 export type HandshakeResult =
   | { readonly session: PeerSession }
   | {
@@ -57,17 +76,22 @@ export type HandshakeResult =
     }
   | { readonly kind: 'closed'; readonly closing: Closing }
 
-/** The dialling side. */
+/** The handshake of the side that has opened the connection. The constructor sends the hello. */
 export class DiallingHandshake implements FramedSocketOwner {
   readonly #wire: FramedSocket
   readonly #context: TransportContext
   readonly #owner: HandshakeOwner
   readonly #lane: Lane
+  /** The node that this side wants to reach. Undefined if it knows only an address. */
   readonly #expected: NodeId | undefined
   readonly #own: Hello
   readonly #nonce: string
-  /** The welcome may be older than what its sender acknowledges on another connection while it travels. */
+  /**
+   * What peers had acknowledged to this node before it sent its hello. The welcome is compared with this value instead
+   * of the current one, because the peer may acknowledge more on another connection while its welcome is on the way.
+   */
   readonly #acknowledged: Acknowledged
+  /** Set once the welcome has been accepted. The next frame must then be the ready, or a refusal. */
   #welcome: AdmittedPeer | undefined
 
   constructor(
@@ -138,13 +162,15 @@ export class DiallingHandshake implements FramedSocketOwner {
   }
 }
 
-/** The listening side. */
+/** The handshake of the side that has accepted the connection. */
 export class ListeningHandshake implements FramedSocketOwner {
   readonly #wire: FramedSocket
   readonly #context: TransportContext
   readonly #owner: HandshakeOwner
   readonly #nonce: string
-  /** The peer's hello message that was answered, and what was acknowledged at that time. */
+  /**
+   * Set when the welcome is sent. Holds the peer's hello, and what peers had acknowledged to this node at that moment.
+   */
   #welcomed: { readonly helloMessage: HelloMessage; readonly acknowledged: Acknowledged } | undefined
 
   constructor(wire: FramedSocket, context: TransportContext, owner: HandshakeOwner) {
@@ -177,6 +203,7 @@ export class ListeningHandshake implements FramedSocketOwner {
     this.#onReady({ ...helloMessage, hello: { ...helloMessage.hello, last: ready.last } }, acknowledged)
   }
 
+  /** Checks the peer a second time, now with the last log entry from its ready frame, and completes the handshake. */
   #onReady(helloMessage: HelloMessage, acknowledged: Acknowledged): void {
     const result = this.#checkPeer(helloMessage, acknowledged)
     if (result === undefined) return
@@ -186,7 +213,10 @@ export class ListeningHandshake implements FramedSocketOwner {
     })
   }
 
-  /** Undefined when the peer was refused. */
+  /**
+   * Decides whether to admit the peer. If not, sends the refusal and returns undefined. `acknowledged` is undefined in
+   * the first check, because the report in a hello may be out of date.
+   */
   #checkPeer(helloMessage: HelloMessage, acknowledged: Acknowledged | undefined): Accepted | undefined {
     const { handlers } = this.#context
     const connection = { dialled: false, byAddress: helloMessage.to === '', acknowledged }
@@ -222,7 +252,10 @@ export class ListeningHandshake implements FramedSocketOwner {
   }
 }
 
-/** Both sides get this message, so it names the owner of the certificate. */
+/**
+ * Builds the message for an untrusted certificate. Both sides get the same text, so it names the node that owns the
+ * certificate and the node that distrusts it.
+ */
 const notTrusted = (owner: string, by: NodeId, problem: string): string =>
   `${by} does not trust the certificate of ${owner}: ${problem}`
 
@@ -260,8 +293,11 @@ function handshakeInfoOf(
 }
 
 /**
- * First checks what does not need the node, and then lets the node decide. `intendedId`: the node that the peer wanted to
- * reach.
+ * Decides whether to admit a peer. It first makes the checks that need only the two hellos and the certificate, and
+ * then leaves the decision to the node's `admit`. The transport in memory uses this function too.
+ *
+ * @param own the hello of this node.
+ * @param intendedId the node that the peer wants to reach. Empty if the peer knows only an address.
  */
 export function checkPeer(
   own: Hello,
@@ -272,7 +308,7 @@ export function checkPeer(
   const { id, hello, expected } = info
   const ownId = idOf(own)
   const isOther = own.clusterId !== '' && hello.clusterId !== '' && hello.clusterId !== own.clusterId
-  /** A wrong cluster is reported in preference to a wrong node. */
+  /** The refusal for a connection that has reached the wrong node. If the cluster ids differ too, it reports that. */
   const notExpected = (expectedId: NodeId, found: NodeId): Refused =>
     isOther
       ? {
@@ -325,7 +361,7 @@ function handleRefusal(
   owner.done({ kind: 'refusedBy', refusal, peer })
 }
 
-/** What comes after the last frame is ignored. */
+/** Closes the connection after a refusal, once the queued frames have been sent. Ignores whatever still arrives. */
 function leave(wire: FramedSocket): void {
   wire.owner = { frame: () => {}, closed: () => {} }
   wire.finish('local', FLUSH_MS)

@@ -1,7 +1,15 @@
 /**
- * The transport over a network in memory: the same interface, the same rules for admission and for what is
- * known of a call that fails, but no sockets. Messages are encoded and decoded, so that nodes share no
- * objects.
+ * Connects nodes without sockets, for tests and simulations. A transport is the part of a node that talks to the other
+ * nodes, its peers. The real one is in tcp.ts. This one implements the same interface on a `MemoryNetwork`, which
+ * delays the traffic and can cut links. It admits peers by the same rules, and its errors tell in the same way whether
+ * a failed call may have taken effect.
+ *
+ * A transport carries two kinds of traffic. A message belongs to Raft, travels one way, and may be lost. A call is a
+ * request that waits for an answer. Messages are encoded and decoded, and the bytes of calls are copied, so that nodes
+ * share no objects.
+ *
+ * To "dial" is to open a connection, and a session is a connection whose handshake has succeeded. The transport dials
+ * each peer that `setPeers` names, and dials again when the connection ends. Both ends can use a session.
  */
 import { Reader, Writer } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
@@ -33,10 +41,15 @@ export { MemoryNetwork } from './memory-network.ts'
 const RETRY_MS = 50
 /** Timeout of a handshake. */
 const HANDSHAKE_MS = 5000
-/** How long a connection that is to end waits for its calls. */
+/** How long `reconnect` waits for the calls on a connection before it ends the connection anyway. */
 const RETIRE_MS = 5000
 
-/** `listen`: `host:port` in that network; port 0 takes a free one. `clock`: this node's own, for deadlines. */
+/**
+ * Creates the transport of one node.
+ *
+ * @param listen the node's address in the network, as `host:port`. Port 0 takes a free port.
+ * @param clock the node's own clock, for its deadlines and timers.
+ */
 export function memoryTransport(
   network: MemoryNetwork,
   listen: string,
@@ -45,15 +58,22 @@ export function memoryTransport(
   return new MemoryTransport(network, listen, clock)
 }
 
+/** An address that this node dials, and the state of the connection to it. */
 interface Dialled {
   readonly address: string
+  /** The node that should answer there. Undefined if only the address is known. */
   readonly expected: NodeId | undefined
   session: MemorySession | undefined
   attempt: Promise<MemorySession> | undefined
   retry: Timer
+  /** How many connections have been established so far. */
   sessions: number
+  /** How many messages were dropped because there was no connection. */
   dropped: number
-  /** Its connection was reset, and it has not been dialled since. */
+  /**
+   * The connection has ended, and the peer has not been dialled since. If the next attempt finds that nothing listens
+   * at the address, the peer is reported as lost.
+   */
   isSuspect: boolean
 }
 
@@ -65,10 +85,14 @@ class MemoryTransport implements Transport, MemoryEndpoint {
   readonly #listen: string
   readonly #clock: Clock
   readonly #calls = new Map<MemorySession, Calls>()
+  /** For each session, the highest number of a call that has arrived from the other end. See `close`. */
   readonly #lastCallIds = new WeakMap<MemorySession, number>()
+  /** The peers that this node keeps connected to. */
   readonly #peers = new Map<NodeId, Dialled>()
+  /** The connections for calls to a bare address, by that address. They are dialled only when a call needs them. */
   readonly #unidentified = new Map<string, Dialled>()
   readonly #writer = new Writer()
+  /** The argument of the last `setPeers`. It is kept because dialling can begin only after `listen`. */
   #wanted: readonly PeerAddress[] = []
   #address = ''
   #stopped = false
@@ -128,13 +152,14 @@ class MemoryTransport implements Transport, MemoryEndpoint {
     }
   }
 
-  /** Ends the session when no call is in flight, or when that takes too long. */
+  /** Ends the session once no call is in flight on it, or once the time `latestMs` has passed. */
   #retire(session: MemorySession, latestMs: number): void {
     if (!session.isOpen) return
     if (session.calls === 0 || this.#clock.monotonicMs() >= latestMs) return this.#network.end(session)
     this.#clock.after(RETRY_MS, () => this.#retire(session, latestMs))
   }
 
+  /** Starts an attempt to connect, or joins the attempt in progress. If it fails, a wanted peer is dialled again. */
   #dial(dialled: Dialled): Promise<MemorySession> {
     dialled.attempt ??= this.#attempt(dialled).finally(() => (dialled.attempt = undefined))
     dialled.attempt.catch(() => this.#retry(dialled))
@@ -149,6 +174,7 @@ class MemoryTransport implements Transport, MemoryEndpoint {
     })
   }
 
+  /** Whether this node still wants to stay connected to this peer. False for a bare address, and after `close`. */
   #keeps(dialled: Dialled): boolean {
     const { expected } = dialled
     return !this.#stopped && expected !== undefined && this.#peers.get(expected) === dialled
@@ -178,6 +204,7 @@ class MemoryTransport implements Transport, MemoryEndpoint {
     })
   }
 
+  /** The network calls this when a session has ended. Fails its calls, and dials the peer again if it is wanted. */
   ended(session: MemorySession): void {
     if (session.closedBy !== undefined) this.#calls.get(session)?.otherSideCloses(session.closedBy.lastCallId)
     this.#calls.get(session)?.closed(cannotReach(otherEnd(session, this).id))
@@ -207,6 +234,7 @@ class MemoryTransport implements Transport, MemoryEndpoint {
 
   // ---------------------------------------------------------------------------------------- talking
 
+  /** Returns an open session with the peer. Prefers the one that this node has dialled, and otherwise the newest. */
   #sessionTo(id: NodeId): MemorySession | undefined {
     const dialled = this.#peers.get(id)?.session
     if (dialled?.isOpen === true) return dialled
@@ -224,6 +252,7 @@ class MemoryTransport implements Transport, MemoryEndpoint {
     const bytes = this.#writer.take()
     const other = otherEnd(session, this)
     const arrive = () => {
+      // The receiver passes a message on to Raft only if it has admitted the sender as a member of its cluster.
       if (!session.isOpen || session.members.get(other) !== true) return
       other.handlers.message(this.id, readMessage(new Reader(bytes)))
     }
@@ -246,6 +275,10 @@ class MemoryTransport implements Transport, MemoryEndpoint {
     )
   }
 
+  /**
+   * Gets a connection for a call. For a node id, it only waits for an attempt that is already in progress. For an
+   * address, it reuses the open connection or dials.
+   */
   #reach(to: NodeId | { readonly address: string }): Promise<MemorySession> {
     if (typeof to === 'string') {
       return this.#peers.get(to)?.attempt ?? Promise.reject(cannotReach(to, 'there is no connection'))
@@ -257,6 +290,10 @@ class MemoryTransport implements Transport, MemoryEndpoint {
       : this.#dial(unidentified)
   }
 
+  /**
+   * Makes a call on a session. This method plays both sides: it sends the request, runs the handler of the other node
+   * when the request arrives, and sends the answer back.
+   */
   #ask(session: MemorySession, request: Uint8Array, deadline: Deadline): Promise<Uint8Array> {
     const other = otherEnd(session, this)
     const calls = this.#calls.get(session) ?? new Calls(this.#clock)
@@ -270,6 +307,7 @@ class MemoryTransport implements Transport, MemoryEndpoint {
         this.#writer.u8(status)
         this.#writer.bytes(answer)
         const bytes = this.#writer.take()
+        // If the other node has closed in an orderly way, an answer that it has sent still arrives.
         const arrive = () =>
           (session.isOpen || session.closedBy?.endpoint === other) && calls.answered(new Reader(bytes))
         this.#network.deliver(other.id, this.id, 'control', arrive, 'answer')
@@ -284,6 +322,7 @@ class MemoryTransport implements Transport, MemoryEndpoint {
         )
       }
       this.#network.deliver(this.id, other.id, 'control', arrive, 'request')
+      // `ask` expects a function that withdraws an unsent request. Here a request is sent at once, so that fails.
       return () => false
     })
     return pending.finally(() => session.calls--)
@@ -311,6 +350,7 @@ class MemoryTransport implements Transport, MemoryEndpoint {
     if (this.#stopped) return
     this.#stopped = true
     for (const { retry } of this.#peers.values()) this.#clock.cancel(retry)
+    // Note the last call that has arrived on each session. The peer then knows that its later calls had no effect.
     for (const session of this.sessions) {
       if (session.isOpen)
         session.closedBy = { endpoint: this, lastCallId: this.#lastCallIds.get(session) ?? 0 }

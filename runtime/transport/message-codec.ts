@@ -1,9 +1,17 @@
 /**
- * A message of Raft as bytes: a format, a type, a term, and the fields in the order of core/raft/message.ts.
- * Entries are those of the log (core/codec/entry.ts). Page: docs/internals/wire-format.md.
+ * Converts the Raft messages that nodes send each other to bytes and back. The transports call it (session.ts and
+ * memory.ts). An encoded message consists of a format number, a type, the Raft term, and the fields of that type. Log
+ * entries have the same encoding as in the log (core/codec/entry.ts). core/raft/message.ts explains the fields, and
+ * docs/internals/wire-format.md describes the format.
  *
- * What is read has been checked as far as bytes can be: lengths, ranges, finite times, entries that follow one
- * another. The core may then assert what only a wrong program could break (H96).
+ * A malformed message must not crash a node (H96 in docs/internals/hazards.md). So reading checks what can be checked
+ * from the bytes alone: lengths, ranges, that times are finite, and that entries are consecutive. The Raft code can
+ * then assert these properties, because only a bug could still violate them.
+ *
+ * A leader's AppendEntries and InstallSnapshot messages may end with "term starts". A term start is the index, term and
+ * clock readings of the first entry of a term, and the leader lists them for the latest terms in its log. The list is
+ * the same in all messages of one term. So a sender can send it once on a connection and then omit it, and
+ * `readMessage` fills it in again.
  */
 import { assert, assertNever } from '../../core/base/assert.ts'
 import { MalformedError, type Reader, type Writer } from '../../core/codec/bytes.ts'
@@ -30,10 +38,7 @@ import type { Entry, Index, SnapshotMeta, Term, TermStart } from '../../core/raf
 
 const FORMAT = 1
 
-/**
- * The numbers of the types on the wire. New ones are added at the end, and none is ever used for another
- * type.
- */
+/** The number that stands for each type on the wire. Add new types at the end, and never reuse a number. */
 const TYPES = {
   preVote: 1,
   preVoteResult: 2,
@@ -50,15 +55,20 @@ const TYPES = {
 const TYPE_OF: ReadonlyMap<number, Message['type']> = new Map(
   Object.entries(TYPES).map(([type, number]) => [number, type as Message['type']]),
 )
+/** Why a node asks for votes. A reason is encoded as its position in this list. */
 const REASONS: readonly CampaignReason[] = ['timeout', 'leaderLost', 'transfer']
 
 // ---------------------------------------------------------------------------------------------- writing
 
-/** The term starts in a message of a leader; undefined for any other message. */
+/** Returns the term starts that a leader's message carries. Returns undefined for any other message. */
 export const termStartsIn = (message: Message): readonly TermStart[] | undefined =>
   message.type === 'appendEntries' || message.type === 'installSnapshot' ? message.termStarts : undefined
 
-/** @param omitsStarts the receiver has the term starts of the message already, or cannot read them. */
+/**
+ * Encodes one message.
+ *
+ * @param omitsStarts leaves out the term starts, because the receiver has them already or cannot read them.
+ */
 export function writeMessage(writer: Writer, message: Message, omitsStarts = false): void {
   writeFields(writer, message)
   const starts = omitsStarts ? undefined : termStartsIn(message)
@@ -143,6 +153,7 @@ function writeAppendResult(writer: Writer, message: AppendEntriesResult): void {
   writer.varint(refusal.hintTerm)
 }
 
+/** Only the first chunk of a snapshot carries all of its metadata. Later chunks carry just its index and term. */
 function writeInstallSnapshot(writer: Writer, message: InstallSnapshot): void {
   const { meta, offset } = message
   writer.varint(offset)
@@ -162,9 +173,11 @@ function writeInstallSnapshot(writer: Writer, message: InstallSnapshot): void {
 // ---------------------------------------------------------------------------------------------- reading
 
 /**
- * Reads exactly one message. Data of entries and chunks are views. Throws `MalformedError`.
+ * Decodes one message, which must take up the rest of the input. The data of entries and of snapshot chunks is not
+ * copied, but returned as views of the input. Throws `MalformedError`.
  *
- * @param known the last term starts from this sender: a message of the same term that omits them gets these.
+ * @param known the term starts that this sender has sent last. If a leader's message omits its term starts and belongs
+ * to the same term as `known`, the result gets `known`.
  */
 export function readMessage(reader: Reader, known?: readonly TermStart[]): Message {
   const at = reader.offset
@@ -180,6 +193,7 @@ export function readMessage(reader: Reader, known?: readonly TermStart[]): Messa
   return termStarts === undefined ? message : Object.assign(message, { termStarts })
 }
 
+/** Reads the term starts at the end of a leader's message. The last of them must be for the message's own term. */
 function readStartsOf(
   reader: Reader,
   term: Term,
@@ -271,11 +285,15 @@ function readAppendEntries(reader: Reader, term: Term): AppendEntries {
   return { type: 'appendEntries', term, prevIndex, prevTerm, entries, commitIndex, round, clusterTime }
 }
 
-/** Each follows the one before, in a term that is not lower and at most the sender's (H20). */
+/**
+ * Reads the entries that follow the entry `prev`. Their indexes must be consecutive (H20 in docs/internals/hazards.md).
+ * Their terms must not decrease, and must be from 1 to `highestTerm`, the term of the sender.
+ */
 function readEntries(reader: Reader, prev: { index: Index; term: Term }, highestTerm: Term): Entry[] {
   const entries: Entry[] = []
   let { index, term } = prev
-  // Each entry takes at least one byte, so a wrong count ends the input before it fills the memory.
+  // The count needs no limit. Each entry takes at least one byte, so with a count that is too high, reading fails at
+  // the end of the input before it can fill the memory.
   for (let left = reader.varint(); left > 0; left--) {
     const at = reader.offset
     const entry = readEntry(reader)

@@ -1,11 +1,19 @@
 /**
- * How peers authenticate each other: TLS 1.3 with a key that all members derive from `cluster.secret`, mutual
- * TLS, or nothing, on loopback or when the config says `insecure`. node:tls does all of the cryptography.
+ * Keeps strangers out of the connections between the nodes of a cluster, the peers. tcp.ts calls `secure`, and the
+ * result opens ("dials") and accepts connections in one of three ways. node:tls does all of the encryption.
  *
- * With a shared secret there are no certificates at all: a peer that presents one is not a member (and must
- * not be taken for one, whichever authority has signed it). With mutual TLS each node is client and server,
- * so a certificate must be good for both: one issued for mere clients of this cluster does not admit a peer.
- * And it is valid for its own node only: a stolen one impersonates that node, and no other.
+ * - With `cluster.secret`, the nodes use TLS 1.3 with a pre-shared key, which each node derives from the secret. There
+ *   are no certificates. A peer that presents one has not proved that it knows the secret, so it is refused, whichever
+ *   authority has signed the certificate.
+ * - With `cluster.tls`, the nodes use mutual TLS. Each node both dials and accepts, so its certificate must allow both
+ *   client and server authentication. A certificate that was issued for a mere client of the cluster therefore admits
+ *   no peer. A certificate must also name its node (see `isForNode`), so that a stolen one can impersonate only that
+ *   node, unless it has a wildcard name.
+ * - With neither, the nodes use plain TCP. That is allowed only on loopback addresses, or if the config says
+ *   `insecure`.
+ *
+ * After a connection has been secured, the nodes introduce themselves in a handshake of their own (handshake.ts). That
+ * handshake refuses a peer whose `Credentials` have a problem, or whose certificate names another node.
  */
 import { hkdfSync, X509Certificate } from 'node:crypto'
 import { connect as connectPlain, type Socket } from 'node:net'
@@ -16,7 +24,7 @@ import type { PeerCertificates } from '../../core/ports.ts'
 import { type HostPort, isLoopback } from '../../core/base/address.ts'
 
 export type Security =
-  /** The secret of all members, or several while it is rotated; only as good as it is hard to guess. */
+  /** The secret that all members share, or several secrets during a rotation. It must be hard to guess. */
   | { readonly kind: 'secret'; readonly secret: string | readonly string[]; readonly clusterName: string }
   /** PEM texts. The peer's certificate must be signed by one of `ca`. */
   | {
@@ -25,46 +33,58 @@ export type Security =
       readonly key: string | Buffer
       readonly ca: string | Buffer
     }
-  /** Neither encryption nor authentication. Beyond loopback only when `insecure`. */
+  /** No encryption and no authentication. Addresses other than loopback are allowed only with `insecure`. */
   | { readonly kind: 'plain'; readonly insecure: boolean }
 
+/** The prefix of a tagged identity. See `withSecrets`. */
 const TAGGED = 'concord/2'
-/** What a dialler gets for a wrong key, and for an unknown identity. */
+/** The error codes that the dialling side gets if the listener has another key, or does not know the identity. */
 const KEY_REFUSED = /ALERT_(?:DECRYPT_ERROR|ILLEGAL_PARAMETER|HANDSHAKE_FAILURE)/
 const SALT = 'concord-kv peers 1'
-/** TLS 1.3 ties a pre-shared key to the hash of the suite, and Node.js's callback to SHA-256. */
+/**
+ * In TLS 1.3, a pre-shared key works only with cipher suites of one hash function. For a key from `pskCallback`,
+ * Node.js uses SHA-256.
+ */
 const PSK_SUITE = 'TLS_AES_128_GCM_SHA256'
 export const ONLY_13 = { minVersion: 'TLSv1.3', maxVersion: 'TLSv1.3' } as const
+/** The object identifiers with which a certificate allows server authentication and client authentication. */
 const SERVER_AUTH = '1.3.6.1.5.5.7.3.1'
 const CLIENT_AUTH = '1.3.6.1.5.5.7.3.2'
 
-/** @param dialAgain is given if the peer has refused a key, and this node has a further one to offer. */
+/**
+ * Reports that dialling has failed.
+ *
+ * @param dialAgain dials again to offer the next key. It is given if the peer has refused a key and this node has
+ * another offer left.
+ */
 type DialFailed = (error: Error, dialAgain?: () => Socket) => void
 
+/** Opens and accepts connections with the configured kind of security. */
 export interface Secured {
   /** The names in this node's certificate; undefined without certificates. */
   readonly ownNames?: readonly string[] | undefined
-  /** Whether frames need a checksum of their own. */
+  /** Whether each frame (a unit of data on the connection) needs a checksum. With TLS it does not. */
   readonly checksums: boolean
-  /** Calls `ready` or `failed`, once; `failed` with an error that explains the problem. */
+  /** Opens a connection. Calls `ready` when it can be used, or `failed` with an error that explains the problem. */
   dial(to: HostPort, ready: () => void, failed: DialFailed): Socket
+  /** Secures an incoming TCP connection. `ready` gets the socket to use from then on. */
   accept(raw: Socket, ready: (socket: Socket) => void, failed: (error: Error) => void): void
-  /** The peer's credentials. To be called once: Node.js returns a certificate only once. */
+  /** Examines the peer's certificate. Call it once for each socket, because Node.js returns a certificate only once. */
   credentials(socket: Socket): Credentials
-  /** See `Transport.renewCertificates`; only with certificates. */
+  /** Replaces the certificates for new connections. Present only with mutual TLS. See `Transport.renewCertificates`. */
   renew?(certificates: PeerCertificates): void
 }
 
 export interface Credentials {
-  /** Why its certificate is not sufficient, as text to follow a colon; undefined when it is. */
+  /** Why the peer's certificate is not accepted, worded to follow a colon. Undefined if there is no problem. */
   readonly problem?: string | undefined
   /** The names in the certificate; undefined without certificates. */
   readonly certificateNames?: readonly string[] | undefined
 }
 
 /**
- * The key from which TLS derives all others. Bound to the cluster's name, so that two clusters with the same
- * secret do not open to each other.
+ * Derives the pre-shared key for TLS from a secret. The cluster's name is mixed in, so that nodes of two clusters with
+ * the same secret but different names cannot connect.
  */
 export function presharedKey(secret: string, clusterName: string): Buffer {
   return Buffer.from(hkdfSync('sha256', secret, SALT, clusterName, 32))
@@ -84,26 +104,37 @@ export function secure(security: Security): Secured {
 
 // ------------------------------------------------------------------------------------ a shared secret
 
-/** A key, and the identity under which a dialler offers it. TLS carries one offer for each connection. */
+/**
+ * A pre-shared key, and its identity: the label by which the dialling side tells the listener which key it uses. A
+ * connection can carry only one offer, so trying another offer takes a new connection.
+ */
 interface Offer {
   readonly identity: string
   readonly psk: Buffer
 }
 
 /**
- * A listener must choose its key by the identity alone. The plain identity, which is the only one of earlier builds, stands for
- * its first secret. A tagged identity names its key, so two nodes connect if their lists have any secret in common.
- * COMPAT(wire, e996b295)
+ * Secures connections with pre-shared keys. During a rotation a node has several secrets, and the dialling side tries
+ * its offers one after another. The listener must choose its key from the offered identity alone. There are two kinds
+ * of identity:
+ *
+ * - A tagged identity contains a tag that is derived from the key, so the listener can pick the matching key. Two nodes
+ *   can therefore connect if their lists have any secret in common.
+ * - The untagged identity contains only the cluster's name, and the listener answers it with its first secret. It is
+ *   the only identity that earlier builds know. COMPAT(wire, e996b295)
  */
 function withSecrets(secrets: readonly string[], clusterName: string): Secured {
   const keys = secrets.map((secret) => presharedKey(secret, clusterName))
   const untagged = keys.map((psk): Offer => ({ psk, identity: `concord/1 ${clusterName}` }))
   const tagged = keys.map((psk): Offer => ({ psk, identity: `${TAGGED} ${tagOf(psk)}` }))
-  // Begin with what usually works: a node with one secret may run beside earlier builds, which log a tagged offer as an
-  // error. COMPAT(wire, e996b295)
+  // Begin with the offer that usually works. A node with one secret begins with the untagged offer, because it may run
+  // beside earlier builds, which log a tagged offer as an error. COMPAT(wire, e996b295)
   const offers = keys.length === 1 ? [...untagged, ...tagged] : [...tagged, ...untagged]
   const common = { ...ONLY_13, ciphers: PSK_SUITE }
-  /** Connections whose failure is an ordinary step of a rotation. If all offers fail, the dialler reports that. */
+  /**
+   * Incoming connections whose failure is not reported, because it is a normal step during a rotation: the dialling
+   * side goes on to its next offer. If all of its offers fail, the dialling side reports that.
+   */
   const mayBeRepeated = new WeakSet<Socket>()
   const server = tls.createServer({
     ...common,
@@ -114,7 +145,12 @@ function withSecrets(secrets: readonly string[], clusterName: string): Secured {
     },
   })
   const dial: Secured['dial'] = (to, ready, failed) => {
-    /** @param refusal of an untagged offer, which tells another secret from another cluster. */
+    /**
+     * Dials with the offer at the position `at`.
+     *
+     * @param refusal the error with which an earlier untagged offer was refused. It is reported instead of the error of
+     * a tagged offer, because it shows whether the peer has another secret or belongs to another cluster.
+     */
     const offer = (at: number, refusal?: Error): Socket => {
       const options = {
         ...to,
@@ -141,11 +177,17 @@ function withSecrets(secrets: readonly string[], clusterName: string): Secured {
 
 const tagOf = (psk: Buffer): string => Buffer.from(hkdfSync('sha256', psk, SALT, 'tag', 8)).toString('hex')
 
-/** Only called when the peer has sent a certificate, instead of proving that it has the key. */
+/**
+ * Makes the dialling side refuse a listener that has sent a certificate instead of proving that it has the key. Node.js
+ * calls `checkServerIdentity` only if there is a certificate.
+ */
 const refuseCertificate = (): Error =>
   new Error('it presented a certificate instead of proving that it knows cluster.secret')
 
-/** Bun and Deno ignore `pskCallback`, and their handshake fails as if the secrets differed. */
+/**
+ * Like `explained`, but names the real cause on Bun and Deno. They ignore `pskCallback`, so their TLS handshake fails
+ * as if the secrets differed.
+ */
 function explainedWithSecret(error: NodeJS.ErrnoException): Error {
   const { bun, deno } = process.versions
   if ((bun ?? deno) === undefined || !`${error.code} ${error.message}`.includes('SSL'))
@@ -159,11 +201,13 @@ function explainedWithSecret(error: NodeJS.ErrnoException): Error {
 
 function withCertificates({ cert, key, ca }: Extract<Security, { kind: 'tls' }>): Secured {
   let own = { ...ONLY_13, cert, key, ca }
-  // An unauthorized peer gets a refusal (`credentials`), before this node sends anything about itself.
+  // TLS lets an untrusted peer through, so that the peer can be told why it is refused. `credentials` reports the
+  // problem, and handshake.ts then sends a refusal instead of introducing this node.
   const server = usable(() => tls.createServer({ ...own, requestCert: true, rejectUnauthorized: false }))
   return {
     ownNames: namesOf(new X509Certificate(cert)),
     checksums: false,
+    // The host name is not checked. Instead handshake.ts checks the certificate against the name of the node.
     dial: (to, ready, failed) =>
       dialTls({ ...to, ...own, checkServerIdentity: () => undefined }, ready, (error) =>
         failed(explained(error)),
@@ -199,33 +243,36 @@ function problemWith(socket: tls.TLSSocket, certificate: X509Certificate | undef
   if (!socket.authorized) {
     return `not signed by cluster.tls.ca of that node, or not valid (${String(socket.authorizationError)})`
   }
-  // No list of purposes: good for all. TLS itself has checked the one that this connection needs.
+  // A certificate without a list of purposes is good for all purposes. TLS has checked only the purpose that this
+  // connection needs, but a peer needs both.
   const purposes = certificate.keyUsage as readonly string[] | undefined
   if (purposes === undefined || [SERVER_AUTH, CLIENT_AUTH].every((each) => purposes.includes(each))) {
     return undefined
   }
-  // Deno returns the names of the basic usages instead.
+  // Node.js returns the purposes as numeric identifiers. Deno returns the names of the basic key usages instead.
   if (!purposes.every((each) => /^\d/.test(each)))
     return 'its runtime cannot read the purposes of a certificate: run the members on Node.js'
   return 'not a peer certificate: it must allow both server and client authentication'
 }
 
 /**
- * Whether a certificate with these names belongs to that node: one of them is the node's, or begins with it
- * and a dot (`n1.concord.svc`), or is a wildcard, which its issuer has meant for all nodes.
+ * Whether a certificate with these names belongs to the node. For the node `n1`, one of the names must be `n1`, begin
+ * with `n1.` (such as `n1.concord.svc`), or be a wildcard. Any wildcard counts, because its issuer has meant it for all
+ * nodes.
  */
 export function isForNode(names: readonly string[], node: string): boolean {
   return names.some((name) => name === node || name.startsWith(`${node}.`) || name.startsWith('*.'))
 }
 
-/** For a certificate that belongs to another node. */
+/** Builds the error message for a node whose own certificate does not name it. */
 export const notForNode = (names: readonly string[], node: string): string =>
   `the certificate is for ${names.join(', ')}, not for this node: expected ${node}, or a name that begins with "${node}."`
 
+/** Returns the common name of a certificate, and the DNS names and IP addresses among its alternative names. */
 export function namesOf(certificate: X509Certificate | undefined): readonly string[] {
   if (certificate === undefined) return []
   const common = /^CN=(.+)$/m.exec(certificate.subject)?.[1]
-  // Names with unusual characters come quoted, and then match no node.
+  // Node.js puts a name with unusual characters in quotes. Such names are left out, so they match no node.
   const others = (certificate.subjectAltName ?? '')
     .split(', ')
     .map((name) => /^(?:DNS|IP Address):([^"]+)$/.exec(name)?.[1])
@@ -240,14 +287,19 @@ const dialTls = (
   failed: (error: NodeJS.ErrnoException) => void,
 ): Socket => tls.connect(options, ready).once('error', failed)
 
-/** @param explain returns undefined for a failure that is not to be reported. */
+/**
+ * Builds an `accept` function that hands a TCP socket to `server` for the TLS handshake. The server does not listen on
+ * a port itself.
+ *
+ * @param explain returns the error to report for a failed TLS handshake, or undefined to report nothing.
+ */
 function acceptorOf(
   server: tls.Server,
   explain: (error: Error, socket: Socket) => Error | undefined,
 ): Secured['accept'] {
   /**
-   * Callbacks that wait for the TLS handshake of a socket: this server only gets sockets that are passed to
-   * it.
+   * The callbacks of each `accept` whose TLS handshake is in progress. The server's events carry the TLS socket instead
+   * of the raw one, so the two are matched by the remote address and port.
    */
   const waiting = new Map<string, { ready(socket: Socket): void; failed(error: Error): void }>()
   const take = (socket: Socket) => {
@@ -271,7 +323,7 @@ function acceptorOf(
 
 const keyOf = ({ remoteAddress, remotePort }: Socket): string => `${remoteAddress} ${remotePort}`
 
-/** What the error codes of OpenSSL mean here, for the side that gets them. */
+/** What the error codes of OpenSSL mean for the node that gets them. In the texts, "it" is the peer. */
 const MEANINGS: readonly (readonly [RegExp, string])[] = [
   [/BINDER_DOES_NOT_VERIFY/, 'its cluster.secret is different'],
   [
@@ -297,6 +349,7 @@ const MEANINGS: readonly (readonly [RegExp, string])[] = [
   ],
 ]
 
+/** Returns an error that says in plain words what went wrong, if `MEANINGS` has its code. Otherwise returns `error`. */
 function explained(error: Error): Error {
   const code = (error as NodeJS.ErrnoException).code ?? ''
   const meaning = MEANINGS.find(([pattern]) => pattern.test(code))?.[1]

@@ -1,20 +1,26 @@
 /**
- * A worker thread that makes file system calls, one at a time. Asynchronous calls of `node:fs` wait in the thread pool of
- * Node.js behind the application's work, such as password hashes, and cannot be withdrawn from it.
+ * Keeps a node's disk calls from waiting behind the application's work. Asynchronous calls of `node:fs` share the
+ * thread pool of Node.js with work such as password hashing, and a call that is queued there cannot be withdrawn. A
+ * `DiskThread` is a worker thread that makes synchronous file system calls instead, one at a time.
  *
- * A thread serves one node at a time, so that a disk that hangs delays no other node. It keeps the process alive only
- * while a call is pending.
+ * This file is the caller's side, and source.ts has the program that runs on the thread. thread-disk.ts takes a thread
+ * for a node with `acquire`, and gives it back with `release`. A released thread is idle, and waits for the next node
+ * of this process. A thread serves one node at a time, so that a disk that hangs delays no other node.
+ *
+ * The thread sleeps on a counter in shared memory, which each call increments. Writes normally pass their data and
+ * arguments through shared memory too. Other calls, and all replies, travel as messages. Once the thread has started,
+ * it keeps the process alive only while a call is pending.
  */
 import { MessageChannel, type MessagePort, Worker } from 'node:worker_threads'
 
 import type { Done } from '../disk.ts'
 import { type Reply, THREAD_SOURCE, type ThreadCalls } from './source.ts'
 
-/** Each takes about 10 MB. Further nodes of the process use the thread pool. */
+/** Each thread takes about 10 MB. When this many are in use, further nodes use the thread pool of Node.js. */
 const MAX_THREADS = 16
 /** A thread that no node uses ends after this time. */
 const IDLE_MS = 10_000
-/** Writes up to this size pass through shared memory, whose pages are allocated when they are first used. */
+/** Writes up to this size pass through shared memory. Its pages are allocated only when they are first used. */
 const SHARED_BYTES = 8 * 1024 * 1024
 const RESOURCE_LIMITS = { maxYoungGenerationSizeMb: 1, maxOldGenerationSizeMb: 64, codeRangeSizeMb: 16 }
 
@@ -28,23 +34,30 @@ interface Call {
 
 export class DiskThread {
   static readonly #idle: DiskThread[] = []
+  /** The number of threads that have not ended, including the idle ones. */
   static #count = 0
 
   readonly #worker: Worker
+  /** Holds the data of the write in progress, unless that data is too large for it. */
   readonly #shared = new Uint8Array(new SharedArrayBuffer(SHARED_BYTES))
-  /** The number of calls that were sent. */
+  /** The number of calls that were sent. The thread sleeps until this counter changes. */
   readonly #sent = new Int32Array(new SharedArrayBuffer(4))
+  /** The four arguments of a write through `#shared`: file descriptor, length, position, and whether to sync. */
   readonly #writeArguments = new Float64Array(new SharedArrayBuffer(4 * 8))
   readonly #port: MessagePort
-  /** False if the thread has ended before it could take calls. */
+  /** Resolves with true when the thread can take calls, or with false if it has ended before that. */
   readonly #started: Promise<boolean>
-  /** The first call is in progress. Callers wait for their calls, so there are only a few. */
+  /**
+   * The pending calls, oldest first. Only the first has been sent to the thread, so the shared memory never has to hold
+   * two writes. The queue stays short, because callers wait for their calls.
+   */
   readonly #calls: Call[] = []
+  /** Set when the thread has ended. From then on `#calls` stays empty, and every call fails with this error. */
   #failure: Error | undefined
 
-  /** Takes an idle thread, or starts one. Undefined if there can be no further thread. Never rejects. */
+  /** Takes an idle thread, or starts one. Resolves with undefined if no thread can be had. Never rejects. */
   static async acquire(): Promise<DiskThread | undefined> {
-    // The permission model would not restrict the thread.
+    // Under the permission model of Node.js, use no thread, because its file access would not be restricted.
     if (process.permission !== undefined) return undefined
     const idle = DiskThread.#idle.pop()
     if (idle !== undefined || DiskThread.#count >= MAX_THREADS) return idle
@@ -57,14 +70,15 @@ export class DiskThread {
   }
 
   private constructor() {
-    // A port delivers up to 1000 messages in one pass of the event loop, including those that arrive meanwhile. On one
-    // port, writes that follow each other would starve timers and sockets; so replies alternate between two.
+    // The thread alternates its replies between two channels. A port delivers up to 1000 messages in one pass of the
+    // event loop, including messages that arrive during that pass. With a single port, a series of writes in which each
+    // reply triggers the next write would keep timers and sockets from running.
     const channels = [new MessageChannel(), new MessageChannel()]
     const ports = channels.map(({ port2 }) => port2)
     const worker = new Worker(THREAD_SOURCE, {
       eval: true,
       name: 'concord disk',
-      // Not the typed arrays: Deno would visit each of their elements.
+      // Pass the buffers instead of the typed arrays, because Deno would visit each element of an array.
       workerData: {
         shared: this.#shared.buffer,
         sent: this.#sent.buffer,
@@ -72,11 +86,12 @@ export class DiskThread {
         ports,
       },
       transferList: ports,
-      // Without the application's preloaded modules.
+      // Do not load the modules that the application preloads, for example with --import.
       execArgv: [],
       env: {},
       resourceLimits: RESOURCE_LIMITS,
-      // The thread's files are closed when it ends, also when the thread of its node is terminated.
+      // Close the thread's files when it ends. That also happens if the node itself runs on a worker thread, and that
+      // thread is terminated.
       trackUnmanagedFds: true,
     })
     this.#worker = worker
@@ -118,7 +133,10 @@ export class DiskThread {
     })
   }
 
-  /** `bytes` must stay unchanged until `done` is called. With `sync`, an fdatasync follows the write. */
+  /**
+   * Writes `bytes` at `position`, followed by an fdatasync if `sync` is true. `done` gets the number of bytes written.
+   * The caller must not change `bytes` until then.
+   */
   write(fd: number, bytes: Uint8Array, position: number, sync: boolean, done: Done<number>): void {
     this.#enqueue({ name: 'write', args: [fd, bytes.length, position, Number(sync)], bytes, done })
   }
@@ -130,6 +148,10 @@ export class DiskThread {
     this.#send(call)
   }
 
+  /**
+   * Hands a call to the thread and wakes it. If the thread finds no message, it takes the call to be a write through
+   * shared memory.
+   */
   #send({ name, args, bytes }: Call): void {
     if (bytes === undefined) this.#port.postMessage([name, ...args], [])
     else if (bytes.length <= SHARED_BYTES) {
@@ -154,18 +176,22 @@ export class DiskThread {
     call.done(error ? Object.assign(new Error(error.message), error) : null, value as never)
   }
 
+  /** The thread has reported `IDLE_MS` without a call. Ends it, unless a node has acquired it in the meantime. */
   #expire(): void {
     if (this.#leaveIdle()) void this.#worker.terminate()
   }
 
-  /** False if a node uses the thread. */
+  /** Removes this thread from the list of idle threads. Returns false if it was not on that list. */
   #leaveIdle(): boolean {
     const at = DiskThread.#idle.indexOf(this)
     if (at >= 0) DiskThread.#idle.splice(at, 1)
     return at >= 0
   }
 
-  /** The thread's files are closed, and the outcome of its last call is unknown: all calls fail from now on. */
+  /**
+   * Fails the pending calls and all later ones, because the thread has exited. Its files are closed, and nobody knows
+   * whether its last call took effect.
+   */
   #ended(failure: Error): void {
     DiskThread.#count--
     this.#leaveIdle()
