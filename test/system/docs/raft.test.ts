@@ -13,9 +13,10 @@ test('every file of the core has one row', () => {
 })
 
 test('every step names a function in its file', () => {
-  const steps = [...page.matchAll(/^([\w-]+\.ts) +(\w+) /gm)]
+  // A step names a function, followed by its file in parentheses.
+  const steps = [...page.matchAll(/`(\w+)`\s\(`([\w-]+\.ts)`\)/g)]
   assert.ok(steps.length > 50, `found ${steps.length} steps`)
-  const missing = steps.filter(([, file = '', name = '']) => {
+  const missing = steps.filter(([, name = '', file = '']) => {
     const source = readFileSync(new URL(file, core), 'utf8')
     return !new RegExp(`^(?:export )?function ${name}\\b`, 'm').test(source)
   })
