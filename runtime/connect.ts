@@ -41,7 +41,7 @@ import { endpointFilePath, foreignOrigin, readEndpointFile } from './protocol/so
 import { ConcordError } from '../core/errors.ts'
 import { isForbidden, describeOwner } from '../core/base/permission.ts'
 import type { BuiltinPlugins, ClientPlugin, Log } from '../core/plugin.ts'
-import { isPlainObject } from '../core/host/definition-checks.ts'
+import { isNonArrayObject } from '../core/host/definition-checks.ts'
 import type { ClientParts } from './client/open-client.ts'
 import type { Remote, RemoteStore } from './client/remote-store.ts'
 import { outside, systemPorts } from './system/system-ports.ts'
@@ -287,7 +287,7 @@ function checkUse(use: unknown): void {
   for (const [at, item] of use.entries()) {
     const { name, methods = {} } = Object(item) as Record<string, unknown>
     const hasMethods =
-      isPlainObject(methods) && Object.values(methods).every((fn) => typeof fn === 'function')
+      isNonArrayObject(methods) && Object.values(methods).every((fn) => typeof fn === 'function')
     if (typeof item !== 'object' || typeof name !== 'string' || !hasMethods)
       throw invalidOption(`use[${at}]`, item, 'an imported plugin, or { name, methods }')
   }

@@ -350,7 +350,7 @@ export class NodeChangeLog implements ChangeLog {
    */
   compact(through: number): void {
     if (through <= this.#compaction.through) return
-    this.#blocks.refuseThrough(through)
+    this.#blocks.stopFetchingThrough(through)
     this.#compaction.raise(through)
     this.#wake()
   }

@@ -20,7 +20,7 @@ import type { ChangeBatch, ChangeReading } from './types.ts'
 const MAX_UNREAD = 1024
 
 /** A reader with a prefix, as the dispatcher sees it. */
-export interface Follower {
+export interface PrefixReader {
   /** Tells the reader that there is something to read, or that the dispatcher has dropped it. */
   wake(): void
   /**
@@ -43,10 +43,10 @@ export class Notices {
   #position: { readonly position: number }
   /** True until the reader leaves the dispatcher or is dropped. */
   isFollowed = true
-  readonly #reader: Follower
+  readonly #reader: PrefixReader
   #lastAdded = 0
 
-  constructor(prefix: string, position: { readonly position: number }, reader: Follower) {
+  constructor(prefix: string, position: { readonly position: number }, reader: PrefixReader) {
     this.prefix = prefix
     this.#position = position
     this.#reader = reader
@@ -116,7 +116,7 @@ export class Dispatcher {
   }
 
   /** Adds a reader that has read everything so far. */
-  join(prefix: string, reader: Follower): Notices {
+  join(prefix: string, reader: PrefixReader): Notices {
     if (this.#reading === undefined) this.#start()
     const notices = new Notices(prefix, this, reader)
     const others = this.#byPrefix.get(prefix)

@@ -27,7 +27,7 @@ import type { ChangeBatch, ChangeReading, ChangeSelection } from './types.ts'
 import { type RecordedBatch, RecordedReader } from '../machine/index.ts'
 import type { Block } from './block.ts'
 import type { NodeChangeLog } from './change-log.ts'
-import type { Follower, Notices } from './dispatcher.ts'
+import type { PrefixReader, Notices } from './dispatcher.ts'
 import { prefixesOverlap } from './restores.ts'
 import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 
@@ -51,7 +51,7 @@ const DONE: Result = { done: true, value: undefined }
 /** Skipping a batch is cheaper than processing one, so this many skipped batches count as one against `batchLimit`. */
 const SKIPS_PER_BATCH = 8
 
-export class ChangeReader implements ChangeReading, Follower {
+export class ChangeReader implements ChangeReading, PrefixReader {
   readonly #log: Log
   readonly #prefix: string
   readonly #needsPrefix: (restored: string) => boolean

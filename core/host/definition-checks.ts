@@ -20,7 +20,7 @@ export const invalid = (plugin: string, field: string, found: unknown, expected:
     details: { plugin, field, expected },
   })
 
-export function isPlainObject(value: unknown): value is Record<string, unknown> {
+export function isNonArrayObject(value: unknown): value is Record<string, unknown> {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }
 

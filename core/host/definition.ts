@@ -21,7 +21,7 @@ import type { NeededPackage } from './needed-package.ts'
 import type { CheckResult, ChecksCall } from './verbs/plugin-checks.ts'
 import type { CommandOption, PluginCommand } from './verbs/plugin-command.ts'
 import type { Slice } from './state/slice.ts'
-import { checkFields, isPlainObject, invalid, CORE_VERBS } from './definition-checks.ts'
+import { checkFields, isNonArrayObject, invalid, CORE_VERBS } from './definition-checks.ts'
 import { type Operation, operation } from './operations/operation.ts'
 import { checkMethods, checkOperations } from './operations/operation-definition.ts'
 import { PERMISSIONS } from './routes/routes.ts'
@@ -107,7 +107,7 @@ const SEMVER =
  * @throws `PLUGIN_INVALID` - names the invalid field.
  */
 export function checkDefinition<N extends string, O, S, Ops>(definition: object): Plugin<N, O, S, Ops> {
-  if (!isPlainObject(definition)) throw invalid('?', 'the definition', definition, 'a plain object')
+  if (!isNonArrayObject(definition)) throw invalid('?', 'the definition', definition, 'a plain object')
   const { name, version, apiVersion, setup, checks, packages } = definition
   if (typeof name !== 'string' || !NAME.test(name) || name.length > NAME_LENGTH) {
     const expected = `lower case letters, digits and single dashes, a letter first, at most ${NAME_LENGTH}`
@@ -155,7 +155,11 @@ export function checkDefinition<N extends string, O, S, Ops>(definition: object)
 
 function checkOptions(plugin: string, options: unknown): void {
   if (options === undefined) return
-  if (!isPlainObject(options) || !isPlainObject(options['json']) || options['json']['type'] !== 'object') {
+  if (
+    !isNonArrayObject(options) ||
+    !isNonArrayObject(options['json']) ||
+    options['json']['type'] !== 'object'
+  ) {
     throw invalid(plugin, 'options', options, "optionsSchema({ type: 'object', … })")
   }
 }
@@ -193,7 +197,7 @@ function checkRecords(plugin: string, kinds: unknown): void {
 
 function checkSlice(plugin: string, slice: unknown): void {
   if (slice === undefined) return
-  if (!isPlainObject(slice)) throw invalid(plugin, 'slice', slice, '{ version, apply }')
+  if (!isNonArrayObject(slice)) throw invalid(plugin, 'slice', slice, '{ version, apply }')
   checkFields(plugin, 'slice.', slice, [
     'version',
     'baseVersion',
@@ -250,7 +254,7 @@ function checkCommands(plugin: string, commands: unknown): void {
   const seen = new Set<string>()
   for (const [at, command] of commands.entries()) {
     const field = `commands[${at}]`
-    if (!isPlainObject(command)) throw invalid(plugin, field, command, '{ name, summary, run }')
+    if (!isNonArrayObject(command)) throw invalid(plugin, field, command, '{ name, summary, run }')
     checkFields(plugin, `${field}.`, command, COMMAND_FIELDS)
     const { name, summary, run } = command
     if (typeof name !== 'string' || !name.split(' ').every((word) => NAME.test(word)) || seen.has(name)) {
@@ -301,7 +305,7 @@ function checkArguments(plugin: string, field: string, list: unknown): void {
   if (!Array.isArray(list)) throw invalid(plugin, field, list, 'an array of arguments')
   let optional = false
   for (const [at, argument] of list.entries()) {
-    if (!isPlainObject(argument) || typeof argument['name'] !== 'string') {
+    if (!isNonArrayObject(argument) || typeof argument['name'] !== 'string') {
       throw invalid(plugin, `${field}[${at}]`, argument, '{ name, summary }')
     }
     checkFields(plugin, `${field}[${at}].`, argument, ['name', 'summary', 'required', 'variadic'])
@@ -318,10 +322,10 @@ function checkArguments(plugin: string, field: string, list: unknown): void {
 /** Checks the flags of a subcommand, such as `--dry-run`. */
 function checkCommandOptions(plugin: string, field: string, options: unknown): void {
   if (options === undefined) return
-  if (!isPlainObject(options)) throw invalid(plugin, field, options, 'an object of options by long name')
+  if (!isNonArrayObject(options)) throw invalid(plugin, field, options, 'an object of options by long name')
   for (const [name, option] of Object.entries(options)) {
     if (!OPTION_NAME.test(name)) throw invalid(plugin, field, name, 'names such as "dry-run"')
-    if (!isPlainObject(option)) throw invalid(plugin, `${field}.${name}`, option, '{ type, summary }')
+    if (!isNonArrayObject(option)) throw invalid(plugin, `${field}.${name}`, option, '{ type, summary }')
     checkFields(plugin, `${field}.${name}.`, option, ['type', 'summary', 'default', 'short'])
     const { short } = option
     if (short !== undefined && !(typeof short === 'string' && /^[a-gi-npr-xz]$/.test(short)))

@@ -1,5 +1,5 @@
 /** The optional packages that a plugin declares, and the ranges of their versions. */
-import { checkFields, invalid, isPlainObject } from './definition-checks.ts'
+import { checkFields, invalid, isNonArrayObject } from './definition-checks.ts'
 
 /** A package that a plugin imports and that the application installs: an optional peer dependency. */
 export interface NeededPackage {
@@ -27,7 +27,7 @@ export function checkPackages(plugin: string, packages: unknown): readonly Neede
   if (!Array.isArray(packages)) throw invalid(plugin, 'packages()', packages, 'an array of { name }')
   for (const [at, each] of packages.entries()) {
     const field = `packages()[${at}]`
-    if (!isPlainObject(each)) throw invalid(plugin, field, each, '{ name }')
+    if (!isNonArrayObject(each)) throw invalid(plugin, field, each, '{ name }')
     checkFields(plugin, `${field}.`, each, ['name', 'version', 'for', 'optional'])
     const { name, version, for: user = '', optional = false } = each
     if (typeof name !== 'string' || !NAME.test(name))

@@ -32,7 +32,7 @@ import { dueAt, find, revisionAt } from './keyspace/keyspace.ts'
 import type { Machine } from './machine.ts'
 import { USERS, isTooLarge, spaceOf } from './machine.ts'
 import { applyBatch, applyTxn, checkResultSize, increment, checkRules } from './ops.ts'
-import { removeExpired, isFull, findRequest, remember } from './requests.ts'
+import { removeExpired, pruneAndCheckFull, findRequest, remember } from './requests.ts'
 import { GROUP, preloadWrites } from './keyspace/preload.ts'
 import type { Recorder } from './recorder.ts'
 import {
@@ -219,7 +219,8 @@ function performOnce(run: Run, command: Command): CommandResult {
   }
   const lost = checkGuard(machine, header)
   if (lost !== undefined) return lost
-  if (isFull(machine)) return refusal('REQUEST_TABLE_FULL', { max: machine.settings['requests.max'] })
+  if (pruneAndCheckFull(machine))
+    return refusal('REQUEST_TABLE_FULL', { max: machine.settings['requests.max'] })
   const unbounded = checkResultSize(machine, command)
   if (unbounded !== undefined) return unbounded
   const result = perform(run, command)

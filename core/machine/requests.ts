@@ -43,7 +43,7 @@ export function findRequest(machine: Machine, header: CommandHeader): RecordedRe
 }
 
 /** Whether the table has no room for a new id. Removes a few expired ids first, so this changes the state. */
-export function isFull(machine: Machine): boolean {
+export function pruneAndCheckFull(machine: Machine): boolean {
   removeDue(machine, PER_REQUEST)
   return machine.requests.count >= machine.settings['requests.max']
 }

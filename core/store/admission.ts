@@ -346,7 +346,7 @@ export class Admission {
    */
   needsWriteHooks(writes: readonly Write[]): boolean {
     if (this.hasWriteHooks) return true
-    return this.hasReadHooks && writes.some(({ op, key }) => op === 'increment' && this.tapsKey(key))
+    return this.hasReadHooks && writes.some(({ op, key }) => op === 'increment' && this.hasReadHookFor(key))
   }
 
   /** Passes writes through the `write` taps, keeping their order. Returns a promise only if a tap is asynchronous. */
@@ -371,7 +371,7 @@ export class Admission {
     }: Pick<RecordView, 'key' | 'revision'> & { readonly value?: unknown },
     request: CallRequest,
   ): Promise<unknown> {
-    if (value === undefined || !this.tapsKey(key)) return value
+    if (value === undefined || !this.hasReadHookFor(key)) return value
     // A tap may change its argument.
     const seen = this.afterReadHooks(copyArgument(value), { key, revision }, request)
     return valueToRewrite(this.#hooks, { key, revision, value }, seen, request)
@@ -384,7 +384,7 @@ export class Admission {
   }
 
   /** Whether a `read` tap concerns this key. */
-  tapsKey(key: Key): boolean {
+  hasReadHookFor(key: Key): boolean {
     return this.hasReadHooks && this.readTaps.concernsKey(key)
   }
 
@@ -400,7 +400,7 @@ export class Admission {
     { key, revision }: Pick<RecordView, 'key' | 'revision'>,
     request: CallRequest,
   ): unknown {
-    if (!this.tapsKey(key)) return value
+    if (!this.hasReadHookFor(key)) return value
     return this.readTaps.call(value, { ...request, key, revision })
   }
 }

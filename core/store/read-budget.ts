@@ -138,12 +138,12 @@ export class ReadBudget {
     share.heldBytes += growth
     if (counted === 0) share.holders.delete(holder)
     else share.holders.add(holder)
-    if (growth < 0) this.yieldLead(holder)
+    if (growth < 0) this.stoppedGrowing(holder)
     else if (this.#isOverdrawn(share)) this.#startTicking()
   }
 
   /** Records that the holder has stopped growing. If it was the lead, another holder may now become the lead. */
-  yieldLead(holder: Holder): void {
+  stoppedGrowing(holder: Holder): void {
     const share = this.#shareOf(holder)
     if (share.lead?.holder === holder) share.lead = undefined
     this.#wakeSoon()

@@ -161,7 +161,7 @@ export class ReadMemory implements ResponseMemory, Holder {
   park(onEvicted: (error: ConcordError) => void): void {
     this.#onEvicted = onEvicted
     this.parkedAtTick = this.#budget.tick
-    if (this.countedBytes > 0) this.#budget.yieldLead(this)
+    if (this.countedBytes > 0) this.#budget.stoppedGrowing(this)
   }
 
   resume(): void {

@@ -74,7 +74,7 @@ export function resultValue(
 ): unknown {
   const memory = memoryIn(request)
   if (memory === undefined) return admission.runReadHooks(record, request)
-  if (!admission.tapsKey(record.key)) return memory.keepStored(record.value)
+  if (!admission.hasReadHookFor(record.key)) return memory.keepStored(record.value)
   return memory.keep(admission.runReadHooks(record, request), uncompressedBytes(record.value))
 }
 
@@ -278,7 +278,7 @@ export function localReads(backend: Backend, check: () => Call, isRefused: () =>
     return record === undefined ? undefined : entryOf(backend, record, now, request)
   }
   const get = (key: Key): unknown => {
-    if (admission.authorizes || log.isStopped || isRefused() || admission.tapsKey(checkKey(key)))
+    if (admission.authorizes || log.isStopped || isRefused() || admission.hasReadHookFor(checkKey(key)))
       return getEntry(key)?.value
     const { users } = log.machine
     const slot = find(users, key)

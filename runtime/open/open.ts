@@ -273,7 +273,7 @@ class NodeBuilder {
     await withPackages(config, () => host.setup())
     const id = idOf(identity)
     const peers = (this.peers = await this.#openPeers(storage, managed))
-    if (firstState?.hasKeeper === true)
+    if (firstState?.hasKeepingPlugin === true)
       peers?.bootstrap.restrict({ obstacle: () => undefined, awaitsState: true })
     if (peers !== undefined) managed.endWatch?.restrict(peers.bootstrap)
     const retention = storage.changes.isVolatile ? this.#readRoom.bound(host.retention) : host.retention

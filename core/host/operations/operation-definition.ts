@@ -1,5 +1,5 @@
 /** Validates the operations and methods of a plugin's definition. */
-import { checkFields, isPlainObject, invalid, CORE_FLAGS, CORE_VERBS } from '../definition-checks.ts'
+import { checkFields, isNonArrayObject, invalid, CORE_FLAGS, CORE_VERBS } from '../definition-checks.ts'
 import type { OperationNames } from '../contract.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { checkInput } from './operation-input.ts'
@@ -68,7 +68,7 @@ export const methodNames = (names: readonly string[]): OperationNames =>
 
 export function checkMethods(plugin: string, methods: unknown): void {
   if (methods === undefined) return
-  if (!isPlainObject(methods)) throw invalid(plugin, 'methods', methods, '{ name: (ctx, …) => … }')
+  if (!isNonArrayObject(methods)) throw invalid(plugin, 'methods', methods, '{ name: (ctx, …) => … }')
   for (const [name, method] of Object.entries(methods)) {
     if (!isOperationName(name))
       throw invalid(plugin, 'methods', name, 'names such as "hold" or "tickets.hold"')
@@ -78,13 +78,13 @@ export function checkMethods(plugin: string, methods: unknown): void {
 
 export function checkOperations(plugin: string, operations: unknown): void {
   if (operations === undefined) return
-  if (!isPlainObject(operations))
+  if (!isNonArrayObject(operations))
     throw invalid(plugin, 'operations', operations, '{ name: operation({ … }) }')
   for (const [name, operation] of Object.entries(operations)) {
     const at = `operations.${name}`
     if (!isOperationName(name))
       throw invalid(plugin, 'operations', name, 'names such as "hello" or "tickets.list"')
-    if (!isPlainObject(operation)) throw invalid(plugin, at, operation, 'operation({ … })')
+    if (!isNonArrayObject(operation)) throw invalid(plugin, at, operation, 'operation({ … })')
     checkFields(plugin, `${at}.`, operation, FIELDS)
     const { summary, effect, run, access, input } = operation
     if (typeof summary !== 'string')
@@ -131,7 +131,7 @@ export function checkOperations(plugin: string, operations: unknown): void {
       throw invalid(plugin, `${at}.target`, target, 'a list of fields of its input that are strings')
     const { route } = operation
     if (route === undefined || route === false) continue
-    if (!isPlainObject(route)) throw invalid(plugin, `${at}.route`, route, '{ method, path } or false')
+    if (!isNonArrayObject(route)) throw invalid(plugin, `${at}.route`, route, '{ method, path } or false')
     checkRoute(plugin, `${at}.route`, route, input ?? {})
   }
 }
@@ -191,7 +191,7 @@ const isWord = (field: Field): boolean =>
 
 function checkAccess(plugin: string, at: string, access: unknown): void {
   if (access === 'public' || access === 'store' || typeof access === 'function') return
-  const isSound = (one: unknown): boolean => isPlainObject(one) && PERMISSIONS.includes(one['permission'])
+  const isSound = (one: unknown): boolean => isNonArrayObject(one) && PERMISSIONS.includes(one['permission'])
   if (Array.isArray(access) && access.every(isSound)) return
   throw invalid(
     plugin,
@@ -203,12 +203,12 @@ function checkAccess(plugin: string, at: string, access: unknown): void {
 
 function checkInputFields(plugin: string, path: string, input: unknown): asserts input is Fields | undefined {
   if (input === undefined) return
-  if (!isPlainObject(input)) throw invalid(plugin, path, input, "{ name: { type: 'string' } }")
+  if (!isNonArrayObject(input)) throw invalid(plugin, path, input, "{ name: { type: 'string' } }")
   for (const [name, field] of Object.entries(input)) {
     const at = `${path}.${name}`
     if (!FIELD_NAME.test(name) || name in Object.prototype)
       throw invalid(plugin, path, name, 'names in camel case')
-    if (!isPlainObject(field)) throw invalid(plugin, at, field, "{ type: 'string' }")
+    if (!isNonArrayObject(field)) throw invalid(plugin, at, field, "{ type: 'string' }")
     const type = field['type'] as Field['type']
     if (!Object.hasOwn(KEYWORDS, type))
       throw invalid(plugin, `${at}.type`, type, Object.keys(KEYWORDS).join(', '))
@@ -217,9 +217,9 @@ function checkInputFields(plugin: string, path: string, input: unknown): asserts
     if (isLocal !== undefined && (isLocal !== true || optional !== true))
       throw invalid(plugin, `${at}.isLocal`, isLocal, 'true, for an optional field')
     const { items } = field
-    if (type === 'array' && !(isPlainObject(items) && ITEMS.includes(items['type'])))
+    if (type === 'array' && !(isNonArrayObject(items) && ITEMS.includes(items['type'])))
       throw invalid(plugin, `${at}.items`, items, `{ type } with one of ${ITEMS.join(', ')}`)
-    if (isPlainObject(items) && items['type'] === 'object') checkObjectItems(plugin, `${at}.items`, items)
+    if (isNonArrayObject(items) && items['type'] === 'object') checkObjectItems(plugin, `${at}.items`, items)
     if (field['default'] !== undefined) {
       checkInput(
         `plugin "${plugin}": ${at}.default`,
@@ -246,7 +246,7 @@ type Placed = string | { readonly name?: unknown; readonly required?: unknown }
 
 function checkVerb(plugin: string, at: string, operation: string, verb: unknown, input: Fields): void {
   if (verb === false) return
-  if (verb !== undefined && !isPlainObject(verb))
+  if (verb !== undefined && !isNonArrayObject(verb))
     throw invalid(plugin, `${at}.verb`, verb, '{ name, arguments } or false')
   checkFields(plugin, `${at}.verb.`, verb ?? {}, VERB_FIELDS)
   for (const field of ['text', 'exitCode']) {

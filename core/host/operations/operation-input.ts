@@ -3,7 +3,7 @@ import { invalidArgument } from '../../base/arguments.ts'
 import { didYouMeanOption, numberHint } from '../../base/hints.ts'
 import { ConcordError } from '../../errors.ts'
 import type { JsonSchema } from '../contract.ts'
-import { isPlainObject } from '../definition-checks.ts'
+import { isNonArrayObject } from '../definition-checks.ts'
 import { type Field, type Fields, type Operation, isRequired } from './operation.ts'
 import { MAX_TTL_SECONDS } from '../../base/time.ts'
 import { abridge, quote } from '../../base/quote.ts'
@@ -46,7 +46,7 @@ function copyItems(operation: string, field: Field, items: readonly unknown[], p
   if (field.type !== 'array' || field.items.type !== 'object') return [...items]
   const { fields } = field.items
   return Array.from(items, (item, at) => {
-    if (!isPlainObject(item))
+    if (!isNonArrayObject(item))
       throw invalidArgument(`${path}[${at}]`, item, 'an object', { prefix: operation })
     return checkInput(operation, fields, item, `${path}[${at}].`)
   })

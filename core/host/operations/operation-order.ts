@@ -3,7 +3,7 @@ import type { Touched } from '../../api/operations.ts'
 import { ConcordError, messageOf } from '../../errors.ts'
 import type { Call } from '../../store/call-options.ts'
 import type { TurnRules } from '../../store/order/turn.ts'
-import { invalid, isPlainObject } from '../definition-checks.ts'
+import { invalid, isNonArrayObject } from '../definition-checks.ts'
 import type { Operation } from './operation.ts'
 import type { Registered } from './operation-calls.ts'
 
@@ -89,7 +89,7 @@ function resultOf<R>({ plugin, name }: Registered, field: string, fn: (input: ne
 }
 
 function isTouched(item: unknown): item is Touched {
-  if (!isPlainObject(item) || (item['key'] === undefined) === (item['prefix'] === undefined)) return false
+  if (!isNonArrayObject(item) || (item['key'] === undefined) === (item['prefix'] === undefined)) return false
   for (const field in item)
     if (item[field] !== undefined && typeof item[field] !== TOUCHED_TYPES[field]) return false
   return true

@@ -7,7 +7,7 @@ import type { Hooks } from '../../hooks/hooks.ts'
 import { type Machine, StateParser, type StateRecord } from '../../machine/index.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import { OWN_READ, changerAmong, tryRead } from '../../store/transforms.ts'
-import { type Dependent, dependentsOf, refusedBelow } from '../../store/write/transformed-writes.ts'
+import { type Dependent, dependentsOf, transformedValueError } from '../../store/write/transformed-writes.ts'
 import { SavedSlices } from './saved-slices.ts'
 
 /**
@@ -57,9 +57,9 @@ async function checkValue(hooks: Hooks, { key, value }: StateRecord, dependent: 
   const { transformer, failed, callerDependent } = read
   // No caller sees the field as it is stored.
   if ('index' in details && transformer !== undefined && !callerDependent.includes(transformer))
-    throw refusedBelow(dependent, transformer, key)
+    throw transformedValueError(dependent, transformer, key)
   // The stored value is the true one if a plugin only masks or completes it.
   const suspects = [...(transformer === undefined ? [] : [transformer]), ...failed, ...callerDependent]
   const plugin = await changerAmong(hooks, suspects, { key, value: read.value }, OWN_READ, isSame)
-  if (plugin !== undefined) throw refusedBelow(dependent, plugin, key)
+  if (plugin !== undefined) throw transformedValueError(dependent, plugin, key)
 }

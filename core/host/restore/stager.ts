@@ -21,7 +21,7 @@ const MAX_DELETED = 64
 const lacksSpace = (error: unknown): boolean => ConcordError.is(error) && error.code === 'STORAGE_FULL'
 
 /** Whether a restore repeats a write after this error. */
-export const mayPass = (error: unknown): boolean => isTransient(error) || lacksSpace(error)
+export const isWorthRetrying = (error: unknown): boolean => isTransient(error) || lacksSpace(error)
 
 export interface StagerOptions {
   readonly clock: Clock
@@ -112,7 +112,7 @@ export class Stager {
       clock,
       deadline,
       () => this.#space.put(key, packed, { ttl: PART_TTL, signal, timeoutMs: PUT_MS }),
-      (error) => mayPass(error) && !this.#isDiscarded && this.#failure === undefined,
+      (error) => isWorthRetrying(error) && !this.#isDiscarded && this.#failure === undefined,
     )
   }
 }

@@ -51,7 +51,7 @@ import { leftOutOf, SavedSlices, checkSliceVersions } from './saved-slices.ts'
 import { withinQuota } from './restore-size.ts'
 import { RestoredSlices } from './restored-slices.ts'
 import { withCheckedValues } from './restored-values.ts'
-import { PART_OVERHEAD_BYTES, Stager, mayPass } from './stager.ts'
+import { PART_OVERHEAD_BYTES, Stager, isWorthRetrying } from './stager.ts'
 import type { PluginSpace } from '../context-types.ts'
 import type {
   CheckOptions,
@@ -396,7 +396,8 @@ export class StateOfCluster implements WholeState {
     // Without a fence, `RIGHTS_CHANGED` means that permissions changed after the check above, so check and try again.
     // With a fence, it means that this restore must not take effect any more.
     const shouldRetry = (error: unknown): boolean =>
-      mayPass(error) || (fence === undefined && ConcordError.is(error) && error.code === 'RIGHTS_CHANGED')
+      isWorthRetrying(error) ||
+      (fence === undefined && ConcordError.is(error) && error.code === 'RIGHTS_CHANGED')
     return retry(clock, deadline, attempt, shouldRetry)
   }
 }

@@ -2,7 +2,7 @@
 import { ConcordError, messageOf } from '../../errors.ts'
 import { compareKeys, kindOf } from '../../codec/index.ts'
 import { EVERY_MEMBER_MARK, MAX_SETTINGS_BYTES } from '../../machine/index.ts'
-import { invalid, isPlainObject } from '../definition-checks.ts'
+import { invalid, isNonArrayObject } from '../definition-checks.ts'
 import type { AnyDefinition } from '../definition.ts'
 
 const MAX_DEPTH = 64
@@ -42,7 +42,7 @@ function sortedJson(plugin: string, value: unknown, path: string, depth: number)
   if (depth > MAX_DEPTH) throw invalid(plugin, path, value, `at most ${MAX_DEPTH} levels, and no cycle`)
   const inner = (item: unknown, step: string): string => sortedJson(plugin, item, path + step, depth + 1)
   if (Array.isArray(value)) return `[${Array.from(value, (item, at) => inner(item, `[${at}]`)).join(',')}]`
-  if (isPlainObject(value) && kindOf(value) === 'object') {
+  if (isNonArrayObject(value) && kindOf(value) === 'object') {
     const names = Object.keys(value).filter((name) => value[name] !== undefined)
     const fields = names
       .sort(compareKeys)

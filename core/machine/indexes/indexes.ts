@@ -96,7 +96,7 @@ const arePaths = (found: unknown): boolean =>
  * Saves the present state of an index in `undo`, so that it can be put back if the slice's command fails. Call this
  * before an index is created, dropped or built.
  */
-export function saveIndexFor(undo: Undo, machine: Machine, owner: string, name: string): void {
+export function saveIndexForUndo(undo: Undo, machine: Machine, owner: string, name: string): void {
   const id = `${owner}/${name}`
   const index = machine.indexes.get(id)
   const [building, bound] = [index?.building, index?.unique?.bound]

@@ -18,7 +18,7 @@ import {
   dropIndex,
   indexesOf,
   rebuildIndex,
-  saveIndexFor,
+  saveIndexForUndo,
 } from '../indexes/indexes.ts'
 import type { Keyspace, ScanOptions } from '../keyspace/keyspace.ts'
 import type { ActiveSlice, Machine } from '../machine.ts'
@@ -204,7 +204,7 @@ function sliceIndexes(run: Run, sliceRun: SliceRun, undo: Undo, revision: number
   const { slice } = sliceRun
   const prepare = (name: string): void => {
     checkRunning(sliceRun)
-    saveIndexFor(undo, machine, slice, name)
+    saveIndexForUndo(undo, machine, slice, name)
   }
   const changed = <T>(result: T): T => {
     run.effects++

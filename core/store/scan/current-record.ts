@@ -109,7 +109,7 @@ export class CurrentRecord implements ScannedRecord {
   #keep(): unknown {
     const memory = this.#memory
     if (memory === undefined) return this.value
-    if (!memory.isEncoded || this.#admission.tapsKey(this.key))
+    if (!memory.isEncoded || this.#admission.hasReadHookFor(this.key))
       return memory.keep(this.value, this.#uncompressedBytes)
     if (!this.#isOpen) this.openedBytes += this.#uncompressedBytes
     return memory.keepStored(this.#kept?.envelope ?? recordAt(this.#space!, this.#slot).value)
@@ -139,7 +139,7 @@ export class CurrentRecord implements ScannedRecord {
 
   #open(): unknown {
     const kept = this.#kept
-    if (!this.#admission.tapsKey(this.key)) {
+    if (!this.#admission.hasReadHookFor(this.key)) {
       return kept === undefined ? openAt(this.#space!, this.#slot) : openStored(unpacked(kept.envelope))
     }
     const record =

@@ -5,7 +5,7 @@ import { openStored, storedOf } from '../../codec/index.ts'
 import { refusedAs } from '../../errors.ts'
 import { callOf, decodeCommand, encodeInto, opsOf } from '../../machine/index.ts'
 import { unlessCompacted } from '../../machine/compacted.ts'
-import { afterwards } from '../../node/waiters.ts'
+import { errorAfterEffect } from '../../node/waiters.ts'
 import type { Call } from '../call-options.ts'
 import type { Backend } from '../operation.ts'
 import type { Encode } from './bare-command.ts'
@@ -68,7 +68,7 @@ async function firstResult<R>(
   try {
     return map === undefined ? (result as R) : map(result, request!)
   } catch (error) {
-    throw afterwards(error, true)
+    throw errorAfterEffect(error, true)
   }
 }
 

@@ -95,7 +95,7 @@ export class TransformedWrites {
   ): MaybeLate<void> {
     if (dependent.isSame(value, given)) return undefined
     return andThen(this.#transformerOf(request, key, given, value, dependent.isSame), (plugin) => {
-      if (plugin !== undefined) throw refusedBelow(dependent, plugin, key)
+      if (plugin !== undefined) throw transformedValueError(dependent, plugin, key)
     })
   }
 
@@ -155,7 +155,7 @@ export function dependentsOf({ indexes, rules, slices }: Machine, key: Key): Dep
 }
 
 /** The error for a value that `plugin` transforms, although an index or a slice depends on the stored form. */
-export function refusedBelow({ details }: Dependent, plugin: string, key: Key): ConcordError {
+export function transformedValueError({ details }: Dependent, plugin: string, key: Key): ConcordError {
   const why =
     'index' in details
       ? `the index ${quote(details.index)} would get the stored form of its field. Drop the index, or keep the plugin from changing that field`

@@ -136,7 +136,7 @@ export class FirstState implements StateKeeping {
    */
   keepWith(plugin: KeepingPlugin): boolean {
     if (!this.#ports.isManaged) return false
-    if (this.hasKeeper && plugin.keeper.startsEmpty === true) return false
+    if (this.hasKeepingPlugin && plugin.keeper.startsEmpty === true) return false
     if (this.keeper !== undefined)
       throw new ConcordError('PLUGIN_INVALID', 'ctx.state.keepWith: another plugin keeps the state already')
     this.#plugin = plugin
@@ -147,12 +147,12 @@ export class FirstState implements StateKeeping {
     return this.#ports.closeMs
   }
 
-  /** The registered keeper, unless it has `startsEmpty`. In contrast, `hasKeeper` counts that kind too. */
+  /** The registered keeper, unless it has `startsEmpty`. In contrast, `hasKeepingPlugin` counts that kind too. */
   get keeper(): StateKeeper | undefined {
     return this.#plugin?.keeper.startsEmpty === true ? undefined : this.#plugin?.keeper
   }
 
-  get hasKeeper(): boolean {
+  get hasKeepingPlugin(): boolean {
     return this.#plugin !== undefined
   }
 
@@ -160,7 +160,7 @@ export class FirstState implements StateKeeping {
   get isAwaited(): boolean {
     if (this.#isPresent) return false
     const { clusterId, founding } = this.#ports.identity
-    if (clusterId === '') return this.hasKeeper
+    if (clusterId === '') return this.hasKeepingPlugin
     this.#isPresent = !awaitsState(founding) || this.#progress?.isDone === true
     return !this.#isPresent
   }

@@ -6,7 +6,7 @@
  */
 import { crc32 } from '../../../core/codec/crc32.ts'
 import type { ConcordError } from '../../../core/errors.ts'
-import { isPlainObject } from '../../../core/host/definition-checks.ts'
+import { isNonArrayObject } from '../../../core/host/definition-checks.ts'
 import type {
   ConfirmedVersions,
   Failure,
@@ -111,7 +111,7 @@ export function decodeIdentity(bytes: Buffer, path: string): IdentityFile {
   } catch (error) {
     throw damageAt(split, `invalid JSON: ${(error as Error).message}`)
   }
-  const { format, ...content } = (isPlainObject(value) ? value : {}) as unknown as IdentityFile & {
+  const { format, ...content } = (isNonArrayObject(value) ? value : {}) as unknown as IdentityFile & {
     format?: unknown
   }
   if (format !== FORMAT) {
@@ -195,7 +195,7 @@ const FILE: Record<keyof IdentityFile, Check> = {
 }
 
 const holds = (value: unknown, checks: Readonly<Record<string, Check>>): boolean =>
-  isPlainObject(value) && Object.entries(checks).every(([field, check]) => check(value[field]))
+  isNonArrayObject(value) && Object.entries(checks).every(([field, check]) => check(value[field]))
 
 function wrongField(content: object): string | undefined {
   const fields: Readonly<Record<string, unknown>> = { ...content }

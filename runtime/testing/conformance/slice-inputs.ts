@@ -2,7 +2,7 @@
  * Inputs that a slice may not expect: writes with every type of value and with extreme keys, for its `change`; and invalid
  * commands: values of every type, and valid commands with missing, wrong or additional fields.
  */
-import { isPlainObject } from '../../../core/host/definition-checks.ts'
+import { isNonArrayObject } from '../../../core/host/definition-checks.ts'
 
 /** The most valid commands, or fields of a value, that are modified. */
 const MAX_MODIFIED = 20
@@ -49,7 +49,7 @@ export function extremeValues(): unknown[] {
 
 /** Copies of an object in which one field has another type or an extreme value. None for other values. */
 export function withExtremeFields(value: unknown): unknown[] {
-  if (!isPlainObject(value)) return []
+  if (!isNonArrayObject(value)) return []
   const fields = Object.keys(value).slice(0, MAX_MODIFIED)
   return fields.flatMap((field) => REPLACEMENTS.map((other) => ({ ...value, [field]: other })))
 }

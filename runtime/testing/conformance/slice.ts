@@ -5,7 +5,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
-import { isPlainObject } from '../../../core/host/definition-checks.ts'
+import { isNonArrayObject } from '../../../core/host/definition-checks.ts'
 import { slicesOf } from '../../../core/host/host.ts'
 import { wantedSettingsOf } from '../../../core/host/state/wanted-settings.ts'
 import {
@@ -116,7 +116,7 @@ export function checkStoredValues(
   if (declared?.change === undefined || declared.storedValues !== true) return
   const fields = new Set<string>()
   const spied = (value: unknown): unknown => {
-    if (!isPlainObject(value)) return value
+    if (!isNonArrayObject(value)) return value
     // Code that lists the fields, to copy or to measure the value, works with any.
     let isListed = false
     return new Proxy(value, {

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import type { Store } from '../../../../core/api/store.ts'
 import type { Value } from '../../../../core/api/types.ts'
-import { isPlainObject } from '../../../../core/host/definition-checks.ts'
+import { isNonArrayObject } from '../../../../core/host/definition-checks.ts'
 import { fromJson } from '../../../../core/codec/tagged-json.ts'
 import { ConcordError } from '../../../../core/errors.ts'
 import { isTransformRefusal } from '../../../../core/hooks/tap-errors.ts'
@@ -146,7 +146,7 @@ async function probeQuery(context: ProbeContext): Promise<void> {
 
 /** A condition that the value meets, and that an index supports. */
 function fieldOf(value: unknown): { path: string[]; eq: string | number | boolean } | undefined {
-  const fields: [string[], unknown][] = isPlainObject(value)
+  const fields: [string[], unknown][] = isNonArrayObject(value)
     ? Object.entries(value).map(([name, item]) => [[name], item])
     : [[[], value]]
   for (const [path, eq] of fields) {

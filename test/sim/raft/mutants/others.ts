@@ -235,8 +235,8 @@ export const otherMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'core/machine/requests.ts',
-        find: '  return open(valueAt(requests, slot))',
-        put: "  const known = open(valueAt(requests, slot))\n  return 'revision' in known.result && known.result.revision < machine.revision ? undefined : known",
+        find: '  return unpackRequest(valueAt(requests, slot))',
+        put: "  const known = unpackRequest(valueAt(requests, slot))\n  return 'revision' in known.result && known.result.revision < machine.revision ? undefined : known",
       },
     ],
   },
