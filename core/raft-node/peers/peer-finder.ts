@@ -63,7 +63,10 @@ export class PeerFinder {
     }
   }
 
-  /** The members that respond at the configured and discovered addresses, and the address that each gives. */
+  /**
+   * The members that respond at the configured and discovered addresses, and the address that each gives. A refusal, or
+   * an answer that cannot be decoded, counts as no answer.
+   */
   async #queryCandidates(): Promise<ReadonlyMap<NodeId, string>> {
     const { clock, addresses, call, candidates, clusterId } = this.#parts
     const request = encodeJoinRequest({ kind: 'who' })
@@ -71,7 +74,9 @@ export class PeerFinder {
     const hints = new Set(candidates().filter((address) => !addresses.reached.has(address)))
     const answers = await Promise.all(
       [...hints].map((address) =>
-        call(address, request, { deadlineMs }).then(decodeNodeInfo, () => undefined),
+        call(address, request, { deadlineMs })
+          .then(decodeNodeInfo)
+          .catch(() => undefined),
       ),
     )
     const ours = answers.filter((node) => node !== undefined && node.clusterId === clusterId())
