@@ -200,7 +200,8 @@ const oneKey = (targetFlags: string, hasId: boolean, key: string): string =>
 const AFTER_UNKNOWN: Readonly<Record<string, (targetFlags: string, hasId: boolean, key: string) => string>> =
   {
     put: oneKey,
-    del: oneKey,
+    del: (targetFlags, hasId, key) =>
+      oneKey(targetFlags, hasId, key) + (hasId ? '' : '. With --prefix, run the same command again instead'),
     txn: (targetFlags, hasId) => (hasId ? WITH_ID : `${COMMAND} list${targetFlags} ${WITHOUT_ID}`),
     touch: (targetFlags, _, key) =>
       `${COMMAND} ttl ${key}${targetFlags} shows whether it happened; the same command again resets it`,

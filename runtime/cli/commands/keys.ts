@@ -205,6 +205,8 @@ export async function del(cli: Cli, keys: readonly string[], flags: DelFlags): P
   if ((prefix === true || ifRevision !== undefined) && keys.length !== 1) {
     throw new CliError('USAGE', `--prefix and --if-revision take one key, found ${keys.length}`)
   }
+  if (prefix === true && ifRevision !== undefined)
+    throw new CliError('USAGE', '--if-revision checks a single key, so it cannot be used with --prefix')
   if (prefix === true && requestId !== undefined) {
     cli.hint(
       'warning: --request-id is ignored with --prefix, which deletes in several writes: a retry also deletes the keys that were created since',

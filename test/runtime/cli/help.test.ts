@@ -108,6 +108,11 @@ test('after an unknown outcome the advice has only options that the verb has', (
   assert.doesNotMatch(sentenceOf(lost), /Try:/, 'nobody knows what a verb of a plugin does')
 })
 
+test('after an unknown outcome of del, the advice also covers --prefix', () => {
+  const error = new ConcordError('TIMEOUT', 'too late', { outcome: 'unknown', retryable: false })
+  assert.match(sentenceOf(error, { verb: 'del', key: 'a/' }), /With --prefix, run the same command again/)
+})
+
 test('after an unknown outcome the advice is to ask the same node', () => {
   const targetFlags = targetFlagsOf({ endpoint: ['https://n1:4000'], cacert: 'ca.pem', tokenFile: 'token' })
   assert.equal(targetFlags, ' --endpoint https://n1:4000 --cacert ca.pem --token-file token')

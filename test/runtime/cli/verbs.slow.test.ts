@@ -257,6 +257,17 @@ cliTest('del: keys, and a prefix only with --prefix', async () => {
   assert.equal(((await json(['del', 'p/', '--prefix', '--yes'])) as { deleted: number }).deleted, 7)
 })
 
+cliTest('del: --prefix with --if-revision is refused, and deletes nothing', async () => {
+  await json(['put', 'kept/a', '1'])
+  for (const flag of ['--yes', '--dry-run']) {
+    assert.match(
+      await failure(['del', 'kept/', '--prefix', '--if-revision', '999', flag], 2),
+      /^USAGE: (?=.*--prefix)(?=.*--if-revision)/,
+    )
+  }
+  assert.equal(((await json(['del', 'kept/a'])) as { deleted: boolean }).deleted, true)
+})
+
 cliTest('txn: from stdin and from a file', async () => {
   const revision = ((await json(['put', 't', '1'])) as { revision: number }).revision
   const request = {
