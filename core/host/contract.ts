@@ -128,7 +128,8 @@ export interface MethodContext {
    * application keeps the same store. `fn` gets the failure. Returns a function that removes `fn` again.
    *
    * After such a restart, whatever the method has written or read may have been undone, and its streams end.
-   * `signal` does not abort. In a client from `connect`, `fn` is never called.
+   * `signal` does not abort. In a client from `connect`, `fn` is never called. With `shared`, it is called only
+   * in the process that ran the node.
    */
   readonly onRestart: (fn: (cause: Error) => void) => () => void
 }

@@ -23,6 +23,7 @@ import { type CallRules, OPTIONS, checkCall } from '../../core/store/call-option
 import { Listeners } from '../../core/base/listeners.ts'
 import { describe } from '../../core/base/arguments.ts'
 import { type ResolvedConfig, describeStore, filesIn, postgresIn, unsafeSettings } from '../config/index.ts'
+import { restartReasonOf } from '../config/storage.ts'
 import { CallEvents } from '../../core/store/call-events.ts'
 import { AccessMonitor } from '../../core/store/access-monitor.ts'
 import { Admission } from '../../core/store/admission.ts'
@@ -325,7 +326,13 @@ export class OpenNode extends Kv implements Concord {
       storage,
       operations,
       unfinished,
-      onStopping: (why) => parts.run?.stopping(this, why) === true,
+      onStopping: (why) => {
+        if (parts.run?.stopping(this, why) !== true) return false
+        // With `shared`, the handles hear of a restart through this event. A `Restarter` emits an event of its own.
+        const reason = restartReasonOf(config, why.error)
+        if (reason !== undefined) this.#listeners.emitLater('restart', { reason, error: why.error! })
+        return true
+      },
       closeReaders: () => {
         this.#readers.close()
         shared.monitor.close()
