@@ -60,7 +60,11 @@ export interface WholeState {
    * nothing, and contacts no other member. `leftOut` in the result lists what a restore would leave out, as
    * far as this node knows.
    *
-   * @throws `UNSUPPORTED` - a plugin here is too old for its data in `state`. `INVALID_ARGUMENT` - `revision` is out of bounds.
+   * It does not apply the keys, so `restore` may still refuse them, for example with `NOT_UNIQUE`. To find that
+   * out as well, call `restore` with `isDryRun`.
+   *
+   * @throws `UNSUPPORTED` - a plugin here is too old for its data in `state`, or a unique index or a slice would get
+   *   values that a plugin has transformed. `INVALID_ARGUMENT` - `revision` is out of bounds.
    *   `MEMORY_FULL` - the result exceeds the quota of a member, or a member cannot hold the old and the new data at once.
    */
   check(state: AsyncIterable<Uint8Array>, options: CheckOptions): Promise<Pick<RestoreResult, 'leftOut'>>

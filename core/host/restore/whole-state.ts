@@ -219,18 +219,12 @@ export class StateOfCluster implements WholeState {
     state: AsyncIterable<Uint8Array>,
     options: CheckOptions,
   ): Promise<Pick<RestoreResult, 'leftOut'>> {
-    const log = this.#ports.log()
-    const { machine } = log
+    const { machine } = this.#ports.log()
     const { prefix = '' } = options
     const { spaces, ignored } = this.#spacesToRestore(options.spaces, prefix)
     revisionToContinue(options, machine, this.#ports)
     const saved = new SavedSlices(machine)
-    for await (const chunk of withinQuota(state, log, this.#ports.hooks().records.kinds, {
-      prefix,
-      spaces,
-      transient: this.#transient,
-    }))
-      saved.see(chunk)
+    for await (const chunk of this.#accepted(state, { prefix, spaces })) saved.see(chunk)
     checkSliceVersions(saved, machine, spaces)
     return { leftOut: [...ignored, ...leftOutOf(saved, machine, { spaces, prefix })] }
   }

@@ -411,6 +411,21 @@ describe('a restore of transformed values', () => {
     assert.deepEqual(await lookUp(db), [2, null])
   })
 
+  test('is refused by ctx.state.check too', async (t) => {
+    const probe = definePlugin({ name: 'probe', version: '1.0.0', apiVersion: 1, setup: (ctx) => ctx.state })
+    const db = await memoryNode(t, configOf(sealing, probe))
+    const state = db.plugin(probe)
+    await db.put('user/ada', ADA)
+    const chunks: Buffer[] = []
+    for await (const chunk of await state.read()) chunks.push(Buffer.from(chunk))
+    await db.delete('user/ada')
+    await db.indexes.create(EMAIL)
+    const check = (prefix?: string): Promise<unknown> => state.check(ReadableStream.from(chunks), { prefix })
+    for (const prefix of [undefined, 'user/'])
+      await refused(check(prefix), { plugin: 'sealing', key: 'user/ada', index: 'email' })
+    assert.deepEqual(await check('other/'), { leftOut: [] })
+  })
+
   test('is refused below a slice, unless the backup had that slice', async (t) => {
     const dir = await temporary(t)
     const before = await nodeWith(t, dir, sealing)
