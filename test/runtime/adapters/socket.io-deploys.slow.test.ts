@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { describe, test } from 'node:test'
 import { createEmitter } from '../../../runtime/adapters/socket.io.ts'
-import { PartJoiner, split } from '../../../runtime/adapters/socket.io/parts.ts'
+import { PartJoiner, type Published, split } from '../../../runtime/adapters/socket.io/parts.ts'
 import { type Store, connect } from '../../../runtime/index.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { memoryNode, temporary } from '../../support/node.ts'
@@ -53,6 +53,24 @@ describe('large messages', () => {
     const emitter = createEmitter(withMethods(db, { publish }), { onError: (error) => errors.push(error) })
     for (const name of ['broken', 'whole']) emitter.emit(name, Buffer.alloc(2 ** 21))
     assert.deepEqual([names(await far.upTo('whole')), errors.length, b.errors.length], [['whole'], 1, 1])
+  })
+
+  test('a client whose server has dropped an incomplete event is not recovered', async (t) => {
+    const db = await store(t)
+    // The server loses the first part. The sender does not know that, so it publishes no notice of the loss.
+    const subscribe = (channel: string, fn: (...given: unknown[]) => unknown, options: object): unknown =>
+      db.subscribe<Published>(channel, (one, info) => one.part?.index !== 0 && fn(one, info), options)
+    const b = await server(t, withMethods(db, { subscribe } as never), RECOVERY)
+    const user = await client(t, b.port)
+    await b.io.fetchSockets()
+    const emitter = createEmitter(db)
+    emitter.emit('large', Buffer.alloc(2 ** 21))
+    emitter.emit('later')
+    await user.upTo('later')
+    await user.drop()
+    await until('the server has noticed', () => b.io.sockets.sockets.size === 0)
+    await user.moveTo(b.port)
+    assert.deepEqual([user.socket.recovered, names(user.events)], [false, ['later']])
   })
 
   test('the parts of a sender that has fallen silent are freed', () => {
