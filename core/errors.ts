@@ -407,7 +407,7 @@ export function messageOf(error: unknown): string {
   }
 }
 
-/** How `refusedAs` begins the message for each code. The texts are fixed, so a refusal reads the same on every node. */
+/** How `refusedAs` begins the message for these codes. The texts are fixed, so they are the same on every node. */
 const REFUSALS: Partial<Record<ErrorCode, string>> = {
   REQUEST_ID_REUSED: 'the request id belongs to another call',
   REQUEST_TABLE_FULL: 'the table of request ids is full; try again when older ids have expired',

@@ -5,7 +5,7 @@
  *
  * A restore can replace all keys under a prefix, which may be more changes than the log could hold. So the log gets
  * only a restore mark with that prefix, at the start of a block. A reader that needs keys under the prefix ends at the
- * mark with an error. All other readers pass the mark.
+ * mark with an error. All other readers pass the mark. A restore of all keys leaves no mark, but drops the whole log.
  *
  * Earlier versions would skip the mark without noticing it, and so miss the restore. To stop them, a block with a mark
  * claims to begin after the restore whenever it is written to disk or PostgreSQL, or sent to another member. For

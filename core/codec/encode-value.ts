@@ -14,8 +14,8 @@
  * The value is validated and written in one pass, so each getter runs once, and its result is stored. The encodings of
  * two equal values differ at most in the order of their fields.
  *
- * In the functions below, `limit` is the highest `writer.length` that is allowed. `depth` counts nested containers, and
- * is 1 for the outermost container of a value.
+ * In the functions that take a writer, `limit` is the highest `writer.length` that is allowed. `depth` counts nested
+ * containers, and is 1 for the outermost container of a value.
  */
 import { assert } from '../base/assert.ts'
 import { OutgrownError } from './bytes.ts'

@@ -23,7 +23,7 @@ interface Slab {
   readonly released: Set<Slab>
 }
 
-/** Fills a slab before it is reused. A run of these bytes is not a valid length, version or tag in any format. */
+/** Fills a slab before it is reused. A run of these bytes is neither a valid varint nor an encoded value. */
 const INVALID_BYTE = 0xff
 
 /** Finds the slab behind a view, by the `ArrayBuffer` that they share. */

@@ -146,7 +146,7 @@ export interface PluginHooks {
  */
 export interface Hooks {
   readonly authorize: SyncHook<[request: CallRequest]>
-  /** Called by `callWrite`, and only if `isUsed()`. */
+  /** Called through `callWrite`. */
   readonly write: AsyncSeriesWaterfallHook<[request: WriteRequest]>
   readonly read: ReadTaps
   /**
