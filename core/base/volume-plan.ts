@@ -24,7 +24,7 @@
  * 3. The ballast grows only into space that the next snapshot does not need, and shrinks as the data nears the quota.
  * 4. If the next snapshot does not fit, small commands are still accepted. If the data is beyond the quota, no space is
  *    held back from any command. Otherwise the deletes, or the end of a restore, that make the snapshot fit could not
- *    be written.
+ *    be written. This rule does not apply while a snapshot is being written.
  */
 import { assert } from './assert.ts'
 
@@ -47,8 +47,8 @@ const HEADROOM = { bytes: (FREE_SHARE + 1) * 16 * MiB, share: 1 / 3 } as const
  * The log's allowance is 8 MiB plus 1/8 of the space, up to `maxBytes`. Segments are sized so that the log's space
  * holds at least 16 of them.
  *
- * The manual recommends a volume of 2 × data + 700 MiB. Because of `maxBytes`, the quota of such a volume exceeds that
- * data by at least (700 - 152) / 2 = 274 MiB.
+ * The manual recommends a volume of 2 × data + 700 MiB. If none of it is reserved for root, `maxBytes` ensures that the
+ * quota exceeds that data by at least (700 - 152) / 2 = 274 MiB.
  */
 const ALLOWANCE = { baseBytes: 8 * MiB, share: 1 / 8, maxBytes: 152 * MiB, segments: 16 } as const
 /**
@@ -65,7 +65,7 @@ const SMALL_BATCH_BYTES = 96 * 1024
  */
 const ENTRY_FACTOR = 1.125
 const MIN_ENTRY_BYTES = 1024
-/** While a snapshot is being written, writes are slowed down once the log is this many segments from its space. */
+/** Writes are slowed down once the log is within this many segments of the space that a running snapshot needs. */
 const PACED_SEGMENTS = 6
 /** The ballast shrinks when it is this many times as large as a new one would be. */
 const BALLAST_EXCESS = 2
@@ -96,7 +96,7 @@ export interface VolumeUse {
    * keys.
    */
   hasReserve: boolean
-  /** The last attempt to create a file has failed for lack of space. */
+  /** Whether the volume is known to be full, for example because a file could not be created or written. */
   isFull: boolean
   lastSnapshotBytes: number
   /** The size of older snapshots that are still being sent, and will be deleted afterwards. */

@@ -185,7 +185,7 @@ export class NodeChangeLog implements ChangeLog {
   recorderFor({ index }: Entry): Recorder | undefined {
     // A change also records the value that it replaces or deletes. So a few small entries that delete large values
     // could overfill the writer's queue before the node slows writes down. Beyond `roomBytes`, the recorder omits those
-    // values.
+    // values, unless they are small.
     this.#recorder.roomBytes = Math.max(BLOCK_BYTES, this.#writer.roomBytes)
     return index > this.#recordedIndex ? this.#recorder : undefined
   }

@@ -8,8 +8,8 @@
  * compaction up to revision 100 takes three steps, each with a field of its own:
  *
  * 1. `through` becomes 100 at once. New readers and searches no longer get the changes up to 100.
- * 2. `endedThrough` becomes 100 when all open readers have reached 100, or after a second at the latest. A reader that
- *    is still behind then fails with `COMPACTED`.
+ * 2. `endedThrough` becomes 100 when all open readers have reached 100, or when this step has waited a second for them.
+ *    A reader that is still behind then fails with `COMPACTED`.
  * 3. `erasedThrough` becomes 100 when the changes have been removed from storage.
  *
  * So `erasedThrough <= endedThrough <= through` always holds.

@@ -8,8 +8,9 @@
  * once, and looks up its keys in a map of prefixes. That takes one lookup per key for each distinct length of prefix.
  * Readers whose prefix does not match are not touched.
  *
- * A matching reader that is waiting gets the batch directly. Otherwise the dispatcher notes the revision in the
- * reader's `Notices`, and the reader later fetches that batch from the log.
+ * A matching reader that is waiting is offered the batch directly. Unless a matching reader takes the batch
+ * synchronously, the dispatcher notes the revision in the reader's `Notices`, and the reader later fetches that batch
+ * from the log.
  *
  * The dispatcher drops a reader that falls too far behind. A dropped reader loses nothing: it goes on by reading the
  * log itself, and joins again when it has caught up.

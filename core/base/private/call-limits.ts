@@ -4,8 +4,8 @@
  * because all these calls together should keep to the application's timeout and signal.
  *
  * A store has no public method that reveals its defaults. So `limitsOf` calls `with`, and passes a callback under a
- * symbol. Every kind of store hands the argument of `with` on to `checkDefaults`, which finds the callback and calls it
- * with the limits.
+ * symbol. The store hands the argument of `with` on to `checkDefaults`, which finds the callback and calls it with the
+ * limits.
  */
 
 export interface CallLimits {
@@ -27,8 +27,11 @@ export interface LimitsRequest {
  * Returns the default timeout and signal of the store's calls.
  *
  * A lazy client (one that is handed out before it has connected) learns its default timeout from its first node. Until
- * it has reached a node, it reports nothing, and `timeoutMs` is 0. If a call of such a client has failed for lack of a
- * node, that call has already waited for its whole timeout.
+ * it has reached a node, it reports nothing, so `timeoutMs` is 0 and there is no signal. The same holds while its calls
+ * wait for the code of a method that was called before it connected.
+ *
+ * A timeout of 0 also suits a caller that wants to retry: if a lazy client's call has failed for lack of a first node,
+ * that call has already waited for its whole timeout.
  */
 export function limitsOf(store: { with(defaults: object): unknown }): CallLimits {
   let limits: CallLimits = { timeoutMs: 0, signal: undefined }

@@ -3,9 +3,9 @@
  * `read`.
  *
  * A record is a value that a plugin keeps among the application's keys, under a known prefix, such as an entry in the
- * queue of a lock. Hook functions never see records (see core/hooks/builtin-records.ts). But the application may have a
- * key of its own under the same prefix, and the plugin meets that key when it lists the prefix. If a hook function
- * threw for that key, the plugin's whole read would fail.
+ * queue of a lock. The hook `read` is skipped for records (see core/hooks/builtin-records.ts). But the application may
+ * have a key of its own under the same prefix, and the plugin meets that key when it lists the prefix. If a hook
+ * function threw for that key, the plugin's whole read would fail.
  *
  * A read with the option below therefore skips the hook for every key under a prefix of records.
  */

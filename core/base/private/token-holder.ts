@@ -1,7 +1,7 @@
 /**
  * Saves the plugin `auth` from hashing the same access token again for every call.
  *
- * The plugin cannot remember its result by the call's options, because they are often a new object for each call. So
+ * Remembering the result by the call's options is not enough, because they are often a new object for each call. So
  * the options carry a "holder" under this symbol. The holder is an empty object that stands for the source of the
  * token: a client's connection, or a store made by `db.with({ token })`. It lives as long as that source. The plugin
  * uses the holder as the key of a `WeakMap`, so the remembered token goes away together with its source.
