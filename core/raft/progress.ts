@@ -49,8 +49,9 @@ export type Progress = Probe | Replicate | Snapshot
 export interface Peer {
   readonly id: NodeId
   /**
-   * Up to here the follower's log is durable and equal to the leader's. Never decreases within a term.
-   * Invariant: below nextIndex.
+   * Up to here the follower's log is durable and equal to the leader's. It is below `nextIndex`. A response can only
+   * raise it. But if the follower returns with less than it had acknowledged, `onPeerRegressed` (step.ts) replaces the
+   * whole `Peer`, and `matchIndex` starts again at 0.
    */
   matchIndex: Index
   /** When its last response in this term arrived. */

@@ -76,7 +76,7 @@ export interface Persisting {
   readonly hardState: HardState
   /** Last index of the log on disk when the write is done. */
   readonly lastIndex: Index
-  /** What to restore if the disk refuses the write. Null if only the hard state is being written. */
+  /** What to restore if the disk refuses the write. Null if an earlier refusal has limited it to the hard state. */
   readonly before: {
     readonly stagedIndex: Index
     readonly truncateFrom: Index | null
@@ -113,7 +113,8 @@ export interface RaftState {
    */
   appliedIndex: Index
   /**
-   * Relates cluster time to this node's monotonic clock. Null until the node has heard from a leader since it started.
+   * Relates cluster time to this node's monotonic clock. Null after a start, until the node hears from a leader or
+   * becomes one.
    */
   clock: Anchor | null
   /**
@@ -137,8 +138,8 @@ export interface RaftState {
   /** How recently this node's applied state was up to date with a leader. */
   contact: Contact
   /**
-   * The node does not vote before this time. Before its restart, it may have promised a leader a lease that is still
-   * running (6.4.1).
+   * Before this time the node neither votes nor campaigns, except when a leader hands over its leadership. Before its
+   * restart, it may have promised a leader a lease that is still running (6.4.1).
    */
   votesFromMs: number
   /** The node neither campaigns nor votes, except when a leader hands over its leadership. Set by `setAbstaining`. */
@@ -156,8 +157,8 @@ export interface RaftState {
    */
   tailInDoubt: boolean
   /**
-   * The node to which this node was handing its leadership when it stepped down. It is remembered so that the result of
-   * the transfer can be reported once the next leader is known.
+   * The node to which this node was handing its leadership when it stepped down, if a caller waits for that transfer.
+   * It is remembered so that the result can be reported once the next leader is known.
    */
   successor: NodeId | null
   /** This node was removed from the cluster, for good. */

@@ -12,10 +12,13 @@
  * confirms round 7 and all earlier rounds, but never round 8 (H26).
  *
  * The second way is the lease (6.4.1). In each response, a voter promises to grant no votes for some time. While the
- * promises of a quorum hold, no other leader can be elected, so `leaseRead` needs no messages. The lease counts from
- * just before the confirmed round was sent. If a round is sent at 1000 ms and a quorum promises 400 ms, the lease ends
- * at 1400 ms, however late the responses arrive. A voter waits `driftMs` longer than it has promised, to allow for
- * clock drift. The lease is never longer than a quorum has promised, whatever the leader's own config says.
+ * promises of a quorum hold, no other leader can be elected, so `leaseRead` needs no messages. The exception is a
+ * handover of leadership, for which the leader gives up its lease.
+ *
+ * The lease lasts as long as a quorum has promised, or for the leader's own `leaseMs` if that is shorter. It counts
+ * from just before the confirmed round was sent. If a round is sent at 1000 ms and the lease lasts 150 ms, it ends at
+ * 1150 ms, however late the responses arrive. A voter waits at least `driftMs` longer than it has promised, to allow
+ * for clock drift.
  *
  * A leader uses neither way until it is "established", which means that an entry of its own term is committed. Before
  * that, it does not know how much of its log is committed.

@@ -250,8 +250,8 @@ function limitedRoom(raft: RaftState, { peers }: Leader): number {
  */
 function lastCommonIndex(raft: RaftState, hintIndex: Index, hintTerm: number): Index {
   const ours = lastAtOrBefore(raft.log, hintIndex, hintTerm)
-  // Index 0 means that no entry in memory can match. The logs can then agree only below the base, so return an index
-  // there, which leads to a snapshot for the follower.
+  // Index 0 means that no entry in memory can match, so return an index below the base. The follower then gets a
+  // snapshot, or the log from its first entry if nothing has been compacted.
   return ours.index === 0 ? Math.min(hintIndex, raft.log.base.index - 1) : ours.index
 }
 

@@ -9,9 +9,10 @@
  *
  * A snapshot travels in chunks. The leader sends a limited number of bytes ahead (the window), and the follower reports
  * the offset up to which it has written. Lost chunks are sent again from the follower's offset. So a transfer resumes
- * where it stopped, even if its sender loses the leadership and regains it in a later term. A different leader has to
- * start from the beginning, because two nodes' snapshots of the same index hold the same state but not the same bytes.
- * Their division into frames depends on what was written while they were taken.
+ * where it stopped, even if its sender loses the leadership and sends the same snapshot again in a later term. A
+ * different leader has to start from the beginning, because two nodes' snapshots of the same index hold the same state
+ * but not the same bytes. A snapshot is stored as a series of blocks ("frames"), whose boundaries depend on the writes
+ * that were applied while it was being taken.
  *
  * See chapter 5 and Figure 5.3 of the Raft thesis. Marks such as H10 refer to docs/internals/hazards.md.
  */

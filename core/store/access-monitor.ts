@@ -7,7 +7,8 @@
  * through `Admission`, which runs the plugins' `authorize` hooks. The timer runs only while a stream is being
  * monitored.
  *
- * The code that opens a stream calls `start`, and passes the `Admitted` that the first authorization returned.
+ * The code that opens a stream calls `start`. It passes the result of the first authorization (an `Admitted`) either
+ * there or later, to `Monitoring.add`.
  */
 import { ConcordError } from '../errors.ts'
 import type { CallRequest } from '../api/hook-events.ts'

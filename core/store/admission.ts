@@ -57,12 +57,15 @@ const HELD_BYTES = 64 * 1024 * 1024
 const MAX_HEADERS = 1000
 
 /**
- * These calls are allowed even before a restarted node has replayed its log. Operators need them when the replay is
- * stuck because the node finds no leader. They reveal no keys or values.
+ * These calls can be authorized even before a restarted node has replayed its log. Operators need them when the replay
+ * is stuck because the node finds no leader. They reveal no keys or values.
  */
 const NODE_STATUS_CALLS: ReadonlySet<string> = new Set(['status', 'members'])
 
-/** An admitted call with its rights revision. `rights` is undefined if no stored record stands behind the decision. */
+/**
+ * An admitted call with its rights revision. `rights` is undefined if no tap has set `decidedBy`, or if the plugin's
+ * space has not been written to yet.
+ */
 export interface Admitted {
   readonly request: CallRequest
   readonly rights: RightsRevision | undefined
@@ -137,8 +140,9 @@ export class Admission {
   }
 
   /**
-   * Whether one of the writes sets the TTL of an application's value under a prefix where a plugin keeps its `records`.
-   * The event `call.finished` reports this.
+   * A plugin can declare that it keeps `records` of its own under a prefix of the users' keys. Returns whether one of
+   * the writes is a `touch` of a key under such a prefix that is not one of those records. The event `call.finished`
+   * reports this.
    */
   touchesNonRecord(writes: readonly Write[]): boolean {
     return writes.some(this.#hooks.records.touchesNonRecord)
@@ -231,7 +235,7 @@ export class Admission {
     return this.reauthorize(request)
   }
 
-  /** Authorizes an admitted call again, as if it were new. Throws if it is refused now. */
+  /** Authorizes an admitted call again, and tells the taps that this is a recheck. Throws if it is refused now. */
   reauthorize(
     request: Pick<CallRequest, 'operation' | 'access' | 'options' | 'caller' | 'isDryRun'>,
   ): Admitted {

@@ -5,8 +5,8 @@
  *
  * `checkCall` turns the options into a `Call`, which the rest of the store passes around. A value comes from the call's
  * own options if it is there, otherwise from the defaults of its store (set by `db.with`, see `checkDefaults`), and
- * otherwise from the `CallRules`. The second half of the file checks TTLs and the items of batches, and converts the
- * seconds of the public API to milliseconds.
+ * otherwise from the `CallRules`. Guards are the exception: those of the call and of its store all apply. The last part
+ * of the file checks TTLs and the items of batches, and converts the seconds of the public API to milliseconds.
  *
  * Plugins can declare further options, such as `token`, the caller's access token. A plugin is "off" if it is not
  * enabled on this node. A "guard" lets a write succeed only while a certain key, such as that of a lock, still exists.
@@ -358,8 +358,8 @@ export function checkDefaults(rules: CallRules, current: StoreDefaults, given: S
   // Give the token a holder, an object under which the plugin `auth` caches the token's lookup. If the store is made
   // from the options of a call that has a holder already, it keeps that holder.
   if ('token' in options && !(TOKEN_HOLDER in options)) Object.assign(merged, { [TOKEN_HOLDER]: {} })
-  // `with({ token: undefined })` makes a store for a caller who has presented no token. Store null for it. Otherwise
-  // its calls would count as the application's own, which may be trusted without a token.
+  // On a store without a token, `with({ token: undefined })` makes a store for a caller who has presented none. Store
+  // null for it. Otherwise its calls would count as the application's own, which may be trusted without a token.
   const isTokenMissing =
     'token' in merged && merged['token'] === undefined && rules.pluginOptions.has('token')
   return isTokenMissing ? ({ ...merged, token: null } as object) : merged

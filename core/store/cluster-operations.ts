@@ -6,10 +6,10 @@
  * This file checks the arguments, and has each call authorized ("admitted"). Most of the real work is done by `log`,
  * the node's replicated log. Calls that only report need the permission `read`, and the others need `admin`.
  *
- * This node's state may lag behind a revoked token, so an `admin` call is authorized on a state that is confirmed to be
- * current (`log.readPoint` waits for that). The calls that go through `operate`, and `cluster.retire`, also carry
- * `rights`: the revision of the record, such as a token's, that allowed the call. If that record changes before the
- * call takes effect, the call is authorized again.
+ * This node may not have learned yet that a token was revoked. So if a stored record, such as a token's, has allowed an
+ * `admin` call, the call is checked again on a state that is confirmed to be current (`log.readPoint` waits for that).
+ * The calls that go through `operate`, and `cluster.retire`, also carry `rights`, the revision of that record. If the
+ * leader or the state machine finds that the record has changed since, the call is authorized again.
  */
 import { type Call, NO_DETAILS, OPTIONS, throwIfAborted, withGrace } from './call-options.ts'
 import type { Status } from '../api/types.ts'
