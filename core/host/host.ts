@@ -10,9 +10,10 @@
  * 4. `drain` lets the plugins finish their work when the node begins to close.
  * 5. `close` lets the plugins release their resources. The last two steps take the plugins in reverse order.
  *
- * In these steps, every function of a plugin has a time limit, and its error names the plugin and the step. A failure
- * during startup closes the plugins that were set up. A failure during shutdown does not stop the rest. The host has no
- * global state, so two nodes in one process have two hosts.
+ * In steps 2 to 5, every function that the host waits for has a time limit. Its error is wrapped in a `PLUGIN_FAILED`
+ * that names the plugin and the step, unless the error already names its cause (see steps.ts). A failure during startup
+ * closes the plugins that were set up. A failure during shutdown does not stop the rest. The host has no global state,
+ * so two nodes in one process have two hosts.
  *
  * A slice is a plugin's part of the replicated state machine. An operation is a method that a plugin adds to the store.
  * A verb is a subcommand of the `concord` command line. The ports are the functions that the node provides to plugins.
@@ -134,8 +135,8 @@ export class PluginHost {
   /**
    * Sorts the plugins, and collects what their definitions declare. It does not run their `setup` yet.
    *
-   * @throws the errors of `sortPlugins` and `wantedSettingsOf`, and `PLUGIN_INVALID` if two plugins declare the same
-   *   call option.
+   * @throws the errors of `sortPlugins` and `wantedSettingsOf`, and `PLUGIN_INVALID` if the name of a call option or
+   *   of an operation is already taken.
    */
   constructor(options: HostOptions) {
     this.#options = options
@@ -172,7 +173,7 @@ export class PluginHost {
 
   /**
    * Sets all plugins up, one after another, and then seals the hooks. If a plugin fails, the host closes that plugin
-   * and the earlier ones, and the promise rejects with the plugin's error.
+   * and the earlier ones, and the promise rejects with that failure.
    */
   async setup(): Promise<void> {
     this.#phase = 'setup'
@@ -212,7 +213,7 @@ export class PluginHost {
     return scanCheckOf(plugin, this.#options.log)
   }
 
-  /** Runs the `onDrain` functions, last plugin first. All run, even if some fail. It reports failures like `close`. */
+  /** Runs the `onDrain` functions, last plugin first. All run, even if some fail. It then rejects like `close`. */
   drain(): Promise<void> {
     this.#drained ??= this.#drain()
     return this.#drained
@@ -221,8 +222,8 @@ export class PluginHost {
   /**
    * Runs the `onClose` functions, last plugin first, latest function first. All run, even if some fail.
    *
-   * @throws the error of the function that failed. If several failed, `PLUGIN_FAILED` whose cause is an
-   *   `AggregateError` of all errors.
+   * @throws the failure of one function, normally wrapped in `PLUGIN_FAILED`. If several failed, a `PLUGIN_FAILED`
+   *   whose cause is an `AggregateError` of all failures.
    */
   close(): Promise<void> {
     this.#closed ??= this.#close()
@@ -241,7 +242,7 @@ export class PluginHost {
 
   /**
    * Runs a plugin's verb on this node, after checking the caller's permission. `name` is the name of a command that
-   * `pluginCommands` lists. The command line has already parsed the arguments.
+   * `pluginCommands` lists, or of the command that runs a plugin's `checks`. The arguments are already parsed.
    */
   async runCommand(name: string, { format, ...call }: CommandInput): Promise<unknown> {
     for (const { definition, options, service } of this.#installed.values()) {
