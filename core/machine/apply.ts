@@ -4,8 +4,9 @@
  *
  * An entry holds a list of commands, such as a put or a transaction. Every command gets a result, whatever it contains.
  * If a command cannot be carried out, its result is a refusal, not an exception (H66). An exception stops this node. It
- * means that the node does not support a command, setting or slice, that the bytes are not commands, or that there is a
- * bug. `appliedIndex` is updated last, so an entry that has thrown does not count as applied.
+ * means that the node does not support a command, setting or slice, that bytes are damaged, that a slice fails where it
+ * succeeded before a restart, or that there is a bug. `appliedIndex` is updated last, so an entry that has thrown does
+ * not count as applied.
  *
  * Nothing here reads a clock, because the clocks of the nodes differ. The time is the `clusterTime` that the leader
  * wrote into the entry (H62). Numbers such as H62 refer to docs/internals/hazards.md.
@@ -15,7 +16,7 @@
  * - A slot is the number under which a space stores a key's record. -1 means that the key is absent.
  * - A slice is a plugin's part of the state machine: code that runs here, on every node, for the plugin's commands.
  * - The revision is a counter for the whole store, which rises with each write.
- * - A key is due when its TTL has ended. It stays in its space until a command removes it.
+ * - A key is due when its TTL has ended. It is still stored until it is removed in a separate step.
  * - A `Run` is the working state while one entry is applied.
  * - An effect is a change that a command makes itself. The removal of a due key does not count.
  */
@@ -89,7 +90,7 @@ const LAST_REVISION = Number.MAX_SAFE_INTEGER - 1024
  * @param recorder records the changes of the users' keys for the change log.
  * @param restored the result of the entry's first restore command, which replaces keys with the keys of a backup. A
  * restore takes long, so the caller runs it beforehand, in steps, with `restoring`. `machine` must then be the machine
- * that `restoring` returned. If the restore was refused, that is the original machine.
+ * that `restoring` returned or, if the restore was refused, a machine with the state from before the restore.
  * @param history which calls of slices failed the first time, if the entry may have been applied before a restart.
  *
  * Throws `UnsupportedByThisNode`, `MalformedError`, `PLUGIN_FAILED` for a slice that contradicts `history`, or the
@@ -204,7 +205,7 @@ export function rightsHold(machine: Machine, { space: id, key, revision }: Right
 
 /**
  * Performs a command that has a request id. If a command with that id has already taken effect, returns its stored
- * result instead.
+ * result instead. An id that was used for a different call is refused.
  *
  * The id is looked up before the guard is checked. The guard may have stopped holding since the first attempt, and the
  * retry of an applied command must not be refused for that. Only an attempt that had an effect is stored.

@@ -1,10 +1,16 @@
 /**
- * The machine: the whole replicated state as one record. `apply` is the only function that changes it; this file
- * creates and reads it. The same log gives the same bytes on every node.
+ * Defines the machine, which is the whole replicated state as one object. This file creates and reads it. The same log
+ * gives the same state on every node.
  *
- * All persistent state is in keyspaces: users' keys, plugins' keys, and in spaces of their own core's facts and the
- * request table. So views, the hash and the snapshot handle only one kind of state. `settings`, `spaceIds` and
- * `active` are a copy of the facts that is fast to read; `facts.ts` maintains it.
+ * Normally the machine changes through `apply`, one log entry at a time. There are other ways too. For example, loading
+ * a snapshot fills a new machine, and the restore of a backup changes a copy, which then replaces the machine.
+ *
+ * Apart from a few numbers such as `revision`, all persistent state is in spaces, which are separate sets of keys. The
+ * users' keys are one space, and a plugin can have its own. Core keeps its facts, such as the settings, in another
+ * space, and the table of request ids in yet another. So views, the hash and the snapshot handle only one kind of
+ * state. `settings`, `spaceIds` and `active` are a copy of the facts that is fast to read. `facts.ts` maintains it.
+ *
+ * A slice is a plugin's part of the state machine: code that runs on every node for the plugin's commands.
  */
 import { memoryOf as memoryOfColumns } from './keyspace/columns.ts'
 import { foldFloat, hashText } from './keyspace/hash.ts'

@@ -86,7 +86,7 @@ export function applyTxn(
 /**
  * Adds `by` to the counter in `slot`. An absent key counts as 0, of the same type as `by`.
  *
- * A counter keeps its type. A whole number is added to a bigint exactly. A bigint is added to a number only if the sum
+ * A counter keeps its type. A safe integer is added to a bigint exactly. A bigint is added to a number only if the sum
  * is a safe integer. If the increment is impossible, nothing changes, and the result gives the reason.
  */
 export function increment(

@@ -1,10 +1,11 @@
 /**
  * Writes down each change of the users' keys as bytes, for the change log, from which readers get past changes. The
  * Raft log cannot serve that purpose, because a command says neither whether it took effect nor which value it
- * replaced. So write.ts calls the `Recorder` just before it changes a key, whatever the kind of write. recorded.ts
- * decodes the bytes.
+ * replaced. So write.ts calls the `Recorder` just before it changes a key. The restore of a backup is not recorded key
+ * by key (see `RestoreMark`). recorded.ts decodes the bytes.
  *
- * The output is a sequence of records, whose first byte gives their type (`RECORD`). One log entry produces:
+ * The output is a sequence of records, whose first byte gives their type (`RECORD`). A log entry that changes users'
+ * keys produces:
  * - an `entry` record, with the entry's times and first revision (the revision is the store's write counter);
  * - a `caller` record, whenever the actor, request id or trace differs from the previous change's;
  * - at most one `data` record, with a copy of the entry's data;
@@ -15,7 +16,8 @@
  * would cost several times as much.
  *
  * A small entry can replace or delete very large values. If its records grow too large, previous values are omitted. If
- * they still exceed `MAX_ENTRY_BYTES`, the recorder gives up on the entry, and sets `isTooLarge`.
+ * the records still exceed `MAX_ENTRY_BYTES` when another change arrives, the recorder gives up on the entry, and sets
+ * `isTooLarge`.
  *
  * In the parameters, `space` is the set of the users' keys, and `slot` is the number of a key's record in it. A
  * deadline is the time at which a key expires, or 0.
@@ -75,8 +77,9 @@ export function writeRestoreMark(writer: Writer, { after, revision, prefix }: Re
 }
 
 /**
- * The maximum size of the records of one entry, including the previous values. Without a limit, an entry that replaces
- * 500 values of 16 MiB could exhaust the memory. The limit is the same on every node.
+ * The limit for the records of one entry, including the previous values. It is checked before each change, so the last
+ * recorded change may exceed it. Without a limit, an entry that replaces 500 values of 16 MiB could exhaust the memory.
+ * The limit is the same on every node.
  */
 const MAX_ENTRY_BYTES = 64 * 1024 * 1024
 /**

@@ -2,7 +2,8 @@
  * Makes sure that a retried write is applied only once. A caller that gets no answer cannot know whether its write took
  * effect, so it sends the write again with the same request id. The request table remembers the ids that have taken
  * effect, with their results. apply.ts answers a retry from this table. This follows section 6.3 of the Raft thesis,
- * but by request id instead of by client session.
+ * but by request id instead of by client session. An id is remembered for as long as the setting `requests.keepMs`
+ * says.
  *
  * The table is a space, a set of keys in the replicated state, so it is the same on every node and is part of
  * snapshots. Each request is one key:
@@ -77,7 +78,7 @@ const keyOf = ({ actor = '', requestId }: CommandHeader): string => `${actor.len
 
 /**
  * Encodes the fingerprint and the result as a string with one character per byte. Stored as a value, such a string
- * takes only three bytes more than its content.
+ * takes only a few bytes more than its content.
  */
 function packRequest(call: string, result: CommandResult): string {
   const writer = new Writer(256)

@@ -176,7 +176,10 @@ export function encodeSpace(writer: Writer, header: Header, name: string): void 
   writer.utf8(name)
 }
 
-/** Adds a slice to the state, or raises its version. A node without that slice stops. */
+/**
+ * Adds a slice to the state, or raises its version. A node without the slice's code stops, unless the slice counts as
+ * unused (see `core/machine/slices/unused-slices.ts`).
+ */
 export function encodeSliceRegister(writer: Writer, header: Header, name: string, version: number): void {
   writeHeader(writer, KIND.sliceRegister, 0, header)
   writer.utf8(name)
@@ -206,7 +209,10 @@ export function encodeSliceConfigure(
   writer.utf8(settings)
 }
 
-/** Encodes a command for the slice that owns `header.space`. `version` is the slice's version at the proposer. */
+/**
+ * Encodes a command for the slice that owns `header.space`. `version` is the version of the slice for which the command
+ * is written. It may be lower than the version of the proposer's code.
+ */
 export function encodeSlice(
   writer: Writer,
   header: Header,
@@ -225,7 +231,10 @@ export function encodeSlice(
   }
 }
 
-/** Encodes the hashes of the voters' states, so that members can compare their states. The command changes no key. */
+/**
+ * Encodes the hashes of the voters' states, so that members can compare their states. The command changes no key.
+ * With the index 0, it records failures of slices instead (see `core/machine/slices/slice-records.ts`).
+ */
 export function encodeHashes(writer: Writer, { index, voters, hashes }: HashTable): void {
   writeHeader(writer, KIND.hashes, 0, { space: 0 })
   writer.varint(index)

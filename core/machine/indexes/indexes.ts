@@ -4,7 +4,8 @@
  * index also refuses a write that would give two keys the same index key.
  *
  * Indexes are requested by slices (a slice is a plugin's part of the state machine), through
- * `core/machine/slices/slice.ts`. The slice is the index's owner, and the index's id is `OWNER/NAME`.
+ * `core/machine/slices/slice.ts`. The slice is the index's owner, and the index's id is `OWNER/NAME`. The restore of a
+ * backup can create indexes too.
  *
  * Only the definition of an index and the progress of its build are replicated. They are stored as a fact, which is a
  * key in a separate space that core keeps for itself. Each node derives the content of the index from the users' keys,
@@ -283,8 +284,8 @@ function writeFact(machine: Machine, id: string, revision: number): void {
 }
 
 /**
- * Connects the indexes to the write path, after any index has changed. The users' space notifies all indexes of each
- * change of a key. The unique indexes in force also become rules, which `apply` checks before a write.
+ * Connects the indexes to the write path, after any index has changed. The users' space notifies all indexes when a key
+ * is added, set or removed. The unique indexes in force also become rules, which `apply` checks before a write.
  */
 function registerIndexes(machine: Machine): void {
   const all = [...machine.indexes]
