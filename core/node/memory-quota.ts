@@ -121,8 +121,8 @@ export class MemoryQuota {
   }
 
   /**
-   * Whether commands of this total size fit, whatever they contain, so that `reserve` can be skipped. Called for every
-   * command. It also brings the measurement up to date, on which `reserve` relies.
+   * Whether commands of this total size fit, whatever they contain, so that `reserve` can be skipped. Call this before
+   * `reserve`, because it also brings the measurement up to date, on which `reserve` relies.
    */
   isFarFromQuota(queuedBytes: number): boolean {
     if (this.#node.machine.appliedIndex !== this.#measuredAtIndex) this.#measure()
@@ -163,8 +163,8 @@ export class MemoryQuota {
     const volume = this.#node.ports.log?.volumeQuota?.()
     if (volume === undefined) return
     // Report the volume's quota in a field of its own, and keep `quotaBytes` at the memory limit. Each receiver takes
-    // the minimum itself. An earlier version would delete the old versions of keys that it keeps if `quotaBytes` fell.
-    // COMPAT(wire, 426ee756)
+    // the minimum itself. If `quotaBytes` fell, an earlier version of Concord would delete the past values that it
+    // keeps of keys. COMPAT(wire, 426ee756)
     this.own = { ...onVolume(this.#ofMemory, volume.quotaBytes), ...this.#ofMemory }
     const local = onVolume(this.#ofMemory, volume.quotaBesideOthersBytes)
     if (local.volumeQuotaBytes === this.#local.volumeQuotaBytes) return

@@ -9,9 +9,9 @@
  *
  * A lag says how far the background work is behind, from 0 (not at all) to 1 (at its limit). The delay is proportional
  * to the size of the command, and grows exponentially with the largest lag. A command of 1 MB is answered after about 3
- * ms at a lag of 0.25, after 100 ms at 0.5, and after 3 s at 0.75. The lag therefore rises only until the callers write
- * as fast as the background work allows, whatever the disk and the number of callers. This needs no report of progress
- * from the process that takes the snapshot.
+ * ms at a lag of 0.25, and after 100 ms at 0.5. So the callers slow down to the rate that the background work allows,
+ * whatever the disk and the number of callers. This needs no report of progress from the process that takes the
+ * snapshot. A delay takes at most half of the call's time limit.
  */
 import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 import type { Deadline } from '../base/time.ts'

@@ -5,8 +5,9 @@
  * The allowance is called a reserve. It is normally 1/32 of the quota, and at least 1 MiB. A plugin has two reserves,
  * so that a flood of writes to one leaves room in the other:
  *
- * - One is for its space, the separate keyspace that belongs to the plugin. With a quota of 64 MiB, a plugin can write
- *   to its space in a full store as long as the whole space stays within 2 MiB.
+ * - One is for its space, the separate keyspace that belongs to the plugin. In a full store, the plugin can add to
+ *   its space as long as the whole space fits into the reserve. With a quota of 64 MiB, that is 2 MiB. The part on the
+ *   JavaScript heap has a quota of its own, and must also fit into the reserve of that quota.
  * - One is for its records: keys that the plugin keeps among the users' keys, such as the entries of a lock's queue.
  *
  * The quota can also come from the size of a volume, the disk that holds a member's log and snapshots.

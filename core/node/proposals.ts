@@ -9,13 +9,13 @@
  * 2. Sealed: it is complete, and waits for the next turn (one pass of the node's loop).
  * 3. Taken: the loop is appending it to the log, or forwarding it to the leader. From here on it may take effect.
  * 4. Placed: the index and term of its entry are known. When this node applies that entry, the waiters get their
- * results.
+ *    results.
  *
  * If a caller's deadline passes or its signal aborts, the error says whether the command may still take effect (H71 in
  * docs/internals/hazards.md). In stages 1 and 2 the command is removed from its batch, so the outcome is `not-applied`.
  * In stages 3 and 4 the outcome is `unknown`.
  *
- * If a new leader drops the entries of placed batches, these batches return to stage 2, ahead of the newer batches.
+ * If a new leader drops the entries of placed batches, they normally return to stage 2, ahead of the newer batches.
  */
 import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 import { Writer } from '../codec/bytes.ts'

@@ -96,7 +96,8 @@ export class ReadWaiters {
   /**
    * Waits for work that other reads may wait for too. Each read gives up at its own deadline, without ending the work.
    *
-   * @param isReached ends the wait early, once this node's state shows the result of the work.
+   * @param isReached ends the wait early if it returns true during `advance`, for example because this node's state
+   *   already shows the result of the work.
    */
   async during(work: Promise<void>, deadline: CallDeadline, isReached?: () => boolean): Promise<void> {
     const id = this.#nextId++

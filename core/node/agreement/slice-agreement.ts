@@ -8,11 +8,12 @@
  * The members are the nodes of a cluster, or the processes on PostgreSQL. If several processes share one node, each has
  * a config, so they are asked too. member-queries.ts arranges that, and owns this class.
  *
- * A slice passes through these states:
+ * These words describe the state of a slice:
  *
  * - Active: the command with the settings also activates the slice, which therefore never runs without them.
- * - Used: some slices run no code before their first command. Until then a member may still turn the plugin off
- *   (core/machine/slices/unused-slices.ts). So `markUsed` asks the members once more before that first command.
+ * - Unused: the slice is active, but runs no code before its first command, and has had none yet. A member may still
+ *   turn the plugin off (core/machine/slices/unused-slices.ts). So `markUsed` asks the members once more before that
+ *   first command.
  * - Retired: the slice was active, and has been removed from the state.
  *
  * A plugin can declare that every member must run it (core/host/every-member.ts). It is activated in the same way. The
@@ -78,8 +79,9 @@ export class SliceAgreement {
   }
 
   /**
-   * Starts `agree` in the background if some requested settings are not in effect, at most once in `ROUND_MS`. Called
-   * at every tick of the node's timer. This is normally the leader's job, and a follower only reports the difference.
+   * Starts `agree` in the background if some requested settings are not in effect, at most once in `ROUND_MS`. This
+   * is normally the leader's job, and a follower only reports the difference. A Raft node calls this at every tick of
+   * its timer. On PostgreSQL, the processes call `agree` directly.
    */
   maybeAgree(): void {
     if (this.#wanted.size === 0) return
@@ -120,7 +122,7 @@ export class SliceAgreement {
   /**
    * Prepares for a command that needs this version of a slice. If the slice has settings and is not yet active in a
    * sufficient version, this activates it. Otherwise it only raises the cluster's apply version (the version of the
-   * rules for applying the log) to what the slice needs.
+   * rules for applying the log) to what the slice needs. Does nothing if `version` is 0.
    *
    * @throws `SLICE_MISSING`, `NOT_READY` - a member has other options, or could not be asked. `PLUGIN_FAILED`.
    */
@@ -292,7 +294,10 @@ export class SliceAgreement {
       : settings + ONLY_COMMANDS_MARK
   }
 
-  /** The slices for which this node's config requests other settings, or a newer version, than the state has. */
+  /**
+   * The slices for which this node's config requests other settings, or a newer version, than the state has. Leaves out
+   * the retired slices and those in `#failed`.
+   */
   #pending(): string[] {
     const { machine } = this.#node
     const pending: string[] = []
