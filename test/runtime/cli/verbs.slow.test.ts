@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { type TestContext, after, test } from 'node:test'
+import { type TestContext, after, before, test } from 'node:test'
 import { VERSION } from '../../../core/base/version.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { builtins } from '../../../plugins/index.ts'
@@ -41,24 +41,24 @@ export default {
 const app = project()
 let run!: Run
 let node!: Running
-let context!: TestContext
 
-// One node and one process of commands for all of this file.
-test('the verbs of the command', async (t) => {
-  context = t
+// All tests share one node. The helpers register their cleanup with a test's context, and a `before` hook inside a
+// suite has no such context. So `wholeFile` collects the cleanup, which runs after the last test.
+const cleanups: (() => unknown)[] = []
+const wholeFile = { after: (cleanup: () => unknown) => cleanups.push(cleanup) } as unknown as TestContext
+
+before(async () => {
   app.install('concord-plugin-acme', acmePackage)
   app.write('concord.config.js', CONFIG)
   app.write('stream.js', STREAM)
-  node = await startNode(t, app.dir)
-  run = commands(t, app.dir)
-  for (const [name, body] of cliTests) await t.test(name, body)
+  node = await startNode(wholeFile, app.dir)
+  run = commands(wholeFile, app.dir)
 })
 
-after(() => app[Symbol.dispose]())
-
-const cliTests: [name: string, body: (t: TestContext) => Promise<void>][] = []
-const cliTest = (name: string, body: (t: TestContext) => Promise<void>): void =>
-  void cliTests.push([name, body])
+after(async () => {
+  for (const cleanup of cleanups) await cleanup()
+  app[Symbol.dispose]()
+})
 
 /** What a command prints as JSON; fails when it ends with another code. */
 async function json(args: readonly string[], code = 0, options?: Parameters<Run>[1]): Promise<unknown> {
@@ -80,7 +80,7 @@ async function failure(args: readonly string[], code: number, options?: Paramete
   return ran.stderr.trimEnd()
 }
 
-cliTest('the quick start, with a process for each command', async (t) => {
+test('the quick start, with a process for each command', async (t) => {
   assert.match(
     (await node.ready).replace(VERSION, '<version>'),
     /^Concord <version>: node n1 is ready \(pid \d+\)\n {2}data {5}\S+data {2}\(0 keys\)\n {2}socket {3}\S+endpoint\.sock\n {2}mode {5}development {2}\(the config has no section env\.development\)\n {2}plugins {2}acme, stream\n {2}try {6}npx concord-kv put hello world\n/,
@@ -92,7 +92,7 @@ cliTest('the quick start, with a process for each command', async (t) => {
   assert.deepEqual([got.code, got.stdout, got.stderr], [0, '"world"\n', ''])
 })
 
-cliTest('put and get: as text, as JSON, as bytes', async () => {
+test('put and get: as text, as JSON, as bytes', async () => {
   assert.match(await text(['put', 'k', '42']), /^put k at revision \d+$/)
   assert.equal(await json(['get', 'k']), 42)
   await json(['put', 'k', '00491'])
@@ -107,7 +107,7 @@ cliTest('put and get: as text, as JSON, as bytes', async () => {
   assert.match(await failure(['put', 'k', '12345678901234567890'], 2), /^INVALID_VALUE: .*write it as text/)
 })
 
-cliTest('text that begins like JSON is stored, with a hint', async () => {
+test('text that begins like JSON is stored, with a hint', async () => {
   for (const broken of ['{on:true}', '[1,', '"x', ' {a']) {
     const ran = await run(['put', 'k', broken])
     assert.deepEqual([ran.code, ran.stderr.startsWith('stored as text: ')], [0, true], broken)
@@ -118,7 +118,7 @@ cliTest('text that begins like JSON is stored, with a hint', async () => {
   }
 })
 
-cliTest('put from stdin and from files, and get back byte for byte', async () => {
+test('put from stdin and from files, and get back byte for byte', async () => {
   const bytes = Buffer.from([0, 255, 10, 13, 128])
   await json(['put', 'k', '-'], 0, { input: bytes })
   assert.deepEqual((await run(['get', 'k', '--raw'])).bytes, bytes)
@@ -135,7 +135,7 @@ cliTest('put from stdin and from files, and get back byte for byte', async () =>
   )
 })
 
-cliTest('put and txn read files as Windows saves them, and report what they cannot read', async () => {
+test('put and txn read files as Windows saves them, and report what they cannot read', async () => {
   const save = (name: string, written: string, encoding: BufferEncoding): void =>
     writeFileSync(app.path(name), `\ufeff${written}\r\n`, encoding)
   for (const encoding of ['utf8', 'utf16le'] as const) {
@@ -154,7 +154,7 @@ cliTest('put and txn read files as Windows saves them, and report what they cann
   assert.deepEqual((await run(['get', 'k', '--raw'])).bytes, codePage)
 })
 
-cliTest('get --meta, ttl, touch', async () => {
+test('get --meta, ttl, touch', async () => {
   await json(['put', 'k', 'v', '--ttl', '10m'])
   const entry = (await json(['get', 'k', '--meta'])) as Record<string, unknown>
   assert.deepEqual(Object.keys(entry), ['key', 'value', 'revision', 'createRevision', 'version', 'ttl'])
@@ -183,7 +183,7 @@ cliTest('get --meta, ttl, touch', async () => {
   )
 })
 
-cliTest('a missing key: exit code 3', async () => {
+test('a missing key: exit code 3', async () => {
   for (const args of [
     ['get', 'none'],
     ['get', 'none', '--raw'],
@@ -194,7 +194,7 @@ cliTest('a missing key: exit code 3', async () => {
   }
 })
 
-cliTest('a condition that does not hold: exit code 6, and the current value', async () => {
+test('a condition that does not hold: exit code 6, and the current value', async () => {
   await json(['put', 'lock', 'a', '--if-absent'])
   const refused = (await json(['put', 'lock', 'b', '--if-absent'], 6)) as {
     reason: string
@@ -214,7 +214,7 @@ cliTest('a condition that does not hold: exit code 6, and the current value', as
   )
 })
 
-cliTest('list: as a table, as one document, and line by line', async () => {
+test('list: as a table, as one document, and line by line', async () => {
   for (const key of ['l/a', 'l/b', 'l/c']) await json(['put', key, `{"of":"${key}"}`])
   const all = (await json(['list', 'l/'])) as { key: string }[]
   assert.deepEqual(
@@ -231,7 +231,8 @@ cliTest('list: as a table, as one document, and line by line', async () => {
   assert.equal((await run(['list', 'l/'], { env: { CONCORD_OUTPUT: 'table' } })).stdout.slice(0, 3), 'KEY')
 })
 
-cliTest('del: keys, and a prefix only with --prefix', async () => {
+test('del: keys, and a prefix only with --prefix', async () => {
+  for (const key of ['l/a', 'l/b', 'l/c']) await json(['put', key, '1'])
   assert.deepEqual(
     ((await json(['del', 'l/a', 'none'])) as { deleted: boolean }[]).map(({ deleted }) => deleted),
     [true, false],
@@ -257,7 +258,7 @@ cliTest('del: keys, and a prefix only with --prefix', async () => {
   assert.equal(((await json(['del', 'p/', '--prefix', '--yes'])) as { deleted: number }).deleted, 7)
 })
 
-cliTest('del: --prefix with --if-revision is refused, and deletes nothing', async () => {
+test('del: --prefix with --if-revision is refused, and deletes nothing', async () => {
   await json(['put', 'kept/a', '1'])
   for (const flag of ['--yes', '--dry-run']) {
     assert.match(
@@ -268,7 +269,7 @@ cliTest('del: --prefix with --if-revision is refused, and deletes nothing', asyn
   assert.equal(((await json(['del', 'kept/a'])) as { deleted: boolean }).deleted, true)
 })
 
-cliTest('txn: from stdin and from a file', async () => {
+test('txn: from stdin and from a file', async () => {
   const revision = ((await json(['put', 't', '1'])) as { revision: number }).revision
   const request = {
     compare: [{ key: 't', revision }],
@@ -293,7 +294,7 @@ cliTest('txn: from stdin and from a file', async () => {
   assert.match(await failure(['txn'], 2, { input: 'no json' }), /^INVALID_VALUE: stdin: invalid JSON/)
 })
 
-cliTest('keys and values neither start a line nor control a terminal', async () => {
+test('keys and values neither start a line nor control a terminal', async () => {
   const key = 'odd/a\nb\u202e'
   const value = 'x\u2028\u001b[2J\u009b\nrevision  0'
   await json(['put', key, value])
@@ -321,7 +322,7 @@ cliTest('keys and values neither start a line nor control a terminal', async () 
   assert.equal(sentenceOf(refusal), String.raw`RULE_BROKEN: no tenant a\u000aOK\u001b[2J.`)
 })
 
-cliTest('cluster status, members and token, as the original spells them', async () => {
+test('cluster status, members and token, as the original spells them', async () => {
   assert.equal(((await json(['cluster', 'status'])) as { role: string }).role, 'leader')
   assert.deepEqual(await json(['-q', 'cluster', 'members']), await json(['members']))
   for (const [given, own] of [
@@ -333,14 +334,14 @@ cliTest('cluster status, members and token, as the original spells them', async 
     assert.equal(inOwnSpelling(given.split(' ')).join(' '), own)
 })
 
-cliTest('status', async () => {
+test('status', async () => {
   const status = (await json(['status'])) as { role: string; plugins: string[] }
   assert.deepEqual([status.role, status.plugins], ['leader', ['acme', 'stream']])
   assert.match(await text(['status']), /^node +n1 .*\ncluster .*\nstate +ready, leader of term 1\n/)
   assert.match(await text(['status']), /^stream +spare 1, steps \[2 in -o json\], tags \["a"\]$/m)
 })
 
-cliTest('config: validate, print, explain, schema', async () => {
+test('config: validate, print, explain, schema', async () => {
   assert.deepEqual(await json(['config', 'validate']), {
     ok: true,
     file: app.path('concord.config.js'),
@@ -394,7 +395,7 @@ cliTest('config: validate, print, explain, schema', async () => {
   assert.match(await failure(['config', 'print', '--config', 'none.config.json'], 2), /^CONFIG_NOT_FOUND/)
 })
 
-cliTest('verbs of a plugin are parsed by the command, and run on the node', async () => {
+test('verbs of a plugin are parsed by the command, and run on the node', async () => {
   assert.deepEqual(await json(['acme', 'issue', 'Bob']), { number: 1 })
   assert.deepEqual(await json(['acme', 'issue', 'Eve']), { number: 2 })
   assert.deepEqual(await json(['acme', 'tickets', '--limit', '1']), [{ number: 1, for: 'Bob' }])
@@ -419,7 +420,7 @@ cliTest('verbs of a plugin are parsed by the command, and run on the node', asyn
   assert.match(await failure(['stream', 'fail'], 8), /plugin "stream": .*what the plugin says/)
 })
 
-cliTest('plugin: list, new, retire', async () => {
+test('plugin: list, new, retire', async (t) => {
   const plugins = (await json(['plugin', 'list'])) as { name: string; on: boolean; from: string }[]
   assert.deepEqual(
     plugins.map(({ name, on, from }) => [name, on, from]),
@@ -457,14 +458,14 @@ cliTest('plugin: list, new, retire', async () => {
     assert.match(await failure(['plugin', 'new', name], 2), /^USAGE/)
   // `db.cluster` is taken, so the methods of this plugin get another name.
   assert.equal((await run(['plugin', 'new', 'cluster'])).code, 0)
-  const tested = await launchNode(context, ['concord-plugin-cluster/test/index.test.ts'])
+  const tested = await launchNode(t, ['concord-plugin-cluster/test/index.test.ts'])
   assert.equal(tested.code, 0, tested.stdout)
   assert.match(await failure(['plugin', 'retire', 'acme'], 2), /^NOT_CONFIRMED/)
   assert.equal(((await json(['plugin', 'retire', 'acme', '--yes'])) as { retired: boolean }).retired, true)
   assert.equal(((await json(['plugin', 'retire', 'acme', '--yes'])) as { retired: boolean }).retired, false)
 })
 
-cliTest('exit codes for errors of the node: 4, 5, 7, 8, 10', async (t) => {
+test('exit codes for errors of the node: 4, 5, 7, 8, 10', async (t) => {
   assert.match(await failure(['put', 'acme/x', '1'], 4), /^FORBIDDEN: /)
   assert.match(
     await failure(['get', 'k', '--data', app.path('nowhere')], 5),
@@ -494,7 +495,7 @@ cliTest('exit codes for errors of the node: 4, 5, 7, 8, 10', async (t) => {
   assert.match(stopped, /^CANNOT_CONNECT: connected, but the handshake failed: the node does not answer/)
 })
 
-cliTest('usage errors: exit code 2, with a suggestion', async () => {
+test('usage errors: exit code 2, with a suggestion', async () => {
   assert.match(
     await failure(['stauts'], 2),
     /^USAGE: unknown verb "stauts".*Did you mean "status"\? Try: npx concord-kv help status$/,
@@ -529,7 +530,8 @@ cliTest('usage errors: exit code 2, with a suggestion', async () => {
   assert.match(await failure(['config'], 2), /Usage: concord config validate\|print/)
 })
 
-cliTest('secrets are not taken from the arguments', async () => {
+test('secrets are not taken from the arguments', async () => {
+  await json(['put', 'k', '1'])
   assert.match(
     await failure(['get', 'k', '--token', 'sk_concord_x'], 2),
     /^USAGE: there is no flag for a token/,
@@ -548,7 +550,7 @@ cliTest('secrets are not taken from the arguments', async () => {
   assert.match(await failure(['get', 'k', '--token-file', 'none'], 2), /^USAGE: none cannot be read/)
 })
 
-cliTest('help, version, colours', async () => {
+test('help, version, colours', async () => {
   const help = (await run([])).stdout
   for (const word of ['The node:', 'Keys:', 'Config and plugins:', 'Exit codes:', 'start', 'fsck'])
     assert.ok(help.includes(word), word)
@@ -571,24 +573,18 @@ cliTest('help, version, colours', async () => {
   )
 })
 
-cliTest(
-  'the data directory comes from the flag, from the variable or from the config, or it is ./data',
-  async () => {
-    await json(['put', 'where', 'here'])
-    const data = app.path('data')
-    const elsewhere = { cwd: app.path('node_modules') }
-    assert.equal(await json(['get', 'where', '--data', data], 0, elsewhere), 'here')
-    assert.equal(await json(['get', 'where', '--data', app.dir], 0, elsewhere), 'here')
-    assert.equal(await json(['get', 'where'], 0, { ...elsewhere, env: { CONCORD_DATA_DIR: data } }), 'here')
-    assert.equal(
-      await json(['get', 'where', '--config', app.path('concord.config.js')], 0, elsewhere),
-      'here',
-    )
-    assert.equal(await json(['get', 'where', '--env', 'production']), 'here')
-  },
-)
+test('the data directory comes from the flag, from the variable or from the config, or it is ./data', async () => {
+  await json(['put', 'where', 'here'])
+  const data = app.path('data')
+  const elsewhere = { cwd: app.path('node_modules') }
+  assert.equal(await json(['get', 'where', '--data', data], 0, elsewhere), 'here')
+  assert.equal(await json(['get', 'where', '--data', app.dir], 0, elsewhere), 'here')
+  assert.equal(await json(['get', 'where'], 0, { ...elsewhere, env: { CONCORD_DATA_DIR: data } }), 'here')
+  assert.equal(await json(['get', 'where', '--config', app.path('concord.config.js')], 0, elsewhere), 'here')
+  assert.equal(await json(['get', 'where', '--env', 'production']), 'here')
+})
 
-cliTest('init: writes a valid config, and never replaces one', async () => {
+test('init: writes a valid config, and never replaces one', async () => {
   assert.match(await failure(['init'], 2), /^ALREADY_THERE: .*concord\.config\.js exists already/)
   for (const [name, type, file] of [
     ['esm', 'module', 'concord.config.ts'],
@@ -603,7 +599,7 @@ cliTest('init: writes a valid config, and never replaces one', async () => {
   assert.deepEqual(app.typecheck(['esm/concord.config.ts']), [])
 })
 
-cliTest('only the node itself has written to its files', async () => {
+test('only the node itself has written to its files', async () => {
   assert.equal(statSync(app.path('data/endpoint')).mode & 0o777, 0o600)
   assert.equal(statSync(app.path('data/endpoint.sock')).mode & 0o777, 0o600)
   assert.equal(
