@@ -90,6 +90,16 @@ describe('connection', () => {
     await assert.rejects(echo, { code: 'STORAGE_FAILED', message: /integer: "\*\*\*"$/ })
   })
 
+  test('a statement that directly follows a failed attempt to connect runs once', async (t) => {
+    let attempts = 0
+    const password = () => (++attempts === 1 ? 'wrong' : server.password)
+    const db = await database(t, { url: server.url.replace(`:${server.password}`, ''), password })
+    const count = `select set_config('test.runs', concat(current_setting('test.runs', true), 'x'), false) as runs`
+    assert.deepEqual(await db.query('select 1').catch(() => db.query(count)), [{ runs: 'x' }])
+    for (let n = 2; n <= 10; n++) assert.deepEqual(await db.query(count), [{ runs: 'x'.repeat(n) }])
+    assert.equal(attempts, 2)
+  })
+
   test('TLS verifies the authority and the name', async (t) => {
     const url = server.url.replace('127.0.0.1', 'localhost')
     const ca = server.caFile!
