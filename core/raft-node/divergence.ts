@@ -52,8 +52,8 @@ export class Divergence implements DivergenceCheck {
    * hashes if the entry contains one.
    *
    * @param table the table in the entry, if any.
-   * @param replay the entry is being applied again after a restart. The hash is then kept for the comparison, but not
-   *   reported, because the table for this index is in the log already.
+   * @param replay the entry was in this node's log when the node started. The hash is then kept for the comparison, but
+   *   not reported, because the table for this index is normally in the log already.
    * @param isRequested the entry requests a comparison.
    * @throws `DIVERGED` - this node has another state than a majority of the voters.
    */

@@ -103,7 +103,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   readonly inputs: Input[] = []
   /** The membership that was last reported to `events`. */
   reportedMembership: Membership | undefined
-  /** Whether the log could not grow at the last turn, because the volume is full or too many files are open. */
+  /** Whether the log had almost no room at the last turn, because the volume is full or too many files are open. */
   isFull = false
   /** Settles when all requested compactions of the log have ended. */
   compaction: Promise<void> = Promise.resolve()

@@ -6,16 +6,16 @@
  *
  * How a read gets its point depends on its consistency:
  *
- * - `eventual` accepts any state, and does not wait.
+ * - `eventual` accepts any state, and waits only if the caller names a minimum revision.
  * - `leader` needs no round trip on a leader that holds a lease, a short time in which no other leader can be elected.
  *   Without a lease it is treated like `strong`.
  * - `strong` makes the leader confirm with a round of heartbeats that it still leads.
  *
  * A follower asks the leader to obtain the point in one of these ways, and then reads its own machine.
  *
- * Two related jobs are done here too. A key is "due" when its TTL has ended, and a read that finds a due key has it
- * deleted first (`expireDue`). And the "first point", the earliest read point since this node started, tells when the
- * node has caught up.
+ * Two related jobs are done here too. A key is "due" when its TTL has ended, and a consistent read that finds a due
+ * key has it deleted first (`expireDue`). And the "first point", the earliest read point since this node started, tells
+ * when the node has caught up.
  */
 import { assert } from '../base/assert.ts'
 import { AbortError, type ConcordError } from '../errors.ts'
@@ -42,7 +42,7 @@ export class RaftReader {
   readonly #confirmedEvent: TelemetryEvent<TelemetryEvents['read.confirmed']>
   /**
    * Counters for metrics: the reads that had to be confirmed, and the `leader` reads among them that found this node
-   * leading without a lease.
+   * leading, but could not be answered at once under a lease.
    */
   #confirmations = 0
   #withoutLease = 0

@@ -16,7 +16,7 @@
  *   plus `driftMs`, the allowance for clocks that run at different speeds.
  * - `transfer`: the leader is handing over, and has given up its lease. There is no protection, and no pre-vote.
  *
- * The counterpart is in timer.ts: a leader steps down when no quorum responds to it (CheckQuorum, 6.2).
+ * The counterpart is in tick.ts: a leader steps down when no quorum responds to it (CheckQuorum, 6.2).
  */
 import { addVoterTime, startClock, voterTime } from './clock.ts'
 import type { VoterTime } from './clock.ts'

@@ -111,7 +111,8 @@ const inside = (raft: Raft) => raft as unknown as RaftState
  * between. Throws if entries are missing between the snapshot and the log (H49).
  *
  * @param time the current time, or an earlier moment of this start. Before the restart, the node may have confirmed a
- *   leader's lease, so it grants no vote for the length of a lease from `time` on.
+ *   leader's lease, so it grants no vote for at least the length of a lease from `time` on. That does not apply to a
+ *   node without any history, or to a leader's handover.
  */
 export function* recoverRaft(config: RaftConfig, recovered: Recovered, time: Time): Generator<void, Raft> {
   return (yield* recover(config, recovered, time)) as unknown as Raft
@@ -138,7 +139,8 @@ export function step(raft: Raft, time: Time, input: Input): void {
  * that is later committed at its index has the same term. Otherwise the proposal is lost.
  *
  * Returns undefined, and appends nothing, if this node does not lead, is handing over its leadership, has a failed
- * disk, leads in another term than `fenceTerm`, or has `maxUncommittedBytes` waiting to be committed.
+ * disk, leads in another term than `fenceTerm`, or has uncommitted entries that would exceed `maxUncommittedBytes`
+ * together with the new ones.
  */
 export function propose(
   raft: Raft,
@@ -181,8 +183,8 @@ const CHANGE_TIMEOUTS = 3
 
 /**
  * Whether a closing node, which has waited `waitedMs` so far, should stay because a membership change needs it. That is
- * so if the node votes in a joint membership. It is also so if the node leads and the latest membership is not
- * committed yet, because the other voters may still lack that entry.
+ * so if the node votes in a joint membership. It is also so if the node leads and the entry that ends a change is not
+ * committed yet, because other voters may still lack that entry.
  */
 export function staysForChange(raft: Raft, waitedMs: number): boolean {
   const { config, role, commitIndex } = inside(raft)
@@ -207,15 +209,15 @@ export function promotable(raft: Raft): readonly NodeId[] {
  *
  * A node that has lost its data returns under the same name with a new id, as a new "incarnation". Once that node has
  * caught up, it replaces its old incarnation, if the old one does not respond. Otherwise, learners that have caught up
- * become voters. Two are promoted at once if promoting one would make the number of voters even.
+ * become voters. An even number of voters below `voters` is skipped, so one voter becomes three in a single change.
  */
 export function membershipDue(raft: Raft, voters: number): MembershipChange | undefined {
   return membershipDueIn(inside(raft), voters)
 }
 
 /**
- * Keeps the node out of elections. With `abstains`, it still follows a leader, but neither campaigns nor votes, except
- * in a leader's handover. With only `staysFollower`, it votes but does not campaign.
+ * Keeps the node out of elections. With `abstains`, it still follows a leader, but neither campaigns nor votes. With
+ * only `staysFollower`, it votes but does not campaign. Neither applies when a leader hands over.
  */
 export function setAbstaining(raft: Raft, abstains: boolean, staysFollower = false): void {
   inside(raft).abstains = abstains

@@ -307,8 +307,8 @@ export class Peering implements Network, TransportHandlers {
     if (living !== undefined) {
       return denial('SECOND_RUN', `another process runs as ${id}: its data directory is a copy of yours`)
     }
-    // Refuse if a node in a cluster has dialled a node that is in none yet, unless it only wants to know who is at that
-    // address. The caller keeps dialling its members, so the connection is checked again later.
+    // Refuse if a node in a cluster has dialled a node that is in none yet, unless it has dialled an address instead of
+    // an id, as for an invitation. The caller keeps dialling its members, so the connection is checked again later.
     const calleeIsOutside = dialled ? hello.clusterId === '' : !this.#begun
     const callerIsInside = dialled ? this.#begun : hello.clusterId !== ''
     if (calleeIsOutside && callerIsInside && byAddress !== true)
