@@ -5,15 +5,15 @@
  * overtake the operation's write.
  *
  * So each caller has a queue, the `CallOrder` (store/order/call-order.ts). A "turn" is the place of one call in that
- * queue. operation-calls.ts creates an `OperationTurn` for each ordered call. The store and the plugin's own keys
- * report each write of `run` to it, through the interface `Steps`. A write is first begun, then "proposed" (handed over
- * for the replicated log, which fixes its position), and finally ends.
+ * queue. operation-calls.ts creates an `OperationTurn` for each ordered call. `call.store`, `call.space` and
+ * `call.propose` report each write of `run` to it, through the interface `Steps`. A write is first begun, then
+ * "proposed" (handed over for the replicated log, which fixes its position), and finally ends.
  *
  * From these reports, this class tells the queue when the caller's later writes may go ahead:
  * - when the call has ended;
- * - when the write that follows `call.nextWriteIsLast()` has been proposed;
+ * - when the write that follows `call.nextWriteIsLast()` has been proposed (writes that overlap the call still wait);
  * - when the writes that `run` began before it returned have been proposed, if `run` returned the promise of its only
- *   write, or if the operation has the order `pipelined`.
+ *   write (the method `run` below names an exception), or if the operation has the order `pipelined`.
  *
  * An operation can declare in `touches` which keys a call reads and writes. Two calls "overlap" if one writes a key
  * that the other reads or writes. An operation is "undeclared" if it has none of `touches`, `order` and `passes`, and
@@ -41,7 +41,8 @@ export class OperationTurn implements Steps {
   /** What the operation's `touches` returned for this call's input. Undefined if the operation has no `touches`. */
   readonly #declared: readonly Touched[] | undefined
   /**
-   * Test whether `#declared` lists a key at all, and whether it lists the key as written. Created at the first `check`.
+   * Two functions, created at the first `check`. One tests whether `#declared` lists a key at all, and the other
+   * whether it lists the key as one that the call writes.
    */
   #isListed: ((key: Key) => boolean) | undefined
   #isListedAsWritten: ((key: Key) => boolean) | undefined

@@ -91,7 +91,7 @@ export interface StatePorts {
   /**
    * What a keeper needs in order to restore the first state. The `space` and `log` above wait for the first state, so
    * that restore would wait for itself if it used them. The `space` and `log` in here do not wait. Undefined unless a
-   * plugin manages the cluster's members.
+   * plugin manages the cluster's members, or the cluster was founded to await a first state.
    */
   readonly first?: (Pick<StatePorts, 'space' | 'log'> & { readonly state: StateKeeping }) | undefined
   /**
@@ -113,7 +113,7 @@ interface RestoredSpaces {
    * negative ids, which match no key of the saved state.
    */
   readonly replaced: Record<string, number>
-  /** One notice for each plugin that has keys in the saved state, but is transient in this cluster. */
+  /** One notice for each plugin whose keys the caller wants restored, but which is transient in this cluster. */
   readonly ignored: readonly LeftOut[]
 }
 
@@ -326,7 +326,7 @@ export class StateOfCluster implements WholeState {
     )
   }
 
-  /** Restores into a `Trial`, a copy of this node's state that is then discarded. Nothing is written to the log. */
+  /** Restores into a `Trial`, a copy of this node's state that is then discarded. The real keys do not change. */
   async #dryRun(
     state: AsyncIterable<Uint8Array>,
     { prefix, spaces: saved, clusterTime, elapsedMs, actor, signal }: RestoreOptions,

@@ -158,8 +158,8 @@ export interface Route {
    */
   readonly isUrgent?: true | undefined
   /**
-   * Says whether the route only reads or also changes something. Set it if the HTTP method is misleading, as for `POST
-   * /query`, which only reads. By default, only `GET` routes count as reads.
+   * Says whether the route only reads or also changes something. Set it if the HTTP method is misleading, as for
+   * `POST /query`, which only reads. By default, only `GET` routes count as reads.
    *
    * @internal
    */
