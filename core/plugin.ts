@@ -10,7 +10,7 @@
  * - Towards its users, with the service that `setup` returns, its `commands` for the command line, and its `methods`,
  *   which run in the caller's process.
  *
- * A name that ends in "Tap" is the type of a hook function. The guide is docs/plugins.md.
+ * A type whose name ends in "Tap" describes a hook function. The guide is docs/plugins.md.
  */
 // Every export here is public for ever. So a helper that only built-in plugins need is not exported here. It stays in
 // core/base/, from which built-in plugins may import directly.

@@ -3,8 +3,9 @@
  * the storage for the log and for snapshots, and the transport to other nodes. They have nothing to do with TCP ports.
  * This file exports only types, and the real implementations are in runtime/.
  *
- * Code in core/ reaches time, randomness, the disk and the network only through these interfaces. So the simulator, the
- * test kit for users and `concord dev` can run the same code with other implementations, such as a network in memory.
+ * Apart from a few helpers in core/base/, code in core/ reaches time, randomness, the disk and the network only through
+ * these interfaces. So the simulator, the test kit for users and `concord dev` can run the same code with other
+ * implementations, such as a network in memory.
  */
 export type * from './ports/system.ts'
 export type * from './ports/identity.ts'

@@ -41,7 +41,7 @@ interface ReadyingNode {
   readonly lag: Pick<Lag, 'awaited'>
   /**
    * Present if a plugin, such as `autopilot`, adds and removes the members. The node is then not ready until a leader
-   * has confirmed that the node votes or could be given a vote.
+   * has confirmed that the node votes or could be given a vote. See `ManagedMembership.isConfirmed` for an exception.
    */
   readonly managed?: Pick<ManagedMembership, 'isConfirmed' | 'isLeaving' | 'waitsFor'> | undefined
 }

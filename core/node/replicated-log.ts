@@ -99,8 +99,8 @@ export interface ReplicatedLog {
    */
   readonly isReadOnly?: boolean | undefined
   /**
-   * Expires keys that a read has found to be due, each with a change of its own. Also resolves, without expiring them,
-   * if the log turns out to be read-only.
+   * Deletes keys that a read has found to be due, through the log, so that each expiry is recorded as a change. Also
+   * resolves, without deleting them, if the log turns out to be read-only.
    */
   expireDue(keys: readonly DueKey[], deadline: CallDeadline): Promise<void>
   /** Waits for `work`, such as a caller's function or a plugin's hook, until the call's deadline or its abort. */
@@ -182,7 +182,7 @@ export interface ManagedLog extends ReplicatedLog {
   silenceMs(): number
   /** For metrics. */
   figures(): LogFigures
-  /** True while the volume that holds the log is full. New commands are refused meanwhile. */
+  /** True while the log's volume is full, or too many files are open. New commands are refused meanwhile. */
   readonly isFull: boolean
   /**
    * True if a power failure may have cut acknowledged writes off the end of this node's log, and no leader has sent

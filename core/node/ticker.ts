@@ -144,7 +144,7 @@ export class Ticker {
    * Sets the timer for the next tick, at `latestMs` or earlier. `reschedule` uses that limit never to postpone a tick.
    */
   #arm(latestMs: number): void {
-    // A timer may be set even right after a tick, because the owner may have called `reschedule` during that tick.
+    // Even right after a tick, a timer may be pending already: the owner may have called `reschedule` during that tick.
     this.#cancel()
     const now = this.#clock.monotonicMs()
     const soonestMs = now + MIN_TICK_MS

@@ -12,7 +12,8 @@
  * of a caller that never has to wait for a disk.
  *
  * For example, suppose that three callbacks each make a put in one pass, and that the load was light before. The first
- * put gets an early turn, and the other two share the turn at the end of the pass.
+ * put gets an early turn. The other two share the turn at the end of the pass, unless an event from the disk or from a
+ * peer causes an earlier one.
  */
 import type { Clock } from '../ports.ts'
 

@@ -273,7 +273,8 @@ export class ClusterBootstrap {
 
   /**
    * Asks who is there, and then takes the first step that applies: enter a cluster of which this node is a founder,
-   * wait for the coordinator whose founding it has accepted, join a cluster, or try to found one.
+   * wait for the coordinator whose founding it has accepted, join a cluster, or try to found one. With `lookUp`, this
+   * node does not wait for its coordinator if a member of some cluster has answered.
    */
   async #round(): Promise<void> {
     const { identity, self, lookUp } = this.#parts
