@@ -4,7 +4,7 @@
  * declarations into the methods of `db`, kv.ts runs them on a node, and the socket protocol derives its requests from
  * them.
  *
- * A declaration is a `StoreOperation`, which has these fields:
+ * A declaration is a `StoreOperation`, whose main fields are:
  *
  *   params, result    what kind of data the arguments and the result hold, so that the protocol can encode them
  *   options           the names of the options that the call accepts

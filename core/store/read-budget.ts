@@ -1,7 +1,6 @@
 /**
- * Keeps many large reads at once from exhausting a node's memory. All reads share one budget, `limits.readBytes`. It
- * covers answers that have not left the socket yet, pages of iterators, sorted matches of queries, and batches of
- * watches.
+ * Keeps many large reads at once from exhausting a node's memory. A node has one budget, `limits.readBytes`. It covers
+ * answers that have not left the socket yet, pages of iterators, sorted matches of queries, and batches of watches.
  *
  * A "holder" is a call or a connection that holds such memory, through a `ReadMemory` (read-memory.ts). It asks for
  * room before it reads, and afterwards counts what it has read. Any room at all is enough. So the last answer may
@@ -15,9 +14,10 @@
  * 2. Streams and single answers wait in separate queues, and each kind counts for at most a third of the budget against
  *    the other kind. With a budget of 90 MB, streams that hold 80 MB still leave 60 MB for answers. This matters
  *    because the reader of a stream often needs an answer before it reads on.
- * 3. If the memory is held by holders that themselves wait for more, the largest of them becomes the "lead". It alone
- *    continues beyond the budget, so that it can finish and release its memory.
- * 4. A parked holder whose reader does not read is evicted: its result is ended with the error `OVERLOADED`.
+ * 3. If the memory is held by holders that themselves wait for more, the largest of them becomes the "lead" of its
+ *    kind. The lead continues beyond the budget, so that it can finish and release its memory.
+ * 4. If parked holders keep more than half of the budget, those whose readers do not read can be "evicted": their
+ *    response or stream is ended.
  */
 import { assert } from '../base/assert.ts'
 import type { Clock, Deadline, Timer } from '../base/time.ts'
@@ -25,8 +25,8 @@ import { AbortError, ConcordError } from '../errors.ts'
 import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 
 /**
- * A holder of at most this many bytes is not counted, and never waits. The limits on the number of requests bound the
- * memory of such holders.
+ * A holder is not counted, and does not wait, as long as it stays within this many bytes. The limits on the number of
+ * requests bound the memory of such holders.
  */
 export const SMALL_BYTES = 4096
 /**
@@ -240,8 +240,8 @@ export class ReadBudget {
   }
 
   /**
-   * Wakes as many waiting calls as there is room for, one from each client in turn. Without room, it tries to choose a
-   * lead.
+   * Wakes as many waiting calls as there is room for, up to `PASS_BYTES`, one from each client in turn. Without room,
+   * it tries to choose a lead.
    */
   #wake(share: Share): void {
     const { queues } = share
@@ -301,9 +301,10 @@ export class ReadBudget {
   }
 
   /**
-   * Evicts parked holders, the largest first, until the parked holders keep at most half of the budget. A holder is
-   * evicted only if its reader has been idle for `IDLE_TICKS`, or if no call has got room for `STALLED_TICKS`. An idle
-   * holder is spared if it blocks its client, and no other client waits, unless the budget is overdrawn.
+   * Evicts parked holders, the largest first, until those of this kind keep at most half of the budget. If no call has
+   * got room for `STALLED_TICKS`, any parked holder may be evicted. Otherwise its reader must have been idle for
+   * `IDLE_TICKS`. Even then a holder with `blocksClient` is spared if only its own client waits, and the budget is not
+   * overdrawn.
    */
   #evict(share: Share): void {
     const isStalled = this.#tick - share.grantedAtTick >= STALLED_TICKS

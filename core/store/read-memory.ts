@@ -1,17 +1,19 @@
 /**
- * Counts the memory that one call holds for its result. All reads of a node share one budget (read-budget.ts), so that
+ * Counts the memory that one call holds for its result. A node has one budget for reads (read-budget.ts), so that
  * many large reads at once cannot exhaust the memory. A `ReadMemory` is one call's account with that budget. The call
  * waits for room with `wait`, reads, and passes each value through one of the `keep` methods, which count it. `close`
  * releases everything.
  *
- * The `keep` methods also choose the form in which a value is held. For a caller in another process, values stay
- * encoded until they are written to its socket. Decoded, they would take many times their size, and take it on the
+ * The `keep` methods also choose the form in which a value is held. For a caller in another process, values normally
+ * stay encoded until they are written to its socket. Decoded, they would take many times their size, and take it on the
  * JavaScript heap.
  *
  * A gateway, such as the socket server or the HTTP plugin, creates the `ReadMemory` for a request. It passes the object
  * to the store in the call's options, under the symbol `MEMORY`. An operation of a plugin gets one even without a
- * gateway. The methods that plugins may use are documented on `ResultMemory` and `ResponseMemory`, and the fields that
- * the budget uses on `Holder`.
+ * gateway. A plain read by the application in the node's process has none, and is not counted.
+ *
+ * The methods that plugins may use are documented on `ResultMemory` and `ResponseMemory`. The fields that the budget
+ * uses are documented on `Holder`.
  */
 import type { ResponseMemory } from '../api/operations.ts'
 import type { Deadline } from '../base/time.ts'

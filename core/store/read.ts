@@ -1,12 +1,14 @@
 /**
  * Reads keys and ranges from this node's copy of the data. It serves `get`, `getMany`, `entries`, `db.local` and the
- * reads of transactions, and is called mainly by key-operations.ts and kv.ts. A read has four steps:
+ * reads of transactions, and is called mainly by key-operations.ts and kv.ts. A read has four steps, except that
+ * `db.local` never waits:
  *
  * 1. It is admitted: the `authorize` hooks of plugins check the caller's permissions.
  * 2. It waits for its read point, the moment at which this node has applied enough of the log for the consistency that
  *    the call asks for. The read point also gives the cluster time, the clock by which keys expire.
  * 3. It deals with due keys, whose TTL has ended but which are still stored. A linearizable read first has them expired
- *    through the log, as a change with its own revision. An `eventual` read only hides them.
+ *    through the log, as a change with its own revision. An `eventual` read only hides them, and so does any read while
+ *    the log accepts no writes (`isReadOnly`).
  * 4. It takes all its values from one state of the data, and passes them through the `read` hooks of plugins. A small
  *    result is built synchronously. A large result or a range is read in steps from a view, a snapshot that later
  *    writes do not change.
@@ -260,11 +262,11 @@ function liveRecord({ log }: Backend, key: Key, clusterTime: number): RecordView
 }
 
 /**
- * Creates `db.local`, which reads this node's copy of the data synchronously. If no hook applies and the key has no
- * TTL, `get` only looks the key up and decodes its value. It creates no promise, entry or call object.
+ * Creates `db.local`, which reads this node's copy of the data synchronously. If no hook applies and the key exists
+ * without a TTL, `get` only looks the key up and decodes its value. It creates no promise, entry or call object.
  *
  * @param check creates a call without options, or throws the error that refuses it.
- * @param isRefused whether `check` would throw.
+ * @param isRefused whether the node refuses these reads now.
  */
 export function localReads(backend: Backend, check: () => Call, isRefused: () => boolean): LocalReads {
   const { log, admission } = backend

@@ -19,7 +19,7 @@
  * queue when it reaches the front, and it is free when it has left them all. So the cost of a call does not depend on
  * how many other calls it overlaps.
  *
- * A hold joins its queues only when a wait has to search them, because most holds are released before that.
+ * A hold joins its queues only when they have to be searched, because most holds are released before that.
  */
 import type { Touched } from '../../api/operations.ts'
 import type { Key } from '../../api/types.ts'
