@@ -3,10 +3,10 @@
  * only report what has happened. A tracer also has to wrap a call while it runs, so that the work inside the call
  * belongs to the call's span.
  *
- * One plugin registers a `Tracer` with `ctx.telemetry.trace`. The node asks that tracer whenever a call or an HTTP
- * request begins. To trace it, the tracer returns a `FollowedCall` or a `FollowedRequest`. The node does the work
- * inside that object's `run`, and reports the outcome to its `ended`. If there is no tracer, or the tracer returns
- * undefined, tracing has no further cost.
+ * One plugin registers a `Tracer` with `ctx.telemetry.trace`. The node asks that tracer when a call or an HTTP request
+ * begins, except for public routes such as probes. To trace it, the tracer returns a `FollowedCall` or a
+ * `FollowedRequest`. The node does the work inside that object's `run`, and reports the outcome to its `ended`. If
+ * there is no tracer, or the tracer returns undefined, tracing has no further cost.
  *
  * A traceparent is the W3C text form of a trace id and a span id. This file has only types, which core/plugin.ts
  * exports to plugins.

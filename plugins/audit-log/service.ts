@@ -94,9 +94,9 @@ export class AuditLog {
     this.#guard = guard
     const sync = ({ answers: 'always', interval: SYNC_MS, never: 0 } as const)[config.sync]
     const { rotateBytes, retentionDays, plainKeys, key, deadlineMs, queueBytes: limitBytes } = config
-    // Use the incarnation only if the log begins and ends with the node's data. A node in memory is a new incarnation
-    // at each start, but its log survives in a configured `dir`. If such a node could begin a new chain at each start,
-    // nobody would notice that its log was deleted.
+    // Without an incarnation, `Succession` never accepts a new chain. That is intended for a node in memory with a
+    // configured `dir`. Such a node is a new incarnation at each start, but its log survives. If it could begin a new
+    // chain at each start, nobody would notice that its log was deleted.
     const hasOwnLog = node.storage === 'file' || (node.storage === 'memory' && config.dir === undefined)
     const incarnation = hasOwnLog ? node.incarnation : undefined
     const start = {

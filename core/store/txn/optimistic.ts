@@ -59,8 +59,8 @@ export interface OptimisticStore {
   /** Waits for the result of the transaction function. Rejects if the call is aborted or times out first. */
   within<R>(work: PromiseLike<R>): Promise<R>
   /**
-   * Waits for a lock while the transaction function is not running. Unlike `within`, it gives up exactly at the
-   * deadline, without a grace period.
+   * Waits for a lock while the transaction function is not running. It gives up exactly at the deadline, whereas
+   * `within` waits a little longer.
    */
   untilLocked(lock: Promise<void>): Promise<void>
   /** Milliseconds until the deadline. */
@@ -241,8 +241,9 @@ const RERUN = new Error(
 )
 
 /**
- * As long as a run has read at most this many keys, each further read also compares their revisions. With more keys, a
- * read first tries without the comparison, at the risk of needing a second request (see `#readAll`).
+ * While a run is not stale and has read at most this many keys, each further read also compares their revisions. That
+ * costs less than the risk of a second request. With more keys, a read normally tries without the comparison first (see
+ * `#readAll`).
  */
 const ALWAYS_COMPARED = 32
 

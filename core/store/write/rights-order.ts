@@ -113,8 +113,8 @@ export class RightsOrder {
   }
 
   /**
-   * Starts all queued writes in order. They need not wait for each other, because this loop is synchronous, so the same
-   * rights authorize all of them.
+   * Starts all queued writes in order. They need not wait for each other, because this loop is synchronous, so all of
+   * them are authorized by the same state of this node.
    */
   #beginWaiting(): void {
     const waiting = [...this.#refused, ...this.#waiting]

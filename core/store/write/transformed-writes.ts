@@ -7,10 +7,10 @@
  * - A slice (a plugin's part of the state machine) that observes the key would see the encrypted value.
  * - An increment would try to add to the encrypted number.
  *
- * This file detects such cases by a trial: it runs the `read` hooks on the value that would be stored. If they return
- * something that differs for the index, the slice or the increment, the write fails with `UNSUPPORTED`. A change that
- * no `read` hook undoes, such as turning an address into lower case, is allowed, because callers then read what is
- * stored.
+ * This file detects such cases by a trial. If the `write` hooks have changed what an index or a slice sees of a value,
+ * it runs the `read` hooks on the value that would be stored. If they change that part again, the write fails with
+ * `UNSUPPORTED`. For an increment, it tries the hooks on a sample number. A change that no `read` hook undoes, such as
+ * turning an address into lower case, is allowed, because callers then read what is stored.
  *
  * `Admission` runs the `write` hooks through this file whenever a plugin has a `read` hook.
  */

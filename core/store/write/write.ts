@@ -11,8 +11,8 @@
  * - `propose` builds the header, and encodes the command once, directly into the log entry that is being filled.
  *
  * `put` has a fast path that skips these steps. It serves the common case: no plugin authorizes or rewrites writes, the
- * call has no request id, and there is nothing to wait for. The callers of this file are kv.ts, key-operations.ts and
- * the transactions in txn/.
+ * call has no request id, and there is nothing to wait for. `put` and `write` are called by kv.ts, key-operations.ts
+ * and the transactions in txn/.
  *
  * Some commands cannot go into the log at once, or may have to go there twice. They are encoded without a header, as a
  * "bare" command (bare-command.ts), and get the header when they are proposed. There are three main reasons:
@@ -22,7 +22,8 @@
  * - A value contains a `Buffer`, and the members must first be asked whether they support that (buffer-rules.ts). This
  *   write is postponed too.
  * - The write was admitted with a rights revision, the version of the permissions that allowed it. If the permissions
- *   change before the write is applied, it is authorized and proposed again (revocable-write.ts).
+ *   change before the write is applied, it is authorized and proposed again (revocable-write.ts). Small primitive
+ *   values normally need no bare command for that, because they can simply be encoded again.
  *
  * A fingerprint is a hash of a call that has a request id. It tells a retry from another call with the same id.
  */

@@ -141,7 +141,7 @@ export class LogWriter {
     return this.#last?.name
   }
 
-  /** Size of that file in bytes. */
+  /** The size of the current file in bytes, or 0 if no file is open. */
   get bytes(): number {
     return this.#open?.bytes ?? 0
   }
