@@ -8,8 +8,8 @@
  * revocation, so by default it refuses tokens, except for a few status calls.
  *
  * This file declares the public types and connects the parts. `setup` registers the `Authorizer`, which checks the
- * calls, and returns the service behind `db.plugin('auth')`. The "bootstrap token" is the cluster's first admin token,
- * which is created only once.
+ * calls, and returns the service behind `db.plugin('auth')`. The "bootstrap token" is an admin token that can be
+ * created without another token, to get started. The record `BOOTSTRAP` prevents the creation of a second one.
  */
 import { OneAtATime } from '../../core/base/one-at-a-time.ts'
 import { type Context, definePlugin, type Permission, type PluginSpace } from '../../core/plugin.ts'
@@ -256,8 +256,8 @@ export const auth = definePlugin({
     const retries = new Retries(ctx)
     const use = new TokenUse(ctx, retries)
     const known = new KnownTokens(ctx.space.local)
-    // True until this node knows that the bootstrap token has been created. The record `BOOTSTRAP` alone is not enough:
-    // a restore may remove that record, and the node must not begin to wait again.
+    // If the config has a bootstrap token, this is true until `createConfigToken` is done. The record `BOOTSTRAP` alone
+    // is not enough: a restore may remove that record, and the node must not begin to wait again.
     let isCreatingToken = config.bootstrapToken !== undefined
     const awaitsFirstToken = (): boolean => isCreatingToken && ctx.space.local.get(BOOTSTRAP) === undefined
     const shared: Shared = {

@@ -9,13 +9,13 @@
  *   2. If the leader itself is leaving, transfer leadership to another voter.
  *   3. Remove the learners that have been silent for too long.
  *
- * For example, A, B and C vote, D is a learner that has caught up, and C announces its shutdown. One step promotes D
- * and demotes C. Once C has stopped and stayed silent, a later step removes it.
+ * For example, A, B and C vote, A leads, and D is a learner that has caught up. If C announces its shutdown, one step
+ * promotes D and demotes C. Once C has stopped and stayed silent, a later step removes it.
  *
  *   healthy   The member is the leader itself, or it answers and keeps up with the log.
  *   leaving   The member has announced that it is shutting down.
  *   lost      The member is not healthy, and has not answered for `failoverMs`.
- *   new       The member has not yet been ready for `promoteAfterMs` without interruption.
+ *   new       The member has not yet been ready (able to vote) for `promoteAfterMs` without interruption.
  *   pinned    An operator has chosen the member as a voter.
  *   zone      The member's `node.zone`, such as a data centre. Members in one zone may fail together.
  */
@@ -73,8 +73,8 @@ export interface Step {
 type Members = readonly ObservedMember[]
 
 /**
- * The default number of voters in a large cluster. Five voters tolerate two failures, and more at once are rare. Each
- * further voter would cost the leader one more write to wait for.
+ * The default number of voters in a large cluster. Five voters tolerate two failures, and more at once are rare. With
+ * a larger majority, each write would have to wait for more members.
  */
 const MOST_VOTERS = 5
 /** A member that is not caught up counts as running if it has answered within this time. */
@@ -221,8 +221,8 @@ function votesStep(situation: Situation, timing: Timing): Step | undefined {
 }
 
 /**
- * If only two voters were chosen, returns the lost voter that was heard last, so that it keeps its vote. Demoting it
- * would gain nothing, because two voters tolerate no failure either, and the lost voter may return.
+ * If only two voters were chosen, although more are wanted, returns the lost voter that was heard last. That voter
+ * keeps its vote, because it may return. Demoting it would gain nothing: two voters tolerate no failure either.
  */
 function thirdVoter(chosen: Members, departing: Members, wanted: number = MOST_VOTERS): Members {
   if (chosen.length !== 2 || wanted < 3 || !chosen.every(answers)) return []

@@ -1,16 +1,17 @@
 /**
  * Creates, lists, verifies, restores and deletes the backups of a cluster. The class `Backups` does this work for the
  * plugin's operations, its commands and its schedule. `serviceOf` wraps it as the service behind `db.plugin('backup')`,
- * and reports the calls for the audit log.
+ * and reports changes and downloads for the audit log.
  *
  *   place       Where backups are stored: a directory, an S3 bucket, or a custom implementation.
  *   spool       Temporary files on this node's disk. A backup passes through it when it is made or restored.
- *   journal     A replicated note of each unfinished write to the place. It proves that a partial file is ours.
+ *   journal     Replicated notes of unfinished writes to the place. A note proves that a partial file is ours.
  *   catalogue   Lists and verifies the backups in a place. A verdict is the remembered result of a verification.
  *   retention   The rules `keepCount` and `keepDays`, by which a cleanup deletes old backups.
  *
  * There are two special kinds of backup. With the option `afterChangeMs`, the leader makes a "recent" backup when the
- * data has changed. When a whole cluster stops in order, its last voter makes a "last" backup.
+ * data has changed. When a whole cluster stops in order, its last voter makes a "last" backup, if `keepState` in
+ * founding.ts has set that up.
  *
  * A new cluster can begin by restoring a backup, at its "founding". It gets a new cluster id, and the clusters whose
  * data it continues are its "former clusters". The history has "forked" if two clusters of the same name each have
@@ -69,7 +70,7 @@ export const LEFT_OUT = ['audit-log', 'backup']
 /** From this `applyVersion` on, a member can read backups whose key is derived from a passphrase with scrypt. */
 const APPLY_VERSION_WITH_SCRYPT = 5
 
-/** The members share two verdicts for each kept backup (the first and a renewed one), and this many more. */
+/** The shared verdicts have room for two per kept backup (the first and a renewed one), and for this many more. */
 const SPARE_VERDICTS = 20
 
 const UNAUTHENTICATED = 'is not encrypted, although a key is configured: nothing proves who wrote it'
@@ -80,9 +81,9 @@ interface CleanupRequest extends Retention {
 }
 
 /**
- * The key that holds the `SavedState` of the latest scheduled or requested backup. It is written only if
- * `afterChangeMs` is set. The leader reads it to notice that such a backup is newer than its latest recent backup, and
- * has other data.
+ * The key that holds the `SavedState` of the latest scheduled or requested backup in the configured place. It is
+ * written only if `afterChangeMs` is set. The leader reads it to notice that such a backup is newer than its latest
+ * recent backup, and has other data.
  */
 export const SAVED_KEY = 'saved'
 
@@ -131,7 +132,7 @@ export interface Forks {
   keepWith(keeper: StateKeeper): boolean
   /**
    * Returns a description of the fork, or undefined if there is none. Unless `keepWith` has succeeded, it always
-   * returns undefined, because no new cluster would restore a backup by itself.
+   * returns undefined, because forks matter only where a new cluster would go on from this cluster's backups.
    */
   check(signal: AbortSignal): Promise<string | undefined>
   /** Describes what would be lost if this choice were made: see `lossesOf`. */
@@ -212,8 +213,8 @@ export class Backups {
   readonly #configured: Destination
   readonly #restorer: Restorer
   /**
-   * Runs listings one at a time, and likewise the cleanups of a place. Each reads the header of every backup, so a
-   * burst of them must not run side by side.
+   * Runs listings of the configured place one at a time, and likewise the cleanups of a place. Each reads the header of
+   * every backup, so a burst of them must not run side by side.
    */
   readonly #turns = new OneAtATime()
   /** The names of the backups that earlier cleanups failed to delete. `removeOld` tries them last. */
@@ -249,8 +250,8 @@ export class Backups {
   }
 
   /**
-   * Deletes leftover files in the spool. Then finds the newest good backup in the place, so that the age of that backup
-   * is known after a restart.
+   * Deletes leftover files in the spool. Then finds the newest good backup of this cluster or its former clusters, so
+   * that its age is known after a restart. Recent backups do not count.
    */
   async begin(): Promise<void> {
     await this.spool.removeLeftovers()
@@ -307,7 +308,10 @@ export class Backups {
     }
   }
 
-  /** Makes a backup, and records its success or failure. The caller must already hold the backup lock. */
+  /**
+   * Makes a backup, and records its success or failure. The caller must already hold the backup lock. The exception is
+   * a last backup, which is made without the lock, because taking the lock is a write.
+   */
   async createLocked(caller: Creator, isTemporary = false, to = this.#configured): Promise<BackupInfo> {
     const { clock, log, space } = this.#ctx
     try {
@@ -415,7 +419,7 @@ export class Backups {
 
   /**
    * Returns the cluster id with which scrypt is salted when it derives the key from a passphrase. Returns undefined if
-   * scrypt is not to be used: the key is random instead of a passphrase, or a member could not read such a backup.
+   * scrypt is not to be used: no passphrase is configured, or a member could not read such a backup.
    *
    * A member that does not respond is ignored. During an upgrade it is the member that is being replaced, and an outage
    * must not weaken the encryption of backups.

@@ -3,7 +3,7 @@
  * builds on this file to store backups in a bucket. This file adds what the SDK does not do by itself:
  *
  *   - Every request has a deadline, so that a service that does not answer cannot block backups for ever.
- *   - Errors become `ConcordError`s that name the "place" (the backup destination) and the cause.
+ *   - Failed requests throw `ConcordError`s that name the "place" (the backup destination) and the cause.
  *   - If the bucket is in another region than expected, that region is remembered for later requests.
  *   - An upload in several parts stops at its first failure, or when it is aborted.
  *
@@ -217,7 +217,7 @@ export class S3Requests {
 
   /**
    * Sends a request. If the service answers that the bucket is in another region, repeats the request there once. Later
-   * requests go straight to that region.
+   * requests go straight to that region. `followRegionRedirects: false` in `s3.client` turns this off.
    */
   async #sendToRegion(command: OfS3.GetObjectCommand, abortSignal: AbortSignal): Promise<unknown> {
     const tried = this.#region

@@ -5,11 +5,11 @@
  *
  * So writes.ts hands the failed removal to `Removals`, of which each node or client has one. The removal goes into a
  * backlog (`RemovalBacklog`), which repeats it in the background. Until it has been applied, the reads of this process
- * that it may concern count as misses. There is one backlog for each cache and access token, because a removal must be
- * repeated with the permissions of its caller.
+ * that it may concern count as misses. Normally there is one backlog for each cache and access token, because a removal
+ * must be repeated with the permissions of its caller.
  *
- * The store answers each read with a "ticket", a string of the form `EPOCH.REVISION`. The epoch is a number that
- * differs between stores, so this file uses it to tell whether two clients talk to the same store.
+ * The answer to a read has a "ticket", a string that is empty or has the form `EPOCH.REVISION`. The epoch is a number
+ * that normally differs between stores, so this file uses it to tell whether two clients talk to the same store.
  */
 import { limitsOf } from '../../../core/base/private/call-limits.ts'
 import { BACKLOG, type Removal, RemovalBacklog } from '../../../core/base/removal-backlog.ts'

@@ -12,7 +12,7 @@
  *
  * The "weight" of a set is its size in bytes, plus an allowance for the work that it causes. In a "burst", the
  * unfinished sets of one node or client reach a maximum weight, and further sets are skipped. With the option
- * `queuesBursts`, sets wait in a queue instead. Later writes to the same cache wait behind them, to keep the order.
+ * `queuesBursts`, sets wait in a bounded queue instead. Later writes to that cache wait behind them, to keep the order.
  */
 import { limitsOf } from '../../../core/base/private/call-limits.ts'
 import type { Removal } from '../../../core/base/removal-backlog.ts'
