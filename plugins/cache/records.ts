@@ -1,7 +1,7 @@
 /**
  * Defines how the caches are stored. All caches live in the plugin's space, its private part of the key-value store. A
- * record is one entry there, and a cached item consists of several records. table.ts writes these records, and items.ts
- * reads them. Their keys, shapes and counted sizes are a stored format.
+ * record is one entry there, and a cached item consists of several records. table.ts writes an item's records, and
+ * items.ts reads them. The records' keys, shapes and counted sizes are a stored format.
  *
  *   ID             The key of an item, shortened if it is long: see `idOf`.
  *   SERIAL         A rising number that each new item and each invalidation gets.
@@ -10,7 +10,7 @@
  *   ticket         Tells the revision of the store at which a caller began to load a value, say from its database.
  *   invalidation   The revision at which a key, a tag or a cache was last invalidated. If the key was invalidated at
  *                  revision 105, a value with a ticket of revision 100 is outdated, and is not stored.
- *   sweep          Marks many stored items as invalid at once. The items are removed later, a few at a time.
+ *   sweep          Marks many stored items as invalid at once. The items are removed later, in limited steps.
  *
  * The keys of the records, and what each record holds:
  *

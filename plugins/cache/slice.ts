@@ -1,7 +1,7 @@
 /**
  * The cache's slice, which is its part of the replicated state machine. Every member of the cluster applies the same
  * commands from the log, in the same order, and must reach the same result. This file checks each command and decides
- * what it does. `Table` changes the records. items.ts and budget.ts create the commands.
+ * what it does. `Table` changes the records. The changes come from items.ts, operations.ts and budget.ts.
  *
  * Each command carries the budget, the number of bytes that all caches together may take, as the proposing node has
  * computed it. So members may have different options and memory quotas, and still evict the same items.
@@ -35,8 +35,8 @@ export interface SetChange extends NewItem {
   readonly op: 'set'
   readonly ticket: Ticket | null
   /**
-   * The id of this set. A caller that got no answer sends a `delete` with the same id. If that delete is applied first,
-   * the set is refused.
+   * The id of this set. If a set without a ticket gets no answer, its caller sends a `delete` with the same id. If that
+   * delete is applied first, the set is refused.
    */
   readonly writeId: string | null
 }
@@ -98,7 +98,7 @@ function applyChange(space: SliceSpace, table: Table, change: Change): Outcome {
     }
     case 'deleteMany':
       // Record one invalidation for the whole cache instead of one for each key. This refuses the running loads of
-      // other keys too, but leaves their stored items valid.
+      // other keys too. Their stored items stay valid, except for items with more than 256 tags (see wide-items.ts).
       table.recordInvalidation(invalidationKey(change.name, 'all'))
       for (const [at, id] of change.ids.entries()) {
         if (table.isStepOver && at > 0) return at

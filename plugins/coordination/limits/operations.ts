@@ -7,9 +7,9 @@
  * of the state machine (slice.ts). So `run` mostly checks the input, and builds a command. Two helpers stand between
  * `run` and the log:
  *
- * - `Refusals` answers a call that is over its limit with a read, which saves the write.
- * - `CounterQuota` checks that there is memory for a new counter. A command that needs no new counter skips this check,
- *   and is proposed with `ADDS_NOTHING`.
+ * - `Refusals` can answer a call that is over its limit with a read, which saves the write.
+ * - `CounterQuota` checks that there is memory for a new counter. A command that cannot create a counter skips this
+ *   check, and is proposed with `ADDS_NOTHING`.
  *
  * `limits.list` and `limits.resetPrefix` work on many keys, and are implemented in by-prefix.ts.
  */
@@ -46,9 +46,9 @@ const accessToPrefix =
   ({ prefix }: { readonly prefix: string }): readonly Access[] => [{ permission, prefix: `limits/${prefix}` }]
 
 /**
- * Whether a call gives back more than one unit. The audit log treats ordinary counting like a read (see `isCount`), but
- * such a call amounts to a reset, so it is treated as a write. Giving back one unit is routine: express-rate-limit does
- * that for each request that it skips.
+ * Whether a call gives back more than one unit. By default, the audit log treats an allowed call like a read (see
+ * `isCount`). Giving back several units amounts to a reset, so it is treated as a write. Giving back one unit is
+ * routine: express-rate-limit does that for each request that it skips.
  */
 const isLikeReset = (units: number): boolean => units < -1
 

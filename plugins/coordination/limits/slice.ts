@@ -1,7 +1,7 @@
 /**
  * Counts the calls of rate limits. This is a slice, a plugin's part of the replicated state machine: every member
- * applies the same commands from the log, in the same order, and must reach the same result. operations.ts builds the
- * commands.
+ * applies the same commands from the log, in the same order, and must reach the same result. operations.ts and
+ * by-prefix.ts build the commands.
  *
  * A limit allows a number of units in a window of time, and a counter holds the units that a key has used. One command
  * reads the counter, decides, and writes the counter together with its TTL. Because that is one atomic step, no count
@@ -63,7 +63,7 @@ export const slice: Slice<LimitCommand, LimitAnswer> = {
   baseVersion: 1,
   applyVersion: 6,
   // The settings are empty, but a slice that has settings becomes active as soon as all members have it. From then on,
-  // rate limits need only a quorum. So do guarded writes, which need the `applyVersion` above.
+  // rate limits need only a quorum. So do writes with a single guard, which need the `applyVersion` above.
   // runtime/open/unmarked-slices.ts relies on these settings, and on version 1 having no `change` or `configure`.
   settings: () => ({}),
   apply(space, command, { clusterTime }) {

@@ -112,8 +112,9 @@ class Candidate {
   }
 
   /**
-   * Acquires the lock and leads, over and over, until the candidacy is closed. Throws if the first attempt fails with
-   * an error that is not worth a retry. Other errors are retried after a pause, and the first of a series is reported.
+   * Acquires the lock and leads, over and over, until the candidacy is closed. Throws if the first attempt to join the
+   * queue fails with an error that is not worth a retry. Other errors are retried after a pause, and the first of a
+   * series is reported.
    */
   async #campaign(): Promise<void> {
     const { signal } = this.#closing
