@@ -79,7 +79,7 @@ export interface RenewalParts {
   readonly onRestart?: MethodContext['onRestart'] | undefined
   /**
    * Reports that the key counts as lost. It is called at most once, and not while the renewals are stopped. `cause` is
-   * the error of the last renewal, if that has failed.
+   * the error of the last renewal, if that has failed. After a restart of the node, it is a `NOT_READY` error.
    */
   readonly onLost: (why: string, cause: unknown) => void
 }

@@ -26,8 +26,8 @@ const RETRY_REFUSED_MS = 30_000
 export interface Subscriber extends Pick<Ticket, 'key' | 'token'> {
   readonly store: Store
   /**
-   * The `callerKey` of `store`, a text that is equal for views of a store with the same rights. Such views differ at
-   * most in their signal and timeout. A stream sets both itself, so any of these views can open it for all.
+   * The `callerKey` of `store`, a text that is equal for views of a store that differ at most in their signal and
+   * timeout. They have the same rights, and a stream has its own signal and timeout, so any of them can open it.
    */
   readonly caller: string
   /** The access token, if the caller has passed one in place of that of `store`. Not to be confused with `token`. */
