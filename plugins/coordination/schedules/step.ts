@@ -15,10 +15,10 @@
  *    the same transaction, and then calls the job.
  * 3. A later step of that process records how the run has ended, and deletes the run key.
  *
- * A time is "missed" if no process had the schedule open when it passed. It is "skipped" if it passed while the
- * schedule was paused, or if more times were waiting than the option `backlog` allows. A run is "lost" if its run key
- * is gone and no end was recorded. An "attempt" is one try to run the job for a time. The record lists in `attempts`
- * the runs that may be retried or were requested by hand.
+ * A time is "missed" if it has passed and no process has queued it, usually because none had the schedule open. It is
+ * "skipped" instead if it passed while the schedule was paused, or if more times were waiting than the option `backlog`
+ * allows. A run is "lost" if its run key is gone and no end was recorded. An "attempt" is one try to run the job for a
+ * time. The record lists in `attempts` the runs that may be retried or were requested by hand.
  *
  * The rest of this file deals with wrong clocks, writes whose answer was lost, and stores that have gone back to older
  * data.
@@ -68,7 +68,7 @@ export interface ProcessState {
   readonly nowMs: number
   /** The process has dealt with its planned times up to and including this moment. */
   readonly handledMs: number
-  /** The planned times that have passed since `handledMs`, oldest first. */
+  /** The planned times that have passed since `handledMs`, oldest first. Only the latest, if there are very many. */
   readonly due: readonly number[]
   /** The process's clock has jumped ahead since its last step. */
   readonly hasJumped: boolean
@@ -268,7 +268,7 @@ interface Passed extends Pick<Step, 'record' | 'missed'> {
  * pass are queued. Earlier times that no process has noted count as missed.
  *
  * For example, an hourly schedule's last process stops at 9:30, and a new one starts at 12:30. Then 10:00, 11:00 and
- * 12:00 are missed. With the option `catchUp`, 12:00 is queued instead.
+ * 12:00 are missed. With the option `catchUp`, 12:00 is queued, and only the other two are missed.
  */
 function withPassedTimes(record: ScheduleRecord, plan: Plan, own: ProcessState): Passed {
   const { cron, timeZone, timetable } = plan

@@ -45,8 +45,8 @@ export interface WalkEnd {
    */
   readonly next: Revision | null
   /**
-   * The oldest change that the walk has found, if that change replaced a value. The walk could not reach the change
-   * that wrote the replaced value, but the value itself is still there, as `previous`.
+   * The oldest change that the walk has found, if `next` is null and that change carries the value that it replaced.
+   * The walk could not reach the change that wrote this value, but the value itself is still there, as `previous`.
    */
   readonly cutOff?: LoggedChange | undefined
   /**

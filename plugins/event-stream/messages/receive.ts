@@ -1,7 +1,7 @@
 /**
  * The operations with which a node delivers published messages. `db.subscribe` uses `pubsub.position` to find where a
  * subscription starts, and `pubsub.receive` to read many channels in one stream. HTTP and the command line use
- * `pubsub.subscribe`, which reads one channel or prefix.
+ * `pubsub.subscribe`, which reads one channel or prefix. For server-sent events, HTTP uses `pubsub.receive` instead.
  *
  * A message is written as a put of a special key, which the same transaction deletes again (send.ts). So it can be
  * found only in the change log, where the node keeps recent changes by their revision (the store's counter of writes).

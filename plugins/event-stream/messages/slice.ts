@@ -1,6 +1,6 @@
 /**
- * Makes sure that each message of `db.publish` is applied once and in order, however often it is sent. Repetitions
- * never get into the store, so no subscriber sees one, wherever it starts to read.
+ * Makes sure that each message of `db.publish` is applied once and in order, however often it is sent. A repetition is
+ * refused before it gets into the store, so no subscriber sees it, wherever it starts to read.
  *
  * This is the plugin's "slice": its part of the replicated state machine, which runs on every member as writes are
  * applied. A message is written as a put of a special key. That key holds the id of the "publisher" (the sender in one
@@ -8,7 +8,8 @@
  *
  * For each publisher, the slice keeps the number of the last applied message in `space`, the plugin's own keys. Suppose
  * that this number is 7. Message 7 is then refused as a repetition, and message 9 is refused if it names 8 as its
- * predecessor. Message 8 is accepted. send.ts turns the refusals into answers for the publisher.
+ * predecessor. Message 8 is accepted. send.ts turns the refusals into answers for the publisher. The number expires
+ * when the publisher has had no message applied for twice `MAX_RETRY_MS`, the longest time for which it retries.
  *
  * The slice becomes active with the first message of a cluster, once every member has confirmed that it has this code.
  * A member without the code would show messages in its watches, like ordinary writes.

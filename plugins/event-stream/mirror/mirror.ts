@@ -3,7 +3,7 @@
  * synchronously, and keeps itself up to date.
  *
  * The mirror opens a watch (`db.watch`), which first delivers a "snapshot" of the current keys, and then a batch for
- * each change. content.ts holds the keys, and applies the batches to them. This file has three jobs:
+ * each write that changes them. content.ts holds the keys, and applies the batches to them. This file has three jobs:
  *
  * - It keeps the watch open. After most errors it opens a new watch, which resumes at the mirror's revision (the
  *   store's counter of writes), or else loads a new snapshot.
