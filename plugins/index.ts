@@ -4,9 +4,9 @@
  * `concord` command look names up here. A name that is neither here nor among the application's own plugins (the
  * config's `use`) gives the error `PLUGIN_UNKNOWN`.
  *
- * Each function also has properties that tell what the plugin adds to the store, without loading it. For example, while
- * `auth` is off, the error of `db.tokens.list()` can then name the plugin to turn on. These are the main properties
- * (`BuiltinPlugin` describes all):
+ * If a plugin adds something to the store, its function has properties that tell what, without loading the plugin. For
+ * example, while `auth` is off, the error of `db.tokens.list()` can then name the plugin to turn on. These are the main
+ * properties (`BuiltinPlugin` describes all):
  *
  *   operations    Calls that run on the node, each with whether it returns a promise or a stream.
  *   methods       Calls that run in the caller's process, such as `db.lock`, and how to import their code.

@@ -9,8 +9,8 @@
  * Two kinds of changes are left out even if they match: changes whose request id starts with the option `except`, and
  * changes of the internal keys that carry the messages of `db.publish`.
  *
- * The "fixed start" of a glob is its text before the first `*`. For `user:*:name` it is `user:`, so the caller needs
- * permission to read only that prefix.
+ * The "fixed start" of a glob is its text before the first `*`. With `glob: 'user:*:name'` it is `user:`, so the caller
+ * needs permission to read only that prefix.
  */
 import { SELECTOR_LIMITS } from '../../core/base/key-patterns.ts'
 import { parseMessageKey } from '../../core/base/message-keys.ts'

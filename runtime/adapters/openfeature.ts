@@ -240,7 +240,7 @@ class ConcordProvider {
    * Handles the failure of a mirror, or of an attempt to open one.
    *
    * While `initialize` waits, a temporary error lets it go on waiting, and any other error rejects it. Afterwards, the
-   * error is reported to the SDK, unless it has the same code as the previous failure.
+   * error is reported to the SDK, unless the previous failure had the same code and no mirror has opened since.
    */
   #noteFailure(error: unknown): void {
     const isKnown = this.#failure !== undefined && codeOf(this.#failure) === codeOf(error)

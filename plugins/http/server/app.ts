@@ -7,8 +7,8 @@
  * all routes have in common are in `addRoute`: validate the request against the route's schemas, check the token,
  * redirect to the leader if the request asks for that, run the handler, and send its result.
  *
- * Results are sent by `sendResult` and errors by `sendError`, so that all routes answer in the same format. Of the
- * errors of a request, only internal ones are logged.
+ * Results are sent by `sendResult` and errors by `sendError`. So the routes share one JSON format, except where they
+ * answer with raw bytes or a stream. Of the errors of a request, only internal ones are logged.
  */
 import type { Readable } from 'node:stream'
 import { isUint8Array } from 'node:util/types'
@@ -69,7 +69,10 @@ export interface AppOwner extends CallOwner, RefusalOwner {
    * for a route with the permission `public`, or with `store`, where the store checks the handler's calls itself.
    */
   authorize(route: Route, token: string | undefined): Promise<Authorization | undefined>
-  /** Resolves if this node is the leader. Otherwise, for a valid token, rejects with the redirect to the leader. */
+  /**
+   * Checks the token, and then resolves if this node is the leader, or runs on PostgreSQL. Otherwise it rejects with
+   * the redirect to the leader, or with an error if the leader or its URL is not known.
+   */
   sendToLeader(route: Route, token: string | undefined, path: string): Promise<void>
 }
 

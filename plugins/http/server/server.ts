@@ -3,7 +3,7 @@
  *
  * - The constructor runs while the plugins are set up. It checks the config, and registers the built-in routes.
  * - `#start` runs when the node is ready, and all plugins have added their routes. It builds the fastify application
- *   (app.ts), and listens on the port. With `listen: false`, the application passes requests from its own server to
+ *   (app.ts), and listens on the port. With `listen: false`, the user's program passes requests from its own server to
  *   `service.handler` instead.
  * - `#drain` runs when the node begins to close. It lets the requests in progress finish.
  * - `#close` then closes whatever is still open.

@@ -40,7 +40,7 @@ function read(option: string, file: string): Buffer {
   }
 }
 
-/** Changes when a file is replaced. A missing file counts as unchanged. */
+/** Returns a text that changes when one of the files is written, replaced, removed or created. */
 export function stampOf({ cert, key, ca }: TlsFiles): string {
   return [cert, key, ...(ca === undefined ? [] : [ca])].map(stamp).join(' ')
 }
