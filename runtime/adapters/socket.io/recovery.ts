@@ -66,8 +66,8 @@ export class Recovery {
   /** The ids of the sockets whose sessions are about to be saved. */
   readonly #changed = new Set<string>()
   /**
-   * The clients that may be ahead of this server, see `aheadOf`. Maps the id of a server on which they were before, and
-   * then the socket id, to the number of the last message of that server that the client has got past.
+   * The clients that may be ahead of this server, see `aheadOf`. The outer key is the id of a client's former server,
+   * and the inner key is the socket id. The value is the former server's message number in the client's position.
    */
   readonly #ahead = new Map<string, Map<string, number>>()
   #isClosed = false
@@ -139,7 +139,10 @@ export class Recovery {
     return sockets.keys()
   }
 
-  /** Saves the session of a socket that has lost its connection and may come back. The adapter calls `ended` next. */
+  /**
+   * Saves the session of a socket that has lost its connection and may come back, unless the socket has missed a
+   * message. The adapter calls `ended` next.
+   */
   disconnected(sid: string): void {
     const tracked = this.#tracked.get(sid)
     if (tracked?.isInterrupted) return

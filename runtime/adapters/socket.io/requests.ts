@@ -3,8 +3,8 @@
  * acknowledgements. This file tracks these requests for one server, and decides when each is complete. The adapter
  * calls `ask`. The link, which connects the server to the others, passes in the answers.
  *
- * Socket.IO's own adapters only count the answers. If a server starts while a request is open, its answer can then be
- * taken for the missing answer of another server. So this file records which servers have answered.
+ * Socket.IO's `ClusterAdapter` only counts the answers. If a server starts while a request is open, its answer can then
+ * be taken for the missing answer of another server. So this file records which servers have answered.
  *
  * The servers that must answer are those that had subscribed before the request was published. A request is complete
  * when each of them has answered or has closed. For a broadcast, a server first answers with the number of its
@@ -45,8 +45,8 @@ export class Requests {
   /** By request id. */
   readonly #pending = new Map<string, Pending>()
   /**
-   * The default timeout of `fetchSockets`. Up to `MAX_FETCH_TIMEOUT_MS`, it is long enough for a killed server to be
-   * dropped from the request. The call then succeeds, which matters because a rejection crashes Socket.IO's admin UI.
+   * The default timeout of `fetchSockets`. It leaves time to drop a killed server from the request, so that the call
+   * succeeds. That matters because a rejection crashes Socket.IO's admin UI. It is capped at `MAX_FETCH_TIMEOUT_MS`.
    */
   readonly #fetchTimeoutMs: number
   readonly #calls = new CallsInProgress()

@@ -69,8 +69,8 @@ export class Roster {
   }
 
   /**
-   * Forgets the servers that have been silent for too long. The link calls it when a message of this server, such as a
-   * heartbeat, comes back from the store. At that point, all earlier heartbeats of the others have arrived too.
+   * Forgets the servers that have been silent for too long. The link calls it when a heartbeat, request or takeover of
+   * this server comes back from the store. At that point, all earlier heartbeats of the others have arrived too.
    *
    * If the previous call was more than half of `#ttlMs` ago, this server was out of touch, and the silence of the
    * others proves nothing. Their time then starts anew, and a roll call is made. If it was more than `#ttlMs` ago, keys
