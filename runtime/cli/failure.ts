@@ -311,8 +311,8 @@ const firstToken = ({ targetFlags = '' }: Where): string | undefined =>
   targetFlags.includes(' --data ') ? `${COMMAND} token create --bootstrap${targetFlags}` : undefined
 
 /**
- * The next step when the node knows no voters, because its cluster has not been founded (first formed by its members)
- * yet. This does not suggest `status`, because such a node has nothing else to report.
+ * The next step when the node knows no voters, and so belongs to no cluster yet. This does not suggest `status`,
+ * because such a node has nothing else to report.
  */
 const WHEN_FOUNDED =
   'run the same command again when the cluster is founded: the log of the node says which members it waits for'

@@ -5,7 +5,7 @@
  * records, or a stream of records.
  *
  * This process knows a verb in one of two forms. A `VerbWithCode` comes from a plugin that was imported here. A
- * `VerbDescription` is plain data that a running node has sent, so the verb can be used without the plugin being
+ * `VerbDescription` is plain data that a running node has sent, so most verbs can be used without the plugin being
  * installed here. The test `'run' in verb` tells the two apart.
  *
  * A verb normally runs on the node. But a plugin can give it a function that runs in this process instead:
@@ -68,7 +68,7 @@ export type PluginVerb = VerbWithCode | VerbDescription
 export interface VerbWithCode extends PluginCommand {
   readonly plugin: string
   /**
-   * The result is a stream that can be resumed. The user can have a shell command run for each batch of its records.
+   * The result is a stream that can be resumed. The user can have a program run for each batch of its records.
    */
   readonly isWatch: boolean
 }
@@ -169,8 +169,8 @@ function numberOf(text: string): number {
 }
 
 /**
- * Says whether a verb replaces or deletes data in bulk. If the config cannot be loaded, the command line can only guess
- * which store is meant, and a bulk verb then runs only if a person confirms the guess.
+ * Says whether a verb replaces or deletes data in bulk. If the config cannot be loaded, the command line may have to
+ * guess which store is meant, and a bulk verb then runs only if a person confirms the guess.
  *
  * By default, a verb is a bulk verb if it has a `confirm` question. This map lists the built-in exceptions.
  */
@@ -188,7 +188,7 @@ const IS_BULK: ReadonlyMap<string, boolean> = new Map([
 /**
  * Asks for confirmation if the verb needs it, runs the verb in this process or on the node, and prints its result.
  *
- * @param behind the shell command after `--`, for a verb that can run one.
+ * @param behind the program and its arguments after `--`, for a verb that can run a program.
  * @returns the exit code.
  */
 export async function runPluginVerb(

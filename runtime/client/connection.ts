@@ -5,7 +5,7 @@
  *
  * Each request gets an id, which its answer repeats. A request ends with that answer, at its deadline, when its signal
  * aborts, or when the connection is lost. If there was no answer, the error's `outcome` says whether the request may
- * have taken effect: `unknown` for a write that was sent, and `not-applied` for a read or an unsent write.
+ * have taken effect: `unknown` for a write that the node may have started, and otherwise `not-applied`.
  *
  * A window limits the bytes of the requests that are sent but not answered, and queues further requests until there is
  * room. Reads, writes and urgent operations (such as the renewal of a lock) each have their own window, so that none
@@ -67,8 +67,9 @@ const ABORT_TIMEOUT_MS = 1000
  */
 const PING_REQUEST = { method: 'close', iterator: 0 }
 /**
- * Limits the cost of checking deadlines, which visits every request. The next check waits at least one millisecond for
- * each 2,000 requests. With 100,000 requests, for example, the checks are at least 50 ms apart.
+ * Limits the cost of checking deadlines, which visits every request. A check schedules the next one at least one
+ * millisecond later for each 2,000 requests, so 50 ms later for 100,000. A new or cancelled request that is due sooner
+ * brings that check forward.
  */
 const CHECKS_PER_MS = 2000
 
@@ -247,9 +248,9 @@ export class Connection implements Link {
   }
 
   /**
-   * Returns the unsent bytes that are ahead of a new request. `send` refuses the request if they are too many. A burst
-   * must not get the requests refused that are meant to overtake it. So an urgent request counts only the queue of its
-   * own window, and a request for an iterator or a transaction's locks counts nothing.
+   * Returns the unsent bytes that are ahead of a new request. `send` refuses the request if they are too many. A
+   * request that is meant to overtake a burst must not be refused because of it. So for an urgent request, only the
+   * queue of its own window counts. Nothing counts for a request that uses an iterator or frees a transaction's locks.
    */
   #bytesBefore({ head }: ClientRequest, window: SendWindow | undefined): number {
     if (window === undefined) return usesIteratorOrLocks(head.method) ? 0 : this.#outbox.unsentBytes
@@ -262,8 +263,8 @@ export class Connection implements Link {
    * - A request without a deadline, because it could keep its room in a window for ever.
    * - A resumable stream, such as a watch. It begins when its request arrives, so it would miss later writes if they
    *   overtook it.
-   * - A request that reads or frees an iterator or a transaction's locks. Other requests may be waiting on the node for
-   *   what it frees.
+   * - A request that reads or closes an iterator, or frees a transaction's locks. Other requests may be waiting on the
+   *   node for what it frees.
    */
   #windowOf({ head, isWrite, deadlineMs }: ClientRequest): SendWindow | undefined {
     if (deadlineMs === Infinity) return undefined

@@ -11,9 +11,9 @@
  * `outcome`. If the outcome is `unknown`, only a read or a write with a request id is repeated. The cluster remembers
  * request ids, and applies such a write only once (section 6.3 of the Raft thesis).
  *
- * Finally, the writes of one client must take effect in the order of their calls. `SendOrder` gives each write a turn,
- * its place in that order. If write 1 fails and write 2 has succeeded meanwhile, write 1 has been overtaken. It is not
- * repeated, because it might overwrite the result of write 2.
+ * Finally, the ordinary writes of one client (`isOrdered`) must take effect in the order of their calls. `SendOrder`
+ * gives each a turn, its place in that order. If write 1 fails and write 2 has succeeded meanwhile, write 1 has been
+ * overtaken. It is not repeated, because it might overwrite the result of write 2.
  */
 import { codesOf } from '../../core/base/temporary-errors.ts'
 import { AbortError, ConcordError, type Outcome } from '../../core/errors.ts'
@@ -27,7 +27,8 @@ import type { SendOrder } from './send-order.ts'
 const PAUSE_MS = 100
 /**
  * The errors which say that this node cannot serve calls at present, while another node may. After one of them, the
- * client leaves the connection. `UNSUPPORTED` is included, because another node may have another version or config.
+ * client normally leaves the connection. `UNSUPPORTED` is included, because another node may have another version or
+ * config.
  *
  * `NOT_LEADER` is left out and goes to the caller, because a node itself forwards to the leader whatever can be
  * forwarded. `CANNOT_CONNECT` is left out because it is temporary only if the error says so: see `mayContinue`.

@@ -1,6 +1,6 @@
 /**
  * Turns a call of a remote store, such as `put`, into a request to its node, and chooses how the request is sent.
- * remote-store.ts and remote-transactions.ts use it in two steps.
+ * Its callers, such as remote-store.ts and remote-transactions.ts, use it in two steps.
  *
  * First, `check` validates the caller's options and merges them with the store's defaults, which gives a `Call`. It
  * uses the rules that the node announced in its hello, the first message of a connection. Then `send` builds the

@@ -8,7 +8,7 @@
  *
  * A revision is the number that the store gives to a write. With `--if-revision`, a write takes effect only if the key
  * was last written at that revision. With `--guard`, it takes effect only while another key, usually a lock, is still
- * held. With `--request-id`, a write that is sent again is applied only once.
+ * held. With `--request-id`, a write that is sent again is applied only once (but not `del --prefix`).
  */
 import { isUint8Array } from 'node:util/types'
 import { UndecodableText, decodeText } from '../../../core/base/text.ts'
@@ -252,7 +252,7 @@ async function delPrefix(cli: Cli, node: RemoteStore, prefix: string, dryRun: bo
   }
   const what = keys.length === 1 ? '1 key that begins' : `${keys.length} keys that begin`
   const question = `delete ${what} with ${inCell(prefix)}?`
-  // If the config cannot be loaded, the command has only guessed which store is meant. A person must confirm that.
+  // If the config cannot be loaded, the command may have guessed which store is meant. A person must confirm a guess.
   await confirmGuessedStore(cli, question)
   if (keys.length > 0) await confirmChange(cli, question)
   let deleted = 0
@@ -417,7 +417,7 @@ function looksLikeJson(text: string): boolean {
 
 /**
  * Guesses whether bytes that could not be decoded are text after all, in a legacy code page or in UTF-16 without a byte
- * order mark. The test is that they have no control characters, which most binary data has.
+ * order mark. The test is that they have no control characters except white space. Most binary data has some.
  */
 const looksLikeText = (bytes: Buffer): boolean =>
   // oxlint-disable-next-line no-control-regex
