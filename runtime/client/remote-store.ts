@@ -107,8 +107,8 @@ export class RemoteStore extends StoreMethods implements Remote {
   override readonly with: (defaults: StoreDefaults) => RemoteStore
 
   /**
-   * @param hello is used as long as the client has no `knownHello`. That field combines the hellos of all nodes that
-   *   the client has reached.
+   * @param hello is used as long as the client has no `knownHello`. That field is the hello of the first node,
+   *   with the plugins of all later nodes added.
    */
   constructor(
     client: EndpointClient,

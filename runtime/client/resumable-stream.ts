@@ -67,8 +67,8 @@ const pageIn = (head: unknown): Page => (head as { readonly page: Page }).page
  * Makes a watch ask for marks. A mark identifies the history up to a revision. When the client resumes the watch, it
  * sends the last mark as `afterMark`, so that the next node can check that it has the same history.
  *
- * Both options go into the head of the request instead of the operation's input. Nodes of earlier versions ignore them
- * in the head, but would refuse them in the input. COMPAT(wire, e996b295)
+ * The options `marks` and `afterMark` go into the head of the request instead of the operation's input. Nodes of
+ * earlier versions ignore them in the head, but would refuse them in the input. COMPAT(wire, e996b295)
  */
 function withMarks(sending: Sending): Sending {
   if (sending.fields?.['name'] !== 'watch') return sending

@@ -1,7 +1,8 @@
 /**
  * Keeps the writes of one client in the order of their calls, even when the client has to repeat some of them. Suppose
  * that an application calls `put('k', 1)` and then `put('k', 2)`, without awaiting the first. If the first write fails
- * and is repeated at another node, it must not overwrite the second.
+ * and is repeated at another node, it must not overwrite the second. Some writes, such as the renewal of a lock, are
+ * exempt from this order (see `isOrdered` in remote-calls.ts).
  *
  * A node applies the writes of one connection in the order in which they arrive, so normally a write is sent at once.
  * It is held back only around a failure:

@@ -6,9 +6,9 @@
  * Waiting here gives the caller a clearer error. If a write has been sent and then times out, the caller cannot know
  * whether it took effect. A write that never left the client certainly had no effect.
  *
- * So a request is sent only while enough time remains for its answer. If it has 3 s left when it begins to wait, it may
- * wait for 2 s. It is then "due", and is refused, normally with `OVERLOADED`. A request is refused even earlier if
- * `DrainRate`, which measures how fast the queue moves, shows that it cannot be sent before it is due.
+ * So a waiting request is sent only while enough time remains for its answer. If it has 3 s left when it begins to
+ * wait, it may wait for 2 s. It is then "due", and is refused, normally with `OVERLOADED`. It is refused even earlier
+ * if `DrainRate`, which measures how fast the queue moves, shows that it cannot be sent before it is due.
  */
 import { assert } from '../../core/base/assert.ts'
 import { decodedBytes } from '../../core/base/to-array.ts'

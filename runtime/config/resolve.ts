@@ -15,7 +15,7 @@
  * on or off. Its "definition" is the object that its module exports.
  *
  * Problems are collected and thrown together, so that the user can fix many at once. There are two rounds. The first
- * checks each option by itself. If that passes, the second checks paths and combinations of options.
+ * mainly checks each option by itself. If that passes, the second checks paths and combinations of options.
  */
 import { hostname } from 'node:os'
 import { isAbsolute, resolve } from 'node:path'
@@ -239,8 +239,8 @@ interface Gathered {
 
 /**
  * Imports the plugins that are on, and collects all layers. The environment is read in two steps. The variables for
- * core and for the switches come first, because they help to decide which plugins are on. The variables for a plugin's
- * options come second, because their names are known only once the plugin has been imported.
+ * core and for the switches come first, because the switches decide which plugins to import. The variables for a
+ * plugin's options come second, because their names are known only once the plugin has been imported.
  */
 async function gather(raw: Raw): Promise<Gathered> {
   const { env = {}, mode } = raw

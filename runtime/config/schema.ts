@@ -1,7 +1,7 @@
 /**
  * Describes every config option of Concord's core as a JSON Schema, with its type, bounds, unit, default, environment
- * variable and description. The options of a plugin are in the plugin's own schema. Each constant below describes one
- * section of the config, and `configSchema` at the end combines them.
+ * variable and description. The options of a plugin are in the plugin's own schema. Each section of the config has a
+ * constant below, and `configSchema` at the end combines them.
  *
  * This is the one source for those facts, so that code and manual cannot drift apart. Concord uses the schema to
  * validate a config, to fill in defaults, and for `concord config explain`. After a change, run `npm run schema`. It
@@ -12,7 +12,7 @@
  * - `x-env` names the environment variable that sets the option.
  * - `x-secret` hides the value wherever a config is printed.
  * - `x-path` marks a path. A relative path starts at the directory of the config file, or at the working directory if
- *   the path comes from an environment variable.
+ *   there is no file or the path comes from an environment variable.
  * - `x-unit` names the unit of a number.
  * - `x-expected` describes a `pattern` in words, for error messages.
  *

@@ -1,5 +1,5 @@
 /**
- * The two ways to obtain the config that a node runs with:
+ * Two ways to obtain the config that a node runs with:
  * - `loadConfig` finds and reads a config file, such as `concord.config.json`, and also applies the `CONCORD_*`
  *   environment variables. The command line uses it, and so does `open()` without a config.
  * - `resolveConfig` takes an object, as in `open({ storage: 'memory' })`, and reads no config file and no `CONCORD_*`
@@ -49,7 +49,7 @@ export interface LoadOptions {
  *
  * @throws `CONFIG_NOT_FOUND` - `file` does not exist, or no file was found in mode `production`.
  * @throws `CONFIG_NOT_LOADED` - the file cannot be read, or one directory has two config files.
- * @throws `CONFIG_INVALID` - `details.problems` lists every problem, each with the path of its option.
+ * @throws `CONFIG_INVALID` - `details.problems` lists the problems found, each with the path of its option.
  * @throws `PLUGIN_INVALID` - a plugin's definition or schema is broken.
  */
 export async function loadConfig(options: LoadOptions = {}): Promise<ResolvedConfig> {
@@ -84,7 +84,7 @@ export interface ResolveOptions {
  * Resolves a config that is given as an object. Config files and `CONCORD_*` variables are ignored. A section of the
  * object's `env` applies only if `options.mode` names it.
  *
- * @throws `CONFIG_INVALID` - `details.problems` lists every problem, each with the path of its option.
+ * @throws `CONFIG_INVALID` - `details.problems` lists the problems found, each with the path of its option.
  * @throws `PLUGIN_INVALID` - a plugin's definition or schema is broken.
  */
 export async function resolveConfig(config: Config, options: ResolveOptions = {}): Promise<ResolvedConfig> {
