@@ -1,6 +1,7 @@
 /**
- * The object that an application gets from `open` for a node in its own thread. `Concord` is its public type, and
- * `OpenNode` implements it. open.ts builds the node's components, and passes them to the constructor.
+ * The object that represents a running node in the node's own thread. `Concord` is its public type, and `OpenNode`
+ * implements it. open.ts builds the node's components, and passes them to the constructor. The application gets this
+ * object from `open`, unless the node can be replaced or runs elsewhere. It then gets a handle.
  *
  * `OpenNode` inherits the store's methods, such as `get` and `put`, from `Kv`. It adds what only the node's own process
  * can use: `ready`, events, the services of plugins, and `close`. It also assembles the result of `status()`. What

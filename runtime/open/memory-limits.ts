@@ -48,7 +48,7 @@ const MIN_READ_ROOM_BYTES = 16 * MiB
 const READ_HEAP_SHARE = 1 / 16
 /**
  * The share of the room that a change log in memory may take. It is large enough for a change log of the default size,
- * even when the data has reached the default quota.
+ * even when the data has reached the default quota, unless `MIN_SHARE` has raised that quota.
  */
 const CHANGE_LOG_SHARE = 2 / 3
 

@@ -7,8 +7,9 @@
  * - `ClusterBootstrap` gets a node without a cluster into one. The node joins an existing cluster, or "founds" a new
  *   one together with other new nodes.
  * - `PeerFinder` searches for members whose address has changed.
- * - `HistorySync` spreads what is known of each member's data, and `CommitRecorder` stores how much of the log is
- *   committed. Both help to notice a member that returns with less data than it had.
+ * - `HistorySync` spreads what is known of each member's data, to notice a member that returns with less than it had.
+ * - `CommitRecorder` stores how much of the log is committed, so that a restarted node still refuses a leader that
+ *   lacks those entries.
  *
  * The members are "managed" if a plugin such as `autopilot` adds and removes them. The node then also has watches that
  * notice its own removal and, with DNS, another cluster of the same name. An "incarnation" is the id that a node gets
@@ -72,9 +73,10 @@ export async function openTcp(
 /**
  * Chooses the address to listen on, which is normally `cluster.listen`.
  *
- * If the config does not set that option, it was taken from this node's entry in `members`. That address may belong to
- * a proxy or a tunnel, which forwards to the default address `fallback`. So if the node cannot listen at its entry, it
- * listens at `fallback` and warns. It does not do so if `fallback` is a member's address, or is not available either.
+ * If the config sets neither that option nor `advertise`, and this node's entry in `members` is a loopback address,
+ * `listen` was taken from that entry. That address may belong to a proxy or a tunnel, which forwards to the default
+ * address `fallback`. So if the node cannot listen at its entry, it listens at `fallback` and warns. It does not do so
+ * if `fallback` is a member's address, or is not available either.
  */
 export async function listenAddress(
   cluster: ClusterConfig,

@@ -109,8 +109,8 @@ export async function openResolved(
 }
 
 /**
- * Returns the error with which a failed start rejects. If the node stopped during its start, that is the cause of the
- * stop instead of `STOPPED`. A `STORAGE_FAILED` gets the outcome `not-applied`, because no call was possible yet.
+ * Returns the error with which a failed start rejects. A `STOPPED` is replaced by its cause, if it has one. A
+ * `STORAGE_FAILED` gets the outcome `not-applied`, because no call was possible yet.
  */
 function openError(error: unknown): unknown {
   const isStopped = ConcordError.is(error) && error.code === 'STOPPED' && error.cause !== undefined

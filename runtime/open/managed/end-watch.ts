@@ -3,11 +3,11 @@
  * for members that are gone, or elect a leader on outdated data. It runs only if a plugin such as `autopilot` manages
  * the cluster's members. managed-parts.ts creates it, and Raft obeys its `abstains` and `staysFollower`.
  *
- * When all nodes of such a cluster stop in order, the "last voter" saves the state and records the "end" of the
- * cluster. It does so through the "keeper" (`EndKeeper`), the part of a plugin such as `backup` that stores the state
- * outside the cluster. Afterwards only one of two things may happen, and the keeper decides which. Either the last
- * voter returns and "resumes" the cluster, or other nodes "claim" the saved state, and "found" (create) a new cluster
- * from it.
+ * When all nodes of such a cluster stop in order, they give up their votes until only the "last voter" is left. That
+ * node saves the state and records the "end" of the cluster. It does so through the "keeper" (`EndKeeper`), the part of
+ * a plugin such as `backup` that stores the state outside the cluster. Afterwards only one of two things may happen,
+ * and the keeper decides which. Either the last voter returns and "resumes" the cluster, or other nodes "claim" the
+ * saved state, and "found" (create) a new cluster from it.
  *
  * - A node that starts on its data asks the keeper for a "verdict" on that data: current, behind, outdated or ended.
  *   Until then it takes part in no election, unless it finds a "survivor", a member that has known a leader since its
@@ -152,8 +152,8 @@ export class EndWatch {
   }
 
   /**
-   * Keeps nodes that find each other through DNS from founding a cluster until they have told the keeper, since the
-   * last voter may just have resumed (see `FoundingClaim`). Must be called before the node listens for peers.
+   * Makes nodes that find each other through DNS try to tell the keeper before they found a cluster, since the last
+   * voter may just have resumed (see `FoundingClaim`). Must be called before the node listens for peers.
    */
   restrict(bootstrap: ClusterBootstrap): void {
     const { clock, firstState, otherClusters, founders } = this.#parts
@@ -232,7 +232,7 @@ export class EndWatch {
     }
   }
 
-  /** Clears `#lacksFloor` if a read through the leader succeeds. A leader refuses reads while it is below its floor. */
+  /** Clears `#lacksFloor` if a read through the leader succeeds. A leader below its floor refuses followers' reads. */
   async #confirmFloor(): Promise<void> {
     const deadline = { deadlineMs: this.#parts.clock.monotonicMs() + CHECK_MS, signal: this.#stopping.signal }
     try {
@@ -306,8 +306,8 @@ export class EndWatch {
       },
     )
     if (verdict?.data === 'ended') return true
-    // While another cluster of this name may be running, accept only the verdict "outdated", and do not resume. That
-    // cluster can still write, and may be about to restore the last backup.
+    // While another cluster of this name may be running, do not keep a verdict of "current" or "behind", and do not
+    // resume. That cluster can still write, and may be about to restore the last backup.
     const isBesideOther = otherClusters?.abstains === true
     this.#verdict = isBesideOther && verdict?.data !== 'outdated' ? undefined : verdict
     if (verdict?.data === 'outdated') throw new Error(verdict.reason)
@@ -381,7 +381,7 @@ export class EndWatch {
       )
     }
     // Do not pass `mayDefer`, because a restart must not lose this update. While `endedClusterId` is set, `setAside`
-    // deletes the node's present data instead of keeping it.
+    // may delete the node's present data instead of keeping it.
     if (!this.#stopping.signal.aborted) await identity.update({ endedClusterId: undefined })
   }
 }

@@ -5,8 +5,8 @@
  *
  * The "keeper" (`StateKeeper`) is the part of a plugin such as `backup` that stores the state outside the cluster. The
  * leader of a new cluster asks it to restore that "first state". Until the keeper has done so, or has found nothing to
- * restore, the state is "awaited", and first-state-log.ts lets calls wait in `wait`. The record of the founding says
- * whether a cluster awaits a state, so no other cluster ever restores one this way.
+ * restore, the state is "awaited", and first-state-log.ts lets calls wait in `wait`. Whether a cluster awaits a state
+ * is recorded when it is founded. A cluster that was founded without that mark never restores a backup this way.
  *
  * One replicated key, the "progress key", tells all members how far the restore is. It lives in a "space" of its own, a
  * set of keys apart from the users' keys.
@@ -54,8 +54,8 @@ interface Progress {
   /** The result of `hashesOf` right after the restore, for `isUnchanged`. Set together with `isDone` and `origin`. */
   readonly hashes?: Readonly<Record<string, string>>
   /**
-   * Set with `isDone` if the keeper has found no state. COMPAT(data, 37fcb066): that build never sets it, so its empty
-   * starts count as requested.
+   * Set with `isDone` if the keeper has found no state. COMPAT(data, 37fcb066): that build never sets it, so
+   * `beganAs` reports its empty starts as `requested`, as if the config had asked for them.
    */
   readonly foundNone?: true
   /** Why the last attempt has failed. */

@@ -10,7 +10,7 @@
  * proposed in their order, or rejected if the node has to refuse calls.
  *
  * `eventual` reads do not wait for a leader, because they depend only on the state that is applied here. The exception
- * is `holdEventualReads`.
+ * is `holdEventualReads`. The subclass `FirstStateLog` also lets calls wait while a new cluster restores its backup.
  */
 import { Writer } from '../../../core/codec/bytes.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -49,7 +49,7 @@ export class CatchUpLog implements ReplicatedLog {
   #holdsEventualReads = false
 
   /**
-   * @param maxBytes limits the total size of the held writes. A single write is held even if it is larger.
+   * @param maxBytes limits the total size of the held writes. A larger write is held only if no other is.
    * @param refusal returns the error with which calls must be refused in the current state, or undefined to allow them.
    * @param opensCaughtUp true if the node catches up by itself before it accepts calls, so that no call need be held.
    */

@@ -31,7 +31,8 @@ import { RestartPolicy } from './restart-policy.ts'
 
 /**
  * Errors of a start after which no further attempt is made. They mean that the data needs another program or config,
- * and further attempts would only hide that from the operator.
+ * and further attempts would only hide that from the operator. The exception is a `NODE_REMOVED` after which the node
+ * may join again (`isRejoining`).
  */
 const FINAL: ReadonlySet<ErrorCode> = new Set([
   'SLICE_MISSING',
@@ -194,8 +195,8 @@ export class Restarter {
   }
 
   /**
-   * Called when a node begins to stop, and decides whether another node follows. Returns true if one does, so that the
-   * stopping node need not report its failure itself.
+   * Called when a node begins to stop. For the current node, it decides whether another node follows. For a node that
+   * is still starting, it notes why it stops. Returns true if the stopping node need not report its failure itself.
    */
   #stopping(node: OpenNode, why: Closed): boolean {
     const { error } = why
