@@ -179,8 +179,8 @@ export class Shutdown {
     if (finishing !== undefined) {
       const fromMs = clock.monotonicMs()
       await finishing
-      // Subtract the time used, but keep a quarter of `leftMs`, at most 2 s, for the next steps. `leftMs` may itself be
-      // only the minimum that remained after a slow cleanup, and that minimum is not granted in full a second time.
+      // Subtract the time used, but keep a reserve for the next steps: a quarter of `leftMs`, at most 2 s. It is only a
+      // quarter because a slow cleanup may have used up the time limit, so that `leftMs` is already an extension.
       leftMs = Math.max(
         leftMs - Math.floor(clock.monotonicMs() - fromMs),
         timeLeft(Math.floor(leftMs / 4), leftMs),

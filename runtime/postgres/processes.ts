@@ -177,7 +177,7 @@ export class Processes implements OtherMembers {
         () => this.#agree({ deadlineMs: this.#node.nowMs() + HEARTBEAT_MS }),
         () => this.#beatOftenFor(0),
       )
-      // `#agree` has already reported its failure, and the next upkeep tries again.
+      // If `#agree` fails, the next upkeep tries again.
       .catch(() => undefined)
       .finally(() => (this.#isInUpkeep = false))
   }
@@ -278,9 +278,10 @@ export class Processes implements OtherMembers {
   }
 
   /**
-   * If all objections come from overdue processes, waits a few seconds for their rows to be removed. A row is removed
-   * only after a heartbeat has given it notice, and `NOTICE_MS` have passed. Failing at once would not do: this process
-   * may be the only one left, and may exit after its call, so that the rows would stay.
+   * If all objections come from overdue processes, waits a few seconds for their rows to be removed. A process that has
+   * just started removes such a row in two steps: one heartbeat marks the row, and another deletes it `NOTICE_MS`
+   * later. Failing at once would not do: this process may be the only one left, and may exit after its call, so that
+   * the rows would stay.
    */
   async #awaitRemovals(question: SupportQuestion, deadline: CallDeadline): Promise<void> {
     const endMs = Math.min(this.#node.nowMs() + NOTICE_MS + 2 * SOON_MS, deadline.deadlineMs - ANSWER_MS / 2)
