@@ -211,8 +211,8 @@ export class SnapshotTable {
 
   /**
    * Makes the snapshot visible to readers, and ends the lease. Returns false if the lease, a part or a block of changes
-   * has been lost. Also returns false if the log lacks the snapshot's entry or the entry `seen`. Without `seen`, the
-   * snapshot may hold the state of a history that a failover has replaced.
+   * has been lost. Also returns false if the log lacks the snapshot's entry or the entry `seen`. If the log lacks
+   * `seen`, the snapshot may hold the state of a history that a failover has replaced.
    *
    * @param seen an entry that this process has received: the entry of the snapshot, or a later one.
    * @param blocks the revisions of the blocks of changes that were saved for this snapshot.

@@ -7,10 +7,12 @@
  * the key's lock (core/store/txn/key-locks.ts). The locks are shared with the node's own transactions and with other
  * clients. They only save work: a transaction that continues without a lock is still correct.
  *
- * Each request names its transaction in a `ClientTransaction`. The transaction gets a `LockOwner` here when it first
- * asks for locks. The locks are released when its commit succeeds, when the client reports its end with the request
- * `leave`, or when the client disconnects. Calls of the store are wrapped in `owner.during`, which keeps the locks from
- * being taken away from a slow holder during the call.
+ * A request names its transaction in a `ClientTransaction`. The transaction gets a `LockOwner` here when it first asks
+ * for locks. The locks are released when its commit succeeds, when the client reports its end with the request `leave`,
+ * or when the client disconnects. `lockAndCommit` also releases them if it refuses the commit, or the commit throws.
+ *
+ * A lock can be taken away from a holder that is slow. Most calls of the store are wrapped in `owner.during`, so that
+ * their duration does not count against the holder.
  *
  * A client of an earlier version names no transactions. It holds no locks, and waits for none. COMPAT(wire, b806cff)
  */
@@ -88,9 +90,9 @@ export class ClientLocks {
   /**
    * Takes the locks of `keys`, and commits a transaction that has read these keys without their locks.
    *
-   * If another transaction holds one of the locks, committing would either fail or make that other transaction fail. So
-   * `refuse` answers instead, as if a comparison had failed. The client then runs the function again, and this time its
-   * first read waits for the lock.
+   * If it would have to wait for a lock, committing would either fail or make the lock's holder fail. So `refuse`
+   * answers instead, as if a comparison had failed. The client then runs the function again, and this time its first
+   * read waits for the lock.
    */
   async lockAndCommit(
     transaction: ClientTransaction,

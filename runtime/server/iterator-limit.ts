@@ -37,7 +37,8 @@ export class IteratorLimit {
   /** The number of places taken by all connections. It can exceed `#max` because of `MIN_PER_CONNECTION`. */
   #taken = 0
   /**
-   * When a request last found no free place. `Iterators` closes an idle iterator only if a place was wanted meanwhile.
+   * When a request last found no free place. The idle timer of `Iterators` closes an iterator only if a place was
+   * wanted meanwhile.
    */
   wantedAtMs = -Infinity
 

@@ -3,6 +3,9 @@
  * limit, clients could use up the node's capacity for waiting reads. Each client's `RequestQueue` (request-queue.ts)
  * checks the limit before a request starts. If it is reached, the queue registers a callback here.
  *
+ * A node has two such limits, one for normal and one for urgent requests. The request `next` does not count, and a
+ * request with a large answer stops counting when that answer is queued for sending.
+ *
  * A few busy clients must not shut out the others, so they may fill only half of the limit. With a limit of 16,384, a
  * client that has 256 or more requests in flight must wait once the total reaches 8,192. Other clients go on until it
  * reaches 16,384. When there is room again, the clients that are not busy are woken first, and each group is woken in

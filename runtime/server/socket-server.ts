@@ -1,8 +1,8 @@
 /**
  * Lets other processes on the same computer, such as the command line, reach a node without a network port. The node
- * listens on a Unix socket, or on a named pipe on Windows, which is meant for processes of the same user. It records
- * the socket's path in its data directory, where clients look it up. The socket and the files that name it are together
- * called the "endpoint". Accepted connections are handed to `Sessions` (sessions.ts).
+ * listens on a Unix socket, or on a named pipe on Windows, for processes of the same user. It records the socket's path
+ * in its data directory, where clients look it up. The socket and the files that name it are together called the
+ * "endpoint". Accepted connections are handed to `Sessions` (sessions.ts).
  *
  * The socket does not keep the process alive. If its files are deleted while the node runs, `repair` creates them
  * again. The endpoint is removed before the node releases the lock on its data directory, because the files may belong

@@ -2,7 +2,8 @@
  * Decides which process runs a shared node next. With the option `shared`, several processes open the same data
  * directory. One of them runs the node, and the others, the "standbys", connect to it as clients. Each standby
  * describes its plugins and settings in a "candidacy". When the node closes, `appoint` chooses the successor among
- * them. A "dedicated" process is there only to run the node, and makes no calls. Its `sinceMs` is Infinity.
+ * them. The `sinceMs` of a candidacy says when the process joined, and is absent if it will not take over. It is
+ * Infinity for a "dedicated" process, which is there only to run the node, and makes no calls.
  *
  * The processes may have different configs, for example during a rolling restart. That matters for a plugin's "slice",
  * its part of the replicated state. A config only requests settings for a slice. The settings "in effect" change when
@@ -11,7 +12,7 @@
  *
  * The plugin runs only in the node's process. So the node can serve a standby that requests the settings in effect, or
  * the same settings as the node. If A is in effect and the node requests B, it serves standbys with A or B. A standby
- * with C is "unserved": it has to take the node over, or cannot connect.
+ * with C is "unserved": unless it is dedicated, it has to take the node over, or cannot connect.
  *
  * A standby can "claim" the node, which asks the node to close so that the standby can run it. A claim is granted only
  * to a process that has all the node's plugins, so no process loses a plugin by it. Two processes cannot claim the node

@@ -8,7 +8,7 @@
  *
  * Memory that only waits for the client to read is marked as "parked". If memory runs short and the client does not
  * read, the budget "evicts" parked memory, by calling `#evict`. The client's waiting reads then fail with `OVERLOADED`.
- * If no answer of a read is waiting here, the client is disconnected.
+ * If no answer of a read is waiting here, this class asks `Answers` to disconnect the client.
  */
 import type { Socket } from 'node:net'
 import type { ConcordError } from '../../core/errors.ts'
