@@ -6,7 +6,7 @@
  * reports the state of tickets on the stream `locks.wait`. Each stream costs the node memory and heartbeats, so two
  * classes keep the number of streams small:
  *
- * - `TicketStream` lets up to 256 tickets share one stream. removals.ts uses it too, for the holders of locks.
+ * - `StreamPool` lets up to 256 tickets share one stream. removals.ts uses it too, for the holders of locks.
  * - `Wakeups` subscribes only the waiters that can be next. If 1,000 callers wait through one store for a lock that
  *   allows one holder, only the first of them needs a stream. When it stops waiting, the second is subscribed.
  */
@@ -37,22 +37,19 @@ export interface Subscriber extends Pick<Ticket, 'key' | 'token'> {
 }
 
 type Waiter = Subscriber & Ticket
+type WaitInput = { readonly untilLost?: true }
 
 /**
  * One `locks.wait` stream, shared by subscribers with the same rights. It is opened again whenever it ends or fails,
  * until `stop`. A stream serves either waiters or, with `untilLost`, holders that only want to hear of a loss.
  */
-export class TicketStream {
+class TicketStream {
   readonly subscribers = new Map<Key, Subscriber>()
   readonly #caller: Pick<Subscriber, 'store' | 'caller' | 'authToken'>
-  readonly #input: { readonly untilLost?: true }
+  readonly #input: WaitInput
   readonly #loop: StreamLoop
 
-  constructor(
-    ports: LoopPorts,
-    { store, caller, authToken }: Subscriber,
-    input: { readonly untilLost?: true } = {},
-  ) {
+  constructor(ports: LoopPorts, { store, caller, authToken }: Subscriber, input: WaitInput) {
     this.#input = input
     this.#caller = { store, caller, authToken }
     this.#loop = new StreamLoop(ports, {
@@ -112,18 +109,58 @@ export class TicketStream {
   }
 }
 
-export class Wakeups {
+/**
+ * Spreads subscribers over streams. It opens a stream when no open one accepts a subscriber, and stops a stream when its
+ * last subscriber leaves. The owner of the pool identifies each subscriber by an `Id` of its choice.
+ */
+export class StreamPool<Id> {
   readonly #ports: LoopPorts
+  readonly #input: WaitInput
+  readonly #streams = new Set<TicketStream>()
+  readonly #streamOf = new Map<Id, TicketStream>()
+
+  constructor(ports: LoopPorts, input: WaitInput = {}) {
+    this.#ports = ports
+    this.#input = input
+  }
+
+  /**
+   * Puts the subscriber on a stream, unless `id` is on one already. Returns false if no stream accepts the subscriber
+   * and `maxStreams` are open.
+   */
+  subscribe(id: Id, subscriber: Subscriber, maxStreams = Infinity): boolean {
+    if (this.#streamOf.has(id)) return true
+    let stream = [...this.#streams].find((one) => one.accepts(subscriber))
+    if (stream === undefined && this.#streams.size === maxStreams) return false
+    stream ??= new TicketStream(this.#ports, subscriber, this.#input)
+    this.#streams.add(stream)
+    this.#streamOf.set(id, stream)
+    stream.add(subscriber)
+    return true
+  }
+
+  /** @param key the key of the subscriber's ticket. */
+  unsubscribe(id: Id, key: Key): void {
+    const stream = this.#streamOf.get(id)
+    if (stream === undefined) return
+    this.#streamOf.delete(id)
+    stream.subscribers.delete(key)
+    if (stream.subscribers.size > 0) return
+    stream.stop()
+    this.#streams.delete(stream)
+  }
+}
+
+export class Wakeups {
   /**
    * The waiters of this store, by the name of their lock. These queues lack the holders and all other callers. So here
    * `holding` counts the waiters that would hold the lock if those others were gone: the ones that can be next.
    */
   readonly #queues = new Map<string, Queue<Waiter>>()
-  readonly #streams = new Set<TicketStream>()
-  readonly #streamOf = new Map<Key, TicketStream>()
+  readonly #pool: StreamPool<Key>
 
   constructor(ports: LoopPorts) {
-    this.#ports = ports
+    this.#pool = new StreamPool(ports)
   }
 
   /** Adds a waiter. Returns the function that removes it, which must be called even after `wake`. */
@@ -131,32 +168,13 @@ export class Wakeups {
     const { key } = waiter
     const queue = queueFor(this.#queues, key)
     queue.set(waiter)
-    if (queue.placeOf(waiter) < queue.holding) this.#subscribe(waiter)
+    if (queue.placeOf(waiter) < queue.holding) this.#pool.subscribe(key, waiter)
     return () => {
       if (queue.get(key) !== waiter) return
       queue.delete(key)
       if (queue.tickets.length === 0) this.#queues.delete(nameOf(key))
-      this.#unsubscribe(key)
-      for (const next of queue.tickets.slice(0, queue.holding)) this.#subscribe(next)
+      this.#pool.unsubscribe(key, key)
+      for (const next of queue.tickets.slice(0, queue.holding)) this.#pool.subscribe(next.key, next)
     }
-  }
-
-  #subscribe(waiter: Waiter): void {
-    if (this.#streamOf.has(waiter.key)) return
-    const stream =
-      [...this.#streams].find((one) => one.accepts(waiter)) ?? new TicketStream(this.#ports, waiter)
-    this.#streams.add(stream)
-    this.#streamOf.set(waiter.key, stream)
-    stream.add(waiter)
-  }
-
-  #unsubscribe(key: Key): void {
-    const stream = this.#streamOf.get(key)
-    if (stream === undefined) return
-    this.#streamOf.delete(key)
-    stream.subscribers.delete(key)
-    if (stream.subscribers.size > 0) return
-    stream.stop()
-    this.#streams.delete(stream)
   }
 }
