@@ -1,4 +1,7 @@
-/** Parts that several operations of auth share: input fields, grants on the command line, and HTTP responses. */
+/**
+ * Parts that several operations of auth share: permissions, input fields, grants on the command line, and HTTP
+ * responses.
+ */
 import type { CommandArgument, Field, OperationCall, OperationRoute } from '../../core/plugin.ts'
 import type { AuthService } from './index.ts'
 import { grantsIn } from './policy.ts'
@@ -34,6 +37,9 @@ export function tokenTarget(fields: Readonly<Record<string, unknown>>): string {
   const names = [fields['role'], fields['id']].filter((name) => typeof name === 'string')
   return names.map(idIn).join(' ')
 }
+
+/** What the operations that change tokens or roles have in common. */
+export const adminChange = { access: admin, effect: 'write', isAdminChange: true } as const
 
 /** On the command line each grant is a word, `read:app/`; no words mean an empty list. */
 export const grantArguments = (example: string): CommandArgument => ({

@@ -3,6 +3,7 @@ import { operation } from '../../core/plugin.ts'
 import type { Grant, Role } from './index.ts'
 import {
   admin,
+  adminChange,
   answers,
   type Call,
   force,
@@ -39,12 +40,10 @@ export const roleOperations = {
   }),
 
   'roles.create': operation({
+    ...adminChange,
     summary: 'create a role',
     input: { name: { type: 'string', description: 'name of the role' }, grants },
-    access: admin,
-    effect: 'write',
     touches: ({ name }) => [{ space: 'roles', key: name }],
-    isAdminChange: true,
     target: ['name'],
     result: roleSchema,
     verb: {
@@ -72,12 +71,10 @@ export const roleOperations = {
   }),
 
   'roles.delete': operation({
+    ...adminChange,
     summary: 'delete a role; tokens that have it lose its permissions',
     input: { role, force },
-    access: admin,
-    effect: 'write',
     order: 'grouped',
-    isAdminChange: true,
     target: ['role'],
     result: doneSchema('deleted'),
     verb: false, // see commands.ts
@@ -91,15 +88,13 @@ export const roleOperations = {
   }),
 
   'roles.grant': operation({
+    ...adminChange,
     summary: 'assign a role to a token',
     input: { role, id },
-    access: admin,
-    effect: 'write',
     touches: (input) => [
       { space: 'roles', key: input.role, isRead: true },
       { space: 'tokens', prefix: textOf({ id: idIn(input.id), secret: '' }) },
     ],
-    isAdminChange: true,
     target: tokenTarget,
     verb: { name: 'role grant' },
     route: {
@@ -112,12 +107,10 @@ export const roleOperations = {
   }),
 
   'roles.revoke': operation({
+    ...adminChange,
     summary: 'remove a role from a token',
     input: { role, id, force },
-    access: admin,
-    effect: 'write',
     order: 'grouped',
-    isAdminChange: true,
     target: tokenTarget,
     verb: { name: 'role revoke' },
     route: {

@@ -3,6 +3,7 @@ import { type Field, operation } from '../../core/plugin.ts'
 import type { Grant, NewToken, TokenInfo } from './index.ts'
 import {
   admin,
+  adminChange,
   answers,
   type Call,
   force,
@@ -40,6 +41,7 @@ const shownToken = ({ grants: own, createdAt, usedAt, ...rest }: TokenInfo) => (
 
 export const tokenOperations = {
   'tokens.create': operation({
+    ...adminChange,
     summary: 'create a token; it is shown only this once',
     input: {
       name: { type: 'string', minLength: 1, description: 'name for display and logs' },
@@ -47,10 +49,7 @@ export const tokenOperations = {
       grants: { ...grants, optional: true },
       ttl: { type: 'duration', optional: true, description: 'seconds until it expires; default never' },
     },
-    access: admin,
-    effect: 'write',
     touches: (input) => (input.roles ?? []).map((key) => ({ space: 'roles', key, isRead: true })),
-    isAdminChange: true,
     target: ['name'],
     result: shownOnceSchema,
     verb: false, // see commands.ts: the same verb creates the first token, which no operation does
@@ -85,12 +84,10 @@ export const tokenOperations = {
   }),
 
   'tokens.revoke': operation({
+    ...adminChange,
     summary: 'revoke a token, on every node',
     input: { id, force },
-    access: admin,
-    effect: 'write',
     order: 'grouped',
-    isAdminChange: true,
     target: tokenTarget,
     result: doneSchema('revoked'),
     verb: {
@@ -111,6 +108,7 @@ export const tokenOperations = {
   }),
 
   'tokens.rotate': operation({
+    ...adminChange,
     summary: 'create a new secret for a token; it is shown only this once',
     input: {
       id,
@@ -121,10 +119,7 @@ export const tokenOperations = {
         description: 'keep the old secret valid for this long; by default it stops working at once',
       },
     },
-    access: admin,
-    effect: 'write',
     order: 'grouped',
-    isAdminChange: true,
     target: tokenTarget,
     result: shownOnceSchema,
     verb: { name: 'token rotate', show: shownOnce },
@@ -137,12 +132,10 @@ export const tokenOperations = {
   }),
 
   'tokens.grant': operation({
+    ...adminChange,
     summary: 'replace the grants that a token has in addition to its roles',
     input: { id, grants, force },
-    access: admin,
-    effect: 'write',
     order: 'grouped',
-    isAdminChange: true,
     target: tokenTarget,
     verb: {
       name: 'token grant',

@@ -34,13 +34,22 @@ type Call = OperationCall<
   LimitCommand,
   LimitAnswer
 >
+type Keyed = { readonly key: string }
 
 const tag = 'Rate limits'
 const key = { type: 'string', minLength: 1, description: 'what is limited, such as login/ada' } as const
-const access = (input: { readonly key: string }): readonly Access[] => [
-  { permission: 'write', key: `limits/${input.key}` },
-]
-const touches = (input: { readonly key: string }): readonly Touched[] => [{ space: 'limits', key: input.key }]
+
+/** What the operations that change the counter of one key have in common. */
+const counterWrite = {
+  access: (input: Keyed): readonly Access[] => [{ permission: 'write', key: `limits/${input.key}` }],
+  isStoreOnly: true,
+  effect: 'write',
+  requestId: true,
+  order: 'pipelined',
+  touches: (input: Keyed): readonly Touched[] => [{ space: 'limits', key: input.key }],
+  target: ['key'],
+} as const
+
 const accessToPrefix =
   (permission: 'read' | 'write') =>
   ({ prefix }: { readonly prefix: string }): readonly Access[] => [{ permission, prefix: `limits/${prefix}` }]
@@ -56,6 +65,7 @@ const isRefusal = ({ ok }: { readonly ok: boolean }): boolean => !ok
 
 export const limitOperations = {
   'limits.take': operation({
+    ...counterWrite,
     summary: 'count a call against a rate limit',
     input: {
       key,
@@ -94,13 +104,6 @@ export const limitOperations = {
           'how to answer if there is no memory left for a new counter (default: limitsWhenFull in the config)',
       },
     },
-    access,
-    isStoreOnly: true,
-    effect: 'write',
-    requestId: true,
-    order: 'pipelined',
-    touches,
-    target: ['key'],
     isCount: ({ cost }) => !isLikeReset(cost),
     isRefusal,
     result: {
@@ -149,6 +152,7 @@ export const limitOperations = {
   }),
 
   'limits.count': operation({
+    ...counterWrite,
     summary: 'change or read a counter that has no limit',
     input: {
       key,
@@ -170,13 +174,6 @@ export const limitOperations = {
           '`add` applies `ttl` only to a new counter. `set` replaces the count and the expiry. `extend` adds to an existing counter, and makes it last at least `ttl`',
       },
     },
-    access,
-    isStoreOnly: true,
-    effect: 'write',
-    requestId: true,
-    order: 'pipelined',
-    touches,
-    target: ['key'],
     isCount: ({ mode, by }) => mode !== 'set' && !isLikeReset(by),
     isRefusal,
     result: {
@@ -215,15 +212,9 @@ export const limitOperations = {
   }),
 
   'limits.reset': operation({
+    ...counterWrite,
     summary: 'forget what a rate limit has counted for a key',
     input: { key },
-    access,
-    isStoreOnly: true,
-    effect: 'write',
-    requestId: true,
-    order: 'pipelined',
-    touches,
-    target: ['key'],
     result: {
       type: 'object',
       properties: { reset: { type: 'boolean', description: 'Whether the key had a counter.' } },

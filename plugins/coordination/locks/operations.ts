@@ -26,9 +26,9 @@ import {
   type Revision,
   type ScannedRecord,
   type Touched,
-  isFromReadTap,
 } from '../../../core/plugin.ts'
 import { checkName, checkTtl, DEFAULT_TTL } from '../input.ts'
+import { entryIn, pageFields } from '../listing.ts'
 import { renewKey } from '../renew-key.ts'
 import { isRunKey } from '../schedules/record.ts'
 import { checkId, checkValue, MAX_PERMITS } from './input.ts'
@@ -313,15 +313,10 @@ type Listed = Ticket & Pick<LockCaller, 'ttl' | 'process'>
 
 /** Returns the ticket in a scanned key, with the fields that the list shows. Returns undefined if it is no ticket. */
 function listedIn(record: ScannedRecord): Listed | undefined {
-  try {
-    const entry = record.entry()
-    const ticket = ticketIn(entry)
-    return ticket && { ...ticket, ttl: entry.ttl, process: processIn((entry.value as Listed).process) }
-  } catch (error) {
-    // A plugin's `read` hook has thrown. Such hooks never see tickets, so this key belongs to the application.
-    if (isFromReadTap(error)) return undefined
-    throw error
-  }
+  const entry = entryIn(record)
+  if (entry === undefined) return undefined
+  const ticket = ticketIn(entry)
+  return ticket && { ...ticket, ttl: entry.ttl, process: processIn((entry.value as Listed).process) }
 }
 
 const callerOf = ({ key, token, ttl, value, process }: Listed): LockCaller => ({
@@ -345,18 +340,7 @@ const list = operation({
   input: {
     prefix: { type: 'string', default: '', description: 'only names that start with this' },
     name: { ...FIELDS.name, optional: true, description: 'only this lock' },
-    after: {
-      type: 'string',
-      optional: true,
-      description: 'only names that sort after this one, to get the next page',
-    },
-    limit: {
-      type: 'integer',
-      minimum: 1,
-      maximum: 1000,
-      default: 1000,
-      description: 'the maximum number of locks to list',
-    },
+    ...pageFields('locks'),
   },
   access: 'store',
   effect: 'read',

@@ -16,17 +16,15 @@ import {
   type Clock,
   compareKeys,
   ConcordError,
-  type Entry,
   getManyAsEntries,
-  isFromReadTap,
   type MethodOf,
   operation,
   type OperationCall,
   type Revision,
-  type ScannedRecord,
   type Touched,
 } from '../../../core/plugin.ts'
 import { checkName, checkTtl } from '../input.ts'
+import { entryIn, pageFields } from '../listing.ts'
 import { tableText, timeText } from '../../../core/base/table-text.ts'
 import {
   infoOf,
@@ -53,22 +51,15 @@ const touches = ({ name }: { readonly name: string }): Touched[] => [
   { key: runKey(name), isRead: true },
 ]
 
+/** What the operations that change the record of one schedule have in common. */
+const recordWrite = { isStoreOnly: true, effect: 'write', touches, target: ['name'] } as const
+
 const accessTo =
   (call: string, ...permissions: readonly ('read' | 'write' | 'delete')[]) =>
   ({ name }: { readonly name: string }) => {
     const prefix = `${SCHEDULES}${checkName(`${call}: name`, name)}/`
     return permissions.map((permission) => ({ permission, prefix }))
   }
-
-function entryIn(record: ScannedRecord): Entry | undefined {
-  try {
-    return record.entry()
-  } catch (error) {
-    // A plugin's `read` hook has thrown. Such hooks never see the keys of schedules, so this is the application's key.
-    if (isFromReadTap(error)) return undefined
-    throw error
-  }
-}
 
 function tableOf(schedules: readonly ScheduleInfo[]): string {
   if (schedules.length === 0) return 'no schedules'
@@ -92,18 +83,7 @@ const list = operation({
   summary: 'list schedules, with their last and next run',
   input: {
     prefix: { type: 'string', default: '', description: 'only names that start with this' },
-    after: {
-      type: 'string',
-      optional: true,
-      description: 'only names that sort after this one, to get the next page',
-    },
-    limit: {
-      type: 'integer',
-      minimum: 1,
-      maximum: 1000,
-      default: 1000,
-      description: 'the maximum number of schedules to list',
-    },
+    ...pageFields('schedules'),
   },
   access: 'store',
   effect: 'read',
@@ -134,10 +114,7 @@ const remove = operation({
   summary: 'remove the record of a schedule that no process runs any more',
   input: { name: NAME },
   access: accessTo('schedules.remove', 'read', 'delete'),
-  isStoreOnly: true,
-  effect: 'write',
-  touches,
-  target: ['name'],
+  ...recordWrite,
   result: { type: 'object', required: ['removed'], properties: { removed: { type: 'boolean' } } },
   route: {
     tag,
@@ -199,13 +176,10 @@ const run = operation({
     },
   },
   access: accessTo('schedules.run', 'read', 'write'),
-  isStoreOnly: true,
-  effect: 'write',
+  ...recordWrite,
   // With `wait`, this call waits for later writes to the record, so those writes must not wait for its end. Writes wait
   // for an `exclusive` call for only about 1 s.
   order: 'exclusive',
-  touches,
-  target: ['name'],
   result: {
     type: 'object',
     required: ['plannedMs'],
@@ -247,10 +221,7 @@ const pausing = (verb: 'pause' | 'resume', summary: string) =>
     summary,
     input: { name: NAME },
     access: accessTo(`schedules.${verb}`, 'read', 'write'),
-    isStoreOnly: true,
-    effect: 'write',
-    touches,
-    target: ['name'],
+    ...recordWrite,
     result: { type: 'object', required: ['changed'], properties: { changed: { type: 'boolean' } } },
     route: { tag, examples: UNKNOWN_NAME },
     async run(call: Call, { name }): Promise<{ changed: boolean }> {
