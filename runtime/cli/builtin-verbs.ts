@@ -146,6 +146,8 @@ const requestId = (): Option =>
     '--request-id <id>',
     'a unique id of your choice; if you retry with the same id, the write is applied only once',
   )
+const valueType = (description: string): Option =>
+  new Option('--type <type>', description).choices(['json', 'text', 'bytes'])
 const guard = (): Option =>
   new Option(
     '--guard <revision:key>',
@@ -167,7 +169,7 @@ function addKeys(program: Command, run: Run): void {
     .description(
       'Set the value of a key. VALUE is stored as JSON if it is valid JSON, and otherwise as text (or as bytes, if it is not UTF-8). Pass @FILE to read the value from a file, or - to read it from stdin.',
     )
-    .addOption(new Option('--type <type>', 'store VALUE as this type').choices(['json', 'text', 'bytes']))
+    .addOption(valueType('store VALUE as this type'))
     .option('--ttl <duration>', 'let the key expire after this time')
     .option('--if-absent', 'write only if the key does not exist')
     .option('--if-revision <n>', 'do this only if the key is still at this revision')
@@ -234,11 +236,7 @@ function addKeys(program: Command, run: Run): void {
       'Import keys from a file that was exported from Concord, Consul or etcd. Pass - as FILE to read from stdin. Keys that already exist are refused, unless you pass --overwrite.',
     )
     .option('--overwrite', 'replace existing keys')
-    .addOption(
-      new Option('--type <type>', 'store the values from Consul or etcd as this type (default text)').choices(
-        ['json', 'text', 'bytes'],
-      ),
-    )
+    .addOption(valueType('store the values from Consul or etcd as this type (default text)'))
     .option(
       '--lease-ttl <duration>',
       'also import keys that have a lease in etcd, and give them this time to live',
@@ -247,14 +245,16 @@ function addKeys(program: Command, run: Run): void {
     .action(run(async () => (await transfer()).importKeys))
 }
 
+/** Declares a verb that only holds further verbs, such as `config` in `concord config print`. */
+const parentVerb = (program: Command, name: string, usage: string): Command =>
+  program.command(name).usage(usage).helpCommand(false)
+
 function addConfig(program: Command, run: Run): void {
   const load = () => import('./commands/config.ts')
   program.commandsGroup('Config and plugins:')
-  const config = program
-    .command('config')
-    .usage('validate|print|explain KEY|schema')
-    .helpCommand(false)
-    .description('Check, print and explain the config.')
+  const config = parentVerb(program, 'config', 'validate|print|explain KEY|schema').description(
+    'Check, print and explain the config.',
+  )
   config
     .command('validate')
     .summary('Report every problem in the config.')
@@ -283,11 +283,8 @@ function addCluster(program: Command, run: Run): void {
     .helpGroup('The cluster:')
     .description('List the members of the cluster, with roles and versions.')
     .action(run(async () => (await load()).members))
-  const member = program
-    .command('member')
+  const member = parentVerb(program, 'member', 'add ADDRESS|remove NAME|promote NAME|demote NAME|leave')
     .helpGroup('The cluster:')
-    .usage('add ADDRESS|remove NAME|promote NAME|demote NAME|leave')
-    .helpCommand(false)
     .description('Change the members and the voters of the cluster.')
   member
     .command('add <ADDRESS>')
@@ -321,11 +318,8 @@ function addCluster(program: Command, run: Run): void {
       'Make the node hand over its vote, so that you can stop it safely. This needs the plugin autopilot. The command waits up to 20 seconds, unless you pass --timeout.',
     )
     .action(run(async () => (await load()).leave))
-  const leader = program
-    .command('leader')
+  const leader = parentVerb(program, 'leader', 'show|transfer [NAME]')
     .helpGroup('The cluster:')
-    .usage('show|transfer [NAME]')
-    .helpCommand(false)
     .description('Show the leader, or transfer leadership.')
   leader
     .command('show')
@@ -343,11 +337,9 @@ function addCluster(program: Command, run: Run): void {
 
 function addPlugins(program: Command, run: Run): void {
   const load = () => import('./commands/plugin.ts')
-  const plugin = program
-    .command('plugin')
-    .usage('list|new NAME|retire NAME')
-    .helpCommand(false)
-    .description('List, write and retire plugins.')
+  const plugin = parentVerb(program, 'plugin', 'list|new NAME|retire NAME').description(
+    'List, write and retire plugins.',
+  )
   plugin
     .command('list')
     .summary('List the available plugins.')
@@ -371,10 +363,7 @@ function addPlugins(program: Command, run: Run): void {
 
 function addTls(program: Command, run: Run): void {
   const load = () => import('./commands/tls.ts')
-  const tls = program
-    .command('tls')
-    .usage('init|issue NAME')
-    .helpCommand(false)
+  const tls = parentVerb(program, 'tls', 'init|issue NAME')
     .summary('Create TLS certificates for development.')
     .description(
       'Create TLS certificates for development. You can use them between the members of a cluster, and for HTTP.',
