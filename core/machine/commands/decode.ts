@@ -239,7 +239,7 @@ function readBody(reader: Reader, kind: number, flags: number, header: CommandHe
     case KIND.increment: {
       const ttlMs = readTtl(reader, flags, false)
       const key = readKey(reader)
-      return { header, kind: 'increment', key, by: readBy(reader), ttlMs }
+      return { header, kind: 'increment', key, by: readNumeric(reader), ttlMs }
     }
     case KIND.batch:
       return { header, kind: 'batch', ops: readList(reader, readOp) }
@@ -324,7 +324,7 @@ function readOp(reader: Reader): DecodedOp {
     case OP.touch:
       return { op: 'touch', key, ttlMs }
     case OP.increment:
-      return { op: 'increment', key, by: readBy(reader), ttlMs }
+      return { op: 'increment', key, by: readNumeric(reader), ttlMs }
     case OP.get:
       return { op: 'get', key }
     default:
@@ -364,10 +364,10 @@ function readTtl(reader: Reader, flags: number, required: boolean): number {
   throw new MalformedError(`expected a TTL above 0, found ${ttlMs}`, reader.offset - 8)
 }
 
-/** Reads the amount that an increment adds. */
-function readBy(reader: Reader): number | bigint {
-  const by = readStored(reader)
-  if (typeof by === 'number' || typeof by === 'bigint') return by
+/** Reads the amount that an increment adds, or the sum in its result. */
+export function readNumeric(reader: Reader): number | bigint {
+  const value = readStored(reader)
+  if (typeof value === 'number' || typeof value === 'bigint') return value
   throw new MalformedError('expected a number or bigint', reader.offset)
 }
 

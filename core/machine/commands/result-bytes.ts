@@ -6,6 +6,7 @@ import { assert } from '../../base/assert.ts'
 import { MalformedError, type Reader, type Writer } from '../../codec/bytes.ts'
 import type { Stored } from '../../codec/index.ts'
 import { encodeValue, decodeValue, readStored, writeStored } from '../../codec/index.ts'
+import { readNumeric } from './decode.ts'
 import type { BatchDone, CommandResult, OpResult, RecordView, TxnDone } from './result.ts'
 
 const TAG = {
@@ -138,18 +139,12 @@ function readOp(reader: Reader, tag: number): OpResult {
     case TAG.touch:
       return { touched: reader.u8() === 1, revision: reader.varint() }
     case TAG.increment:
-      return { ok: true, value: readSum(reader), revision: reader.varint() }
+      return { ok: true, value: readNumeric(reader), revision: reader.varint() }
     case TAG.get:
       return { entry: readRecord(reader) }
     default:
       throw new MalformedError(`expected the tag of a result, found ${tag}`, reader.offset - 1)
   }
-}
-
-function readSum(reader: Reader): number | bigint {
-  const value = readStored(reader)
-  if (typeof value === 'number' || typeof value === 'bigint') return value
-  throw new MalformedError('expected a number or bigint', reader.offset)
 }
 
 function writeRecord(writer: Writer, record: RecordView | undefined): void {
