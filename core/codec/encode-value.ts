@@ -18,8 +18,7 @@
  * containers, and is 1 for the outermost container of a value.
  */
 import { assert } from '../base/assert.ts'
-import { OutgrownError } from './bytes.ts'
-import type { Writer } from './bytes.ts'
+import { OutgrownError, type Writer } from './bytes.ts'
 import { ConcordError } from '../errors.ts'
 import { bodyOf, openStored } from './decode-value.ts'
 import {

@@ -1,6 +1,5 @@
 /** One of core's own facts: a key in a space of their own. facts.ts lists the facts. */
-import { type Encoded, encodedOf } from '../codec/index.ts'
-import type { Stored } from '../codec/index.ts'
+import { type Encoded, encodedOf, type Stored } from '../codec/index.ts'
 import { find, insert, remove, replace } from './keyspace/keyspace.ts'
 import type { Machine } from './machine.ts'
 

@@ -15,11 +15,9 @@
 import { memoryOf as memoryOfColumns } from './keyspace/columns.ts'
 import { foldFloat, hashText } from './keyspace/hash.ts'
 import type { Index } from './indexes/indexes.ts'
-import type { Keyspace } from './keyspace/keyspace.ts'
-import { createKeyspace, dueSlots, nextDueIn, recordAt } from './keyspace/keyspace.ts'
+import { type Keyspace, createKeyspace, dueSlots, nextDueIn, recordAt } from './keyspace/keyspace.ts'
 import type { Rules } from './rules.ts'
-import type { Settings } from './settings.ts'
-import { DEFAULT_SETTINGS } from './settings.ts'
+import { type Settings, DEFAULT_SETTINGS } from './settings.ts'
 import type { SliceSettings } from './slices/slice-settings.ts'
 import type { Slice } from './slices/slice.ts'
 

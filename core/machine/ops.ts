@@ -15,13 +15,10 @@
  * -1 for an absent key. A `Run` is the working state while one log entry is applied.
  */
 import { assert, assertNever } from '../base/assert.ts'
-import type { Stored } from '../codec/index.ts'
-import { encodedOf, storedBytes, storedOf } from '../codec/index.ts'
+import { type Stored, encodedOf, storedBytes, storedOf } from '../codec/index.ts'
 import type { Command, Compare, DecodedOp } from './commands/command.ts'
-import type { Keyspace } from './keyspace/keyspace.ts'
-import { bytesAt, expiresAt, find, findRecord, valueAt } from './keyspace/keyspace.ts'
-import type { Machine } from './machine.ts'
-import { USERS, isTooLarge, spaceOf } from './machine.ts'
+import { type Keyspace, bytesAt, expiresAt, find, findRecord, valueAt } from './keyspace/keyspace.ts'
+import { type Machine, USERS, isTooLarge, spaceOf } from './machine.ts'
 import { GROUP, preloadWrites } from './keyspace/preload.ts'
 import {
   type BatchDone,

@@ -15,14 +15,12 @@
  */
 import { Encoded, type Stored, encodedOf, storedOf } from '../codec/index.ts'
 import type { DecodedOp } from './commands/command.ts'
-import type { Keyspace } from './keyspace/keyspace.ts'
-import { dueAt, encodedAt, find, keyAt } from './keyspace/keyspace.ts'
+import { type Keyspace, dueAt, encodedAt, find, keyAt } from './keyspace/keyspace.ts'
 import { type Machine, USERS } from './machine.ts'
 import { type Refused, refusal } from './commands/result.ts'
 import type { UniqueIndex } from './indexes/unique-index.ts'
 import { uniqueIndexKeysOf } from './indexes/index-keys.ts'
-import type { Run } from './write.ts'
-import { expireKey, nextRevision } from './write.ts'
+import { type Run, expireKey, nextRevision } from './write.ts'
 
 /** One change that a command is about to make. `previous` includes the effects of earlier changes in the same command. */
 export interface PredictedChange {

@@ -7,8 +7,7 @@
  * many reads there are, a due key is proposed once, and the log gets one such command at a time.
  */
 import { sleep } from '../base/time.ts'
-import { collectDue, encodeExpire, nextDue } from '../machine/index.ts'
-import type { ExpireDone } from '../machine/index.ts'
+import { collectDue, encodeExpire, nextDue, type ExpireDone } from '../machine/index.ts'
 import type { Writer } from '../codec/bytes.ts'
 import { codesOf } from '../base/temporary-errors.ts'
 import { ConcordError } from '../errors.ts'

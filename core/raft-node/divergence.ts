@@ -16,10 +16,8 @@
  * A lost report is not sent again. It costs at most one comparison, and the next one follows.
  */
 import { ConcordError } from '../errors.ts'
-import { encodeHashes, stateHash } from '../machine/index.ts'
-import type { HashTable } from '../machine/index.ts'
-import { CommittedConflict } from '../raft/index.ts'
-import type { Index, NodeId } from '../raft/index.ts'
+import { encodeHashes, stateHash, type HashTable } from '../machine/index.ts'
+import { CommittedConflict, type Index, type NodeId } from '../raft/index.ts'
 import { COMPARE_EVERY, type DivergenceCheck } from '../node/comparison.ts'
 import { encodeCall } from './peers/peer-calls.ts'
 import type { NodeWithPeers } from './cluster/peer-queries.ts'

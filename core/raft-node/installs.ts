@@ -5,8 +5,7 @@
  */
 import { MalformedError } from '../codec/bytes.ts'
 import { ConcordError } from '../errors.ts'
-import { snapshotLoader } from '../machine/index.ts'
-import type { Machine, Slice } from '../machine/index.ts'
+import { snapshotLoader, type Machine, type Slice } from '../machine/index.ts'
 import type { Clock, SnapshotReader, SnapshotStore, SnapshotWriter } from '../ports.ts'
 import type { SnapshotMeta, SnapshotRead, SnapshotWrite } from '../raft/index.ts'
 import type { Installed } from '../node/snapshots.ts'

@@ -34,7 +34,7 @@ import { Divergence } from './divergence.ts'
 import { MemberQueries } from '../node/agreement/member-queries.ts'
 import { PeerQueries } from './cluster/peer-queries.ts'
 import { EntryReads } from './entry-reads.ts'
-import { Expiry } from '../node/expiry.ts'
+import { Expiry, type DueKey } from '../node/expiry.ts'
 import { Forwarding } from './forward.ts'
 import { ForwardedCalls } from './forwarded-calls.ts'
 import { LeaderLag } from './leader-lag.ts'
@@ -45,7 +45,6 @@ import { type ServingNode, serve } from './peers/rpc-handlers.ts'
 import type { ReadPoint } from '../node/read-waiters.ts'
 import { RaftReader } from './read.ts'
 import type { ReplayProgress } from '../node/replay.ts'
-import type { DueKey } from '../node/expiry.ts'
 import type {
   AuthorizedCall,
   CallDeadline,

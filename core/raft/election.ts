@@ -18,8 +18,7 @@
  *
  * The counterpart is in tick.ts: a leader steps down when no quorum responds to it (CheckQuorum, 6.2).
  */
-import { addVoterTime, startClock, voterTime } from './clock.ts'
-import type { VoterTime } from './clock.ts'
+import { addVoterTime, startClock, voterTime, type VoterTime } from './clock.ts'
 import { effectiveMembership, isUpToDate, lastId } from './log.ts'
 import { isSoleVoter, isVoter, memberIds } from './membership.ts'
 import type { CampaignReason, PreVote, PreVoteResult, RequestVote, RequestVoteResult } from './message.ts'
@@ -28,8 +27,7 @@ import { outcomeOf } from './quorum.ts'
 import type { RaftState } from './raft.ts'
 import { beginRound } from './read.ts'
 import { appendOwn } from './replication.ts'
-import { becomeCandidate, becomeFollower, becomeLeader, becomePreCandidate } from './role.ts'
-import type { Candidate } from './role.ts'
+import { becomeCandidate, becomeFollower, becomeLeader, becomePreCandidate, type Candidate } from './role.ts'
 import { startsThrough } from './term-starts.ts'
 import { armElectionTimer } from './timer.ts'
 import type { NodeId } from './types.ts'

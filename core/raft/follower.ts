@@ -17,12 +17,10 @@ import {
   termAt,
   truncate,
 } from './log.ts'
-import { ROOM_MAX_BYTES } from './message.ts'
-import type { AppendEntries, InstallSnapshot, Refusal } from './message.ts'
+import { ROOM_MAX_BYTES, type AppendEntries, type InstallSnapshot, type Refusal } from './message.ts'
 import { dropInstall, send, endTransfer } from './outbox.ts'
 import type { RaftState } from './raft.ts'
-import { becomeFollower } from './role.ts'
-import type { Follower } from './role.ts'
+import { becomeFollower, type Follower } from './role.ts'
 import { armElectionTimer } from './timer.ts'
 import type { Entry, Index, NodeId } from './types.ts'
 

@@ -2,8 +2,7 @@
  * Computes the next membership: turns a request of an operator or of the policy into the change that
  * `proposeMembership` takes. Nothing is checked here; the leader does that (membership-change.ts, promotion.ts).
  */
-import { isJoint } from './membership.ts'
-import type { MembershipChange } from './membership.ts'
+import { isJoint, type MembershipChange } from './membership.ts'
 import type { Index, MemberInfo, Membership, NodeId } from './types.ts'
 
 /** A membership and the index it came from: `membership` and `membershipIndex` of `status`. */

@@ -8,14 +8,12 @@
  * quorum. The next round follows at once, as long as there is a leader.
  */
 import { effectiveMembership } from './log.ts'
-import { isJoint } from './membership.ts'
-import type { ChangeProblem, MembershipChange } from './membership.ts'
+import { isJoint, type ChangeProblem, type MembershipChange } from './membership.ts'
 import { changeDue } from './next-membership.ts'
 import type { Peer } from './progress.ts'
 import { majorityOf } from './quorum.ts'
 import type { RaftState } from './raft.ts'
-import { isEstablished } from './role.ts'
-import type { Leader } from './role.ts'
+import { isEstablished, type Leader } from './role.ts'
 import type { Membership, NodeId } from './types.ts'
 
 /** The peer has responded in this term, and within an election timeout. */

@@ -15,12 +15,9 @@
  * Numbers such as 4.2.3 are sections of the Raft thesis. Marks such as H53 refer to docs/internals/hazards.md.
  */
 import { assert } from '../base/assert.ts'
-import { estimateFromWallClock } from './clock.ts'
-import type { Anchor } from './clock.ts'
-import { NO_CONTACT } from './contact.ts'
-import type { Contact } from './contact.ts'
-import { adoptTermStarts, effectiveMembership, recoverLog, termAt } from './log.ts'
-import type { Log } from './log.ts'
+import { estimateFromWallClock, type Anchor } from './clock.ts'
+import { NO_CONTACT, type Contact } from './contact.ts'
+import { adoptTermStarts, effectiveMembership, recoverLog, termAt, type Log } from './log.ts'
 import { isSolitary, isSoleVoter } from './membership.ts'
 import type { Envelope } from './message.ts'
 import { draw, seedFor } from './prng.ts'

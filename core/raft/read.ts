@@ -32,8 +32,7 @@ import type { Peer } from './progress.ts'
 import { updateQuiet } from './quiet.ts'
 import { quorumValue } from './quorum.ts'
 import type { RaftState } from './raft.ts'
-import { isEstablished, leaderOf, countLapse } from './role.ts'
-import type { Leader } from './role.ts'
+import { isEstablished, leaderOf, countLapse, type Leader } from './role.ts'
 import type { EntryId, Index, NodeId, Time } from './types.ts'
 
 /** While this many rounds are unconfirmed, reads start no further round. They can still join the next heartbeat. */

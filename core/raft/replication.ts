@@ -31,8 +31,7 @@ import {
   termAt,
 } from './log.ts'
 import { memberIds } from './membership.ts'
-import { ROOM_MAX_BYTES } from './message.ts'
-import type { AppendEntriesResult } from './message.ts'
+import { ROOM_MAX_BYTES, type AppendEntriesResult } from './message.ts'
 import { send } from './outbox.ts'
 import { accepted, acknowledge, becomeProbe, becomeSnapshot, createPeer, refused } from './progress.ts'
 import type { Peer, Probe, Replicate } from './progress.ts'

@@ -16,19 +16,16 @@ import {
 import { onAppendEntries } from './follower.ts'
 import type { Input } from './input.ts'
 import { bytesBetween, lastIndex } from './log.ts'
-import { ROOM_MAX_BYTES } from './message.ts'
-import type { Message, Removed } from './message.ts'
+import { ROOM_MAX_BYTES, type Message, type Removed } from './message.ts'
 import { send } from './outbox.ts'
 import { onPersisted, onPersistRefused, onStorageFailed } from './persist.ts'
-import { createPeer, noteRound } from './progress.ts'
-import type { Peer } from './progress.ts'
+import { createPeer, noteRound, type Peer } from './progress.ts'
 import type { RaftState } from './raft.ts'
 import { onRemoved, rejectRemoved } from './removal.ts'
 import { wallClockJumpMs, read, voidLease } from './read.ts'
 import { onEntriesRead } from './read-back.ts'
 import { appendOwn, onAppendEntriesResult } from './replication.ts'
-import { becomeFollower } from './role.ts'
-import type { Leader } from './role.ts'
+import { becomeFollower, type Leader } from './role.ts'
 import {
   compactLog,
   onChunkRead,

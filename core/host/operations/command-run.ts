@@ -1,8 +1,7 @@
 /** Runs commands, routes and service methods of plugins, and reports each as a call of the operation with that name. */
 import { isAsyncIterable } from '../../base/guards.ts'
 import { AbortError, ConcordError, messageOf } from '../../errors.ts'
-import type { BegunCall, CalledVerb } from '../../store/call-events.ts'
-import { revisionIn } from '../../store/call-events.ts'
+import { type BegunCall, type CalledVerb, revisionIn } from '../../store/call-events.ts'
 import type { Authorization } from '../context-types.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { invalid } from '../definition-checks.ts'

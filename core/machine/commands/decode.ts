@@ -12,8 +12,7 @@
  * so these errors leave no entry half applied.
  */
 import { MalformedError, NewerFormatError, Reader } from '../../codec/bytes.ts'
-import type { Stored } from '../../codec/index.ts'
-import { readEncoded, readStored } from '../../codec/index.ts'
+import { type Stored, readEncoded, readStored } from '../../codec/index.ts'
 import type { Command, CommandHeader, Compare, DecodedOp, RightsRevision, HashTable } from './command.ts'
 import {
   COMMAND_VERSION,

@@ -4,8 +4,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { MalformedError, type Reader, type Writer } from '../../codec/bytes.ts'
-import type { Stored } from '../../codec/index.ts'
-import { encodeValue, decodeValue, readStored, writeStored } from '../../codec/index.ts'
+import { type Stored, encodeValue, decodeValue, readStored, writeStored } from '../../codec/index.ts'
 import { readNumeric } from './decode.ts'
 import type { BatchDone, CommandResult, OpResult, RecordView, TxnDone } from './result.ts'
 

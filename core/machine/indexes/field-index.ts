@@ -4,8 +4,7 @@
  * the key has changed. The list is updated in steps, before it is read or when many keys have changed.
  */
 import { type Encoded, compareKeys } from '../../codec/index.ts'
-import type { Derived, Keyspace } from '../keyspace/keyspace.ts'
-import { encodedAt, find, keyAt, keysInOrder } from '../keyspace/keyspace.ts'
+import { type Derived, type Keyspace, encodedAt, find, keyAt, keysInOrder } from '../keyspace/keyspace.ts'
 import {
   countBetween,
   type TextRange,

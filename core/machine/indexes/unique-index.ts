@@ -2,10 +2,8 @@
  * The keys of a unique index by their index keys: a table from the hash of an index key to the slot of its key.
  * `apply` decides by it, so unlike the sorted list it is always up to date. It is also derived only from the keys.
  */
-import { compareKeys, hashKey } from '../../codec/index.ts'
-import type { Encoded } from '../../codec/index.ts'
-import type { Derived, Keyspace } from '../keyspace/keyspace.ts'
-import { dueAt, encodedAt, keyAt } from '../keyspace/keyspace.ts'
+import { compareKeys, hashKey, type Encoded } from '../../codec/index.ts'
+import { type Derived, type Keyspace, dueAt, encodedAt, keyAt } from '../keyspace/keyspace.ts'
 import type { IndexDefinition } from './field-index.ts'
 import { addSlot, createTable, dropSlot, findUnder } from '../keyspace/table.ts'
 import { haveSameIndexKeys, uniqueIndexKeysOf } from './index-keys.ts'

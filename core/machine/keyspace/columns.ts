@@ -7,8 +7,7 @@
  * among millions. Arrays consist of pages and are never copied, so no write pays for growth. Freed slots are reused.
  * The column of deadlines exists only in pages where a key expires, that of large values only in pages that have any.
  */
-import type { Arena } from './arena.ts'
-import { createArena } from './arena.ts'
+import { type Arena, createArena } from './arena.ts'
 
 /**
  * A row has 32 bytes: two floats, then four words. Hashes are signed, so that V8 needs no heap number for them; the

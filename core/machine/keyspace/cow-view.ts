@@ -19,13 +19,10 @@
  */
 import { addToHeap, removeFirst } from '../../base/heap.ts'
 import { codeUnitAt } from '../../codec/index.ts'
-import type { Columns } from './columns.ts'
-import { keyAt, revisionAt } from './columns.ts'
+import { type Columns, keyAt, revisionAt } from './columns.ts'
 import type { Keyspace } from './keyspace.ts'
-import type { Order } from './order.ts'
-import { isBefore } from './order.ts'
-import type { RawRecord } from './values.ts'
-import { rawAt } from './values.ts'
+import { type Order, isBefore } from './order.ts'
+import { type RawRecord, rawAt } from './values.ts'
 
 /** Memory of a saved record in addition to its key and value. */
 const OVERHEAD_BYTES = 160

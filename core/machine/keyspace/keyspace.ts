@@ -17,11 +17,9 @@
 import { type Encoded, openedBytes, type Stored } from '../../codec/index.ts'
 import type { Columns } from './columns.ts'
 import * as columns from './columns.ts'
-import type { Deadlines } from './deadlines.ts'
-import { collectSlots, createDeadlines, earliest, schedule } from './deadlines.ts'
+import { type Deadlines, collectSlots, createDeadlines, earliest, schedule } from './deadlines.ts'
 import { keyHash, laneA, laneB } from './hash.ts'
-import type { CowView } from './cow-view.ts'
-import { keepBeforeChange, keepBeforeRemoval } from './cow-view.ts'
+import { type CowView, keepBeforeChange, keepBeforeRemoval } from './cow-view.ts'
 import type { Order } from './order.ts'
 import {
   appendKey,
@@ -36,8 +34,7 @@ import {
 } from './order.ts'
 import { addToPile, countPiled, createPiles, dropPile, isPiled, relieve, sortFrom } from './piles.ts'
 import type { RecordView } from '../commands/result.ts'
-import type { Table } from './table.ts'
-import { addSlot, createTable, dropSlot, findSlot } from './table.ts'
+import { type Table, addSlot, createTable, dropSlot, findSlot } from './table.ts'
 import * as values from './values.ts'
 
 export interface Keyspace {

@@ -7,8 +7,7 @@
  * takes tens of milliseconds, during which all writes would wait. The tables fill evenly, so each doubles at a
  * different load; at the same load, all of them would double within a few hundred keys.
  */
-import type { Columns } from './columns.ts'
-import { keyAt } from './columns.ts'
+import { type Columns, keyAt } from './columns.ts'
 
 const SHARD_BITS = 8
 /** With fewer keys than this there is one table; then it is split, once. */

@@ -7,10 +7,8 @@
 import { unpacked } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
 import { createRevisionAt, revisionAt } from './columns.ts'
-import type { Keyspace } from './keyspace.ts'
-import { bytesAt, createKeyspace, find, keysInOrder, recordAt } from './keyspace.ts'
-import type { Machine } from '../machine.ts'
-import { USERS } from '../machine.ts'
+import { type Keyspace, bytesAt, createKeyspace, find, keysInOrder, recordAt } from './keyspace.ts'
+import { type Machine, USERS } from '../machine.ts'
 import type { Budget, CowView, ViewReader } from './cow-view.ts'
 import {
   closeCowView,

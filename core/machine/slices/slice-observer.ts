@@ -6,16 +6,14 @@ import { isThenable } from '../../base/guards.ts'
 import { Encoded, checkKey, openEncoded } from '../../codec/index.ts'
 import { isPooled } from '../../codec/slabs.ts'
 import { MAX_CELL_BYTES } from '../keyspace/arena.ts'
-import { find } from '../keyspace/keyspace.ts'
-import type { Keyspace } from '../keyspace/keyspace.ts'
+import { find, type Keyspace } from '../keyspace/keyspace.ts'
 import type { ActiveSlice, Machine } from '../machine.ts'
 import { type Refused, refusal } from '../commands/result.ts'
 import { type PredictedChange, type Observer, setRules } from '../rules.ts'
 import { type DerivedSpace, type SeenChange, type Slice, sliceCodeOf, metaOf } from './slice.ts'
 import { Failed, InvalidResult, type SliceRun, checkRunning, runSliceCode } from './slice-failure.ts'
 import { encode, ttlMsIn, ttlMsOf, usersKeys, valueIn } from './slice-space.ts'
-import type { Run } from '../write.ts'
-import { deleteKey, nextRevision, putKey } from '../write.ts'
+import { type Run, deleteKey, nextRevision, putKey } from '../write.ts'
 
 /** Called after the slices in force have changed. */
 export function observeChanges(machine: Machine): void {

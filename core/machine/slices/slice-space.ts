@@ -10,8 +10,7 @@ import type { Machine } from '../machine.ts'
 import { SLICE_TTL_VERSION } from '../settings.ts'
 import { type SliceRun, checkRunning } from './slice-failure.ts'
 import type { Undo } from './undo.ts'
-import type { Run } from '../write.ts'
-import { deleteKey, expireKey, nextRevision, putKey } from '../write.ts'
+import { type Run, deleteKey, expireKey, nextRevision, putKey } from '../write.ts'
 
 /** The slice's own keys. Values are copies: changing one has no effect until it is `put`. */
 export interface SliceSpace {

@@ -7,13 +7,10 @@ import { Writer } from '../../codec/bytes.ts'
 import { writeStored } from '../../codec/index.ts'
 import { LARGE, cellAt, largeAt } from '../keyspace/columns.ts'
 import type { Keyspace } from '../keyspace/keyspace.ts'
-import type { Machine } from '../machine.ts'
-import { FACTS, hashOfContent } from '../machine.ts'
+import { type Machine, FACTS, hashOfContent } from '../machine.ts'
 import { END, FORMAT, FRAME_BYTES, HEAD, LENGTH_BYTES, MAGIC, RECORDS } from './format.ts'
-import type { RawRecord } from '../keyspace/values.ts'
-import { aboutAt, writeAt } from '../keyspace/values.ts'
-import type { RecordSink, View } from '../keyspace/view.ts'
-import { openAll } from '../keyspace/view.ts'
+import { type RawRecord, aboutAt, writeAt } from '../keyspace/values.ts'
+import { type RecordSink, type View, openAll } from '../keyspace/view.ts'
 
 /** How many keys are requested from a view at a time, and how often in one step: many keys may be newer than the view. */
 const READ_KEYS = 64

@@ -8,8 +8,7 @@
  * (`UNSUPPORTED`).
  */
 import { ConcordError } from '../../errors.ts'
-import { encodeSettings, USERS } from '../../machine/index.ts'
-import type { Settings } from '../../machine/index.ts'
+import { encodeSettings, USERS, type Settings } from '../../machine/index.ts'
 import type { SettingValues } from './member-data.ts'
 import type { OtherMembers } from './support-check.ts'
 import type { CallDeadline } from '../replicated-log.ts'

@@ -4,8 +4,7 @@
  */
 import { ConcordError } from '../../errors.ts'
 import type { Founding, NodeDescriptor } from '../../ports.ts'
-import { addLearner } from '../../raft/index.ts'
-import type { Membership, NodeId } from '../../raft/index.ts'
+import { addLearner, type Membership, type NodeId } from '../../raft/index.ts'
 import { idOf } from '../../base/address.ts'
 import {
   decodeJoin,

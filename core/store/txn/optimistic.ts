@@ -19,13 +19,12 @@
  * The code reaches the store through `OptimisticStore`. So it serves both a store inside the node's process (txn.ts,
  * conditional.ts) and a client in another process (runtime/client/remote-transactions.ts).
  */
-import { nameKeyIn } from '../../base/arguments.ts'
+import { nameKeyIn, checkFields } from '../../base/arguments.ts'
 import { discardPromise } from '../../base/guards.ts'
 import { copyArgument } from '../../codec/copy-argument.ts'
 import { checkKey, deepEqualValues } from '../../codec/index.ts'
 import { AbortError, ConcordError, type ErrorCode } from '../../errors.ts'
 import { add } from '../../machine/index.ts'
-import { checkFields } from '../../base/arguments.ts'
 import { NO_DETAILS } from '../call-options.ts'
 import type { KeyLocks, LockOwner } from './key-locks.ts'
 import { type ComparedRead, type KeyRevision, ReadSet } from './read-set.ts'

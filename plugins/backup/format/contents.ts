@@ -9,8 +9,7 @@ import {
   deepEqualValues,
   isFromReadTap,
 } from '../../../core/plugin.ts'
-import type { Header } from './header.ts'
-import { damaged } from './header.ts'
+import { type Header, damaged } from './header.ts'
 
 /** Number of records between two pauses. */
 const STEP_RECORDS = 512

@@ -3,8 +3,7 @@
  * public. `livez` never depends on a quorum: otherwise the loss of a quorum would make an orchestrator kill all
  * nodes.
  */
-import { answer, type Route, type RouteCall, type Status } from '../../../core/plugin.ts'
-import type { JsonSchema } from '../../../core/plugin.ts'
+import { answer, type Route, type RouteCall, type Status, type JsonSchema } from '../../../core/plugin.ts'
 import { object } from './schemas.ts'
 
 const TAG = 'Health'
