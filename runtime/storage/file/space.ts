@@ -343,8 +343,8 @@ export class Space {
 
   /**
    * Returns how much the log can take, in batches of any size. `commandBytes` is the space for new commands.
-   * `entryBytes` is the space for entries that must be written, such as entries that a leader has already accepted, and
-   * includes the reserve. -1 means no space at all.
+   * `entryBytes` is the space for entries that must be written, such as entries that a leader has already accepted. On a
+   * full volume it counts on the reserve. A negative value means no space at all.
    *
    * Only a part of the free space counts, because each segment may leave some space unused at its end. `left` is the
    * space left in the current segment.
@@ -358,7 +358,7 @@ export class Space {
     }
     const kept = Math.min(HARD_STATE_BYTES, this.plan.smallSegmentBytes / HARD_STATE_SHARE)
     if (this.#reserve === undefined) return { commandBytes: -1, entryBytes: freeBytes - kept }
-    // New commands are accepted only while both the reserve and the ballast exist.
+    // On a full volume, new commands are accepted only while both the reserve and the ballast exist.
     const isWhole = this.#use.ballastBytes > 0
     return {
       commandBytes: isWhole ? freeBytes : -1,

@@ -15,7 +15,9 @@
  * the log shows that no acknowledged write was lost.
  *
  * A disk error is final, because the contents of the disk are unknown after a failed fsync (H34 in
- * docs/internals/hazards.md). The exception is a lack of space for a new segment, or in a sparse segment.
+ * docs/internals/hazards.md). The exception is a full disk while a sparse segment is created, or a batch is written to
+ * one. The log then tries again with a file whose space is allocated. If `Space` has none, that call rejects with
+ * `STORAGE_FULL`, and the log does not fail.
  */
 import { assert } from '../../../../core/base/assert.ts'
 import { Writer } from '../../../../core/codec/bytes.ts'
@@ -508,8 +510,8 @@ export class FileLog implements LogStore {
   }
 
   /**
-   * Ends all waits for space, lets a write in progress finish, and closes the segment. Writes the closing mark first if
-   * `clean` is true and no write has failed.
+   * Ends all waits for space, lets a write in progress finish, and closes the segment. If `clean` is true and no write
+   * has failed, the segment gets the closing mark before it is closed.
    */
   async close(clean: boolean): Promise<void> {
     await this.#options.space.close()

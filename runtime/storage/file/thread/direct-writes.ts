@@ -6,16 +6,16 @@
  * for a node that has no other cluster members, and on whose thread no application code runs.
  *
  * Even then, a write is direct only if it is small and the latest writes show that the disk is fast. All other writes
- * go to the disk thread. They are timed too, so that the class notices when the disk has become fast. thread-disk.ts
- * wraps its files with `over`.
+ * go to the disk thread. The small ones are timed there too, so that the class notices when the disk has become fast.
+ * thread-disk.ts wraps the segment files of the log with `over`.
  */
 import fs from 'node:fs'
 import type { Clock } from '../../../../core/ports.ts'
 import { type DiskFile, HAS_DSYNC, openFlags } from '../disk.ts'
 
 /**
- * The largest direct write. A larger write comes from many callers at once. It is better left to the disk thread,
- * because the event loop can prepare the next write meanwhile.
+ * The largest direct write. A larger write usually comes from many callers at once. It is better left to the disk
+ * thread, because the event loop can prepare the next write meanwhile.
  */
 const SMALL_BYTES = 4096
 /** The disk counts as fast while the moving average of the time of a small write is at most this. */
