@@ -343,8 +343,8 @@ export class Space {
 
   /**
    * Returns how much the log can take, in batches of any size. `commandBytes` is the space for new commands.
-   * `entryBytes` is the space for entries that must be written, such as entries that a leader has already accepted. On a
-   * full volume it counts on the reserve. A negative value means no space at all.
+   * `entryBytes` is the space for entries that must be written, such as entries that a leader has already accepted. On
+   * a full volume it counts on the reserve. A negative value means no space at all.
    *
    * Only a part of the free space counts, because each segment may leave some space unused at its end. `left` is the
    * space left in the current segment.
