@@ -45,9 +45,14 @@ export function stampOf({ cert, key, ca }: TlsFiles): string {
   return [cert, key, ...(ca === undefined ? [] : [ca])].map(stamp).join(' ')
 }
 
+/** Never throws, because a timer calls it. If the file cannot be examined, `readTls` then reports the cause. */
 function stamp(file: string): string {
-  const stat = statSync(file, { throwIfNoEntry: false })
-  return stat === undefined ? '-' : `${stat.ino}.${stat.mtimeMs}.${stat.size}`
+  try {
+    const { ino, mtimeMs, size } = statSync(file)
+    return `${ino}.${mtimeMs}.${size}`
+  } catch {
+    return '-'
+  }
 }
 
 const invalid = (why: string, cause: unknown): ConcordError =>

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
-import { writeFileSync } from 'node:fs'
+import { rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createServer, get as plainGet, type IncomingMessage } from 'node:http'
 import { get as secureGet } from 'node:https'
 import { type AddressInfo, connect } from 'node:net'
@@ -17,6 +17,7 @@ import { fastify } from 'fastify'
 import { pino } from 'pino'
 import { answer } from '../../../core/plugin.ts'
 import { open } from '../../../runtime/index.ts'
+import { needs } from '../../support/features.ts'
 import { memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { type Certificate, createAuthority } from '../../support/certificates.ts'
@@ -331,6 +332,28 @@ describe('TLS', () => {
     use(ca.issue('second'))
     await until('the new certificate is served', async () => (await subject()) === 'second')
   })
+
+  test(
+    'a path that cannot be examined is a warning, and the renewal goes on',
+    needs('symbolic links'),
+    async (t) => {
+      const dir = await temporary(t)
+      const files = { cert: join(dir, 'now.crt'), key: join(dir, 'now.key') }
+      const { cert, key } = createAuthority('ca').issue('first')
+      writeFileSync(files.cert, cert)
+      writeFileSync(files.key, key)
+      let log = ''
+      const logger = pino({ level: 'info' }, { write: (line: string) => void (log += line) })
+      await api(t, { tls: files }, { log: { logger } })
+      // A link to itself fails like a folder without permissions, but also for root.
+      rmSync(files.cert)
+      symlinkSync(files.cert, files.cert)
+      await until('the log names the cause', () => /cannot be read \(ELOOP\)/.test(log))
+      rmSync(files.cert)
+      writeFileSync(files.cert, cert)
+      await until('the certificate is read again', () => log.includes('certificate read again'))
+    },
+  )
 
   test('with an authority for clients refuses clients without a certificate of it', async (t) => {
     const { ca, files } = await filesOf(t)
