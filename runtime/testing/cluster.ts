@@ -2,12 +2,13 @@
  * Lets a test run a whole cluster in one process and inject faults, such as crashes, pauses and network partitions.
  * This file implements `testCluster`, which index.ts exports as part of `concord-kv/testing`.
  *
- * The nodes run the real store, log, codec and consensus. Only the network, the disks, the clocks and DNS are
- * simulated. Each node has a `Computer`, which consists of clocks, a disk and at most one simulated process. The disk
- * outlives the process, so a node that has crashed can start again with its data.
+ * The nodes run the real store, log, codec and consensus. The network, the disks, the clocks and DNS are simulated.
+ * Each node has a `Computer`, which consists of clocks, a disk and at most one simulated process. The disk outlives the
+ * process, so a node that has crashed can start again with its data.
  *
- * Nothing waits for real time. Simulated time passes only while the test waits, for example for a call on a node or for
- * `advance`. The random numbers of the simulation come from one seed, so the same seed replays a run exactly.
+ * The nodes' timers use simulated time, except for a few time limits (`stepClock` in computer.ts). Simulated time
+ * passes while the test waits, for example for a call on a node or for `advance`. The random numbers of the simulation
+ * come from one seed, so the same seed replays a run exactly.
  *
  * To "found" a cluster is to form it for the first time, and the "founders" are the nodes that it starts with.
  */

@@ -36,7 +36,7 @@ export interface Faults {
   write?: (path: string, bytes: number) => number | undefined
   /** Called before each fsync. If it throws, the fsync fails, and later ones do not write that unsynced data either. */
   sync?: (path: string) => void
-  /** Like `sync`, for directories. */
+  /** Called before each fsync of a directory. If it throws, the fsync fails, but a later one can sync the changes. */
   syncDir?: (dir: string) => void
 }
 

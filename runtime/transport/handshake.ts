@@ -16,10 +16,10 @@
  * Each side sends a nonce, a random value, which the other side must return on the same connection. So replaying a
  * recorded handshake is useless (H93 in docs/internals/hazards.md).
  *
- * `admit` refuses a peer whose log is shorter than what the peer has acknowledged, because that peer has lost data. But
- * a report can be out of date. A peer may send a hello that reports entry 100, and acknowledge entry 101 on another
- * connection before the hello arrives. So each side first notes what has been acknowledged, then sends a frame, and
- * compares its note with the report in the answer: the welcome for the dialler, and the ready for the listener.
+ * A peer whose log lacks an entry that it has acknowledged has lost data, and `admit` normally refuses it. But a report
+ * can be out of date. A peer may send a hello that reports entry 100, and acknowledge entry 101 on another connection
+ * before the hello arrives. So each side first notes what has been acknowledged, then sends a frame, and compares its
+ * note with the report in the answer: the welcome for the dialler, and the ready for the listener.
  *
  * A node id has the form `name/incarnation`, where the incarnation tells apart nodes that have had the same name. A run
  * is one start of a node. The lane says what the connection is for: small, urgent traffic or bulk data.

@@ -7,8 +7,8 @@
  *   authority has signed the certificate.
  * - With `cluster.tls`, the nodes use mutual TLS. Each node both dials and accepts, so its certificate must allow both
  *   client and server authentication. A certificate that was issued for a mere client of the cluster therefore admits
- *   no peer. A certificate must also name its node (see `isForNode`), so that a stolen one can impersonate only that
- *   node, unless it has a wildcard name.
+ *   no peer. A certificate must also name its node (see `isForNode`), so that a stolen one can impersonate only the
+ *   nodes that it names. A wildcard name counts for all nodes.
  * - With neither, the nodes use plain TCP. That is allowed only on loopback addresses, or if the config says
  *   `insecure`.
  *
@@ -201,8 +201,8 @@ function explainedWithSecret(error: NodeJS.ErrnoException): Error {
 
 function withCertificates({ cert, key, ca }: Extract<Security, { kind: 'tls' }>): Secured {
   let own = { ...ONLY_13, cert, key, ca }
-  // TLS lets an untrusted peer through, so that the peer can be told why it is refused. `credentials` reports the
-  // problem, and handshake.ts then sends a refusal instead of introducing this node.
+  // The server lets an untrusted peer through, so that the peer can be told why it is refused. `credentials` reports
+  // the problem, and handshake.ts then sends a refusal instead of introducing this node.
   const server = usable(() => tls.createServer({ ...own, requestCert: true, rejectUnauthorized: false }))
   return {
     ownNames: namesOf(new X509Certificate(cert)),

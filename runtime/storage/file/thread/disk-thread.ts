@@ -3,8 +3,8 @@
  * thread pool of Node.js with work such as password hashing, and a call that is queued there cannot be withdrawn. A
  * `DiskThread` is a worker thread that makes synchronous file system calls instead, one at a time.
  *
- * This file is the caller's side, and source.ts has the program that runs on the thread. thread-disk.ts takes a thread
- * for a node with `acquire`, and gives it back with `release`. A released thread is idle, and waits for the next node
+ * This file is the caller's side, and source.ts has the program that runs on the thread. thread-disk.ts takes a node's
+ * threads with `acquire`, and gives them back with `release`. A released thread is idle, and waits for the next node
  * of this process. A thread serves one node at a time, so that a disk that hangs delays no other node.
  *
  * The thread sleeps on a counter in shared memory, which each call increments. Writes normally pass their data and
