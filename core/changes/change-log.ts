@@ -236,8 +236,8 @@ export class NodeChangeLog implements ChangeLog {
     if (recorder.isTooLarge) return this.#startOver({ ...entry, revision })
     const before = open.sizeBytes
     open.grow(recorder.writer, entry, revision)
-    // Give the skip a block of its own. A node that fetches the block without applying this entry then recognizes the
-    // skip.
+    // The skip gets a block of its own, which covers revisions but holds no changes. A node on PostgreSQL that fetches
+    // this block instead of applying the entry recognizes the skip by that (runtime/postgres/stored-changes.ts).
     if (skippedRevisions > 0) this.close()
     if (open.sizeBytes === before) return
     this.#blocks.grew(open.sizeBytes - before)
@@ -495,8 +495,8 @@ export class NodeChangeLog implements ChangeLog {
   async lastBatch(through: number): Promise<LastBatch> {
     checkRevision('through', through)
     const lastChange = this.#lastChange
-    // The cached batch does not answer for a revision above `#revision`. While the Raft log is replayed after a
-    // restart, the blocks already hold later batches.
+    // `#newestBatch` caches the last batch that this node has applied. It is no answer for a revision above `#revision`,
+    // because the blocks may hold later batches: they are ahead while the node replays its Raft log after a restart.
     const isNewest = through >= lastChange && through <= this.#revision
     const known = this.#newestBatch
     if (isNewest && known !== undefined && known.revision <= through) return known

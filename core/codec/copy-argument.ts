@@ -110,7 +110,7 @@ class Copier {
     const copy = this.#remember<unknown[]>(value, [])
     for (let at = 0, { length } = value; at < length; at++) {
       const item = value[at]
-      // Leave an array with a hole uncopied, since no call accepts one. An array such as `new Array(4e9)` takes no
+      // Leave an array with a hole uncopied, since the encoder refuses it. An array such as `new Array(4e9)` takes no
       // memory, but its copy would.
       if (item === undefined && !Object.hasOwn(value, at)) return this.#remember(value, value)
       copy.push(this.copy(item, depth + 1))

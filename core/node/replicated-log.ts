@@ -128,7 +128,7 @@ export interface ReplicatedLog {
   confirmSlice(name: string, version: number, deadline: CallDeadline): Promise<void>
   /**
    * Resolves when every member has confirmed that it supports this apply version, or when the cluster already uses it.
-   * Changes nothing.
+   * It does not put the version into effect.
    *
    * @throws `UNSUPPORTED`, `NOT_READY` - a member does not support it, or could not be asked.
    */

@@ -18,8 +18,9 @@ import type { Entry, Index, NodeId } from './types.ts'
 export function releaseApplied(raft: RaftState): void {
   const { log, appliedIndex, persisting } = raft
   const { cacheBytes = Infinity } = raft.config
-  // An entry can be read back only if it is in the log on disk. `durableIndex` does not tell that, because it also
-  // covers entries that are durable only as part of a received snapshot.
+  // An entry can be read back only if it is in the log on disk. `stagedIndex` is the last entry that was handed out to
+  // be written. While that write is in progress, only the entries that were staged before it are certainly there.
+  // `log.durableIndex` would be wrong here, because it also covers entries that exist only in a received snapshot.
   const writtenIndex = Math.min(log.stagedIndex, persisting?.before?.stagedIndex ?? Infinity)
   const limit = Math.min(appliedIndex, writtenIndex)
   let through = log.releasedIndex

@@ -121,7 +121,10 @@ export class ResumableStream {
     return this.#records(first, closeIfUnread(open, this.#call.signal))
   }
 
-  /** Yields the records of the stream, and opens the stream again after each interruption. */
+  /**
+   * Yields the records of the stream, and opens the stream again after an interruption. A restart that the node has
+   * announced, a restored cluster or a final error ends the stream instead.
+   */
   async *#records(first: Reply, beginReading: () => void): AsyncGenerator<unknown, void, undefined> {
     beginReading()
     let reply: Reply | undefined = first

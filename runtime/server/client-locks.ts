@@ -91,8 +91,8 @@ export class ClientLocks {
    * Takes the locks of `keys`, and commits a transaction that has read these keys without their locks.
    *
    * If it would have to wait for a lock, committing would either fail or make the lock's holder fail. So `refuse`
-   * answers instead, as if a comparison had failed. The client then runs the function again, and this time its first
-   * read waits for the lock.
+   * answers instead, as if a comparison had failed. The client then runs the function again, and this time it waits
+   * for the lock when it reads that key.
    */
   async lockAndCommit(
     transaction: ClientTransaction,

@@ -359,7 +359,7 @@ export class FileLog implements LogStore {
 
   /**
    * Begins a new segment of at least `bytes`. The old segment is made durable first. Once the new segment is durable,
-   * the old segment gets a seal, a record which says that another segment follows.
+   * the old segment gets a seal, a record which says that another segment follows. A full disk may prevent the seal.
    */
   async #roll(bytes: number, sparse: boolean): Promise<void> {
     const old = this.#current!
