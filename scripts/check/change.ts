@@ -46,13 +46,15 @@ export function findChange(root: string, ref?: string): Change {
     return changeSince(root, base, base === commitOf(ref) ? `which is ${ref}` : `where HEAD left ${ref}`)
   }
 
-  if (git(root, 'branch', '--show-current') !== 'main') {
+  const branch = git(root, 'branch', '--show-current')
+  if (branch !== 'main') {
     // Either of them may be missing or out of date. Given several, git finds the newest commit that HEAD shares with any.
     const mains = ['main', 'origin/main'].filter((name) => commitOf(name) !== undefined)
     const base = mains.length === 0 ? undefined : sharedWith(...mains)
     if (base === undefined)
       throw new Error('This clone has no main that shares history with HEAD. Name the base.')
-    return changeSince(root, base, 'where this branch left main')
+    // A detached HEAD at a commit of main, as many CI systems check it out, counts as main.
+    if (branch !== '' || base !== head) return changeSince(root, base, 'where this branch left main')
   }
 
   const pushed = sharedWith('@{upstream}') ?? head

@@ -57,4 +57,6 @@ test('on main, the change is what is not pushed, or else the last commit', WITH_
   repo.commit()
   repo.commit('fourth')
   assert.deepEqual(findChange(repo.dir).files, ['fourth', 'third'])
+  repo.git('switch', '--detach')
+  assert.deepEqual(findChange(repo.dir).files, ['fourth'])
 })
