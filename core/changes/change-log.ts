@@ -495,8 +495,8 @@ export class NodeChangeLog implements ChangeLog {
   async lastBatch(through: number): Promise<LastBatch> {
     checkRevision('through', through)
     const lastChange = this.#lastChange
-    // `#newestBatch` caches the last batch that this node has applied. It is no answer for a revision above `#revision`,
-    // because the blocks may hold later batches: they are ahead while the node replays its Raft log after a restart.
+    // `#newestBatch` caches the last batch that this node has applied. Use it only if `through` is at most `#revision`.
+    // While the node replays its Raft log after a restart, the blocks already hold later batches than the cached one.
     const isNewest = through >= lastChange && through <= this.#revision
     const known = this.#newestBatch
     if (isNewest && known !== undefined && known.revision <= through) return known

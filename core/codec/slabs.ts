@@ -3,8 +3,8 @@
  * message as a view of a slab. Allocating a fresh slab each time is slow, because fresh memory costs a page fault for
  * each 4 KiB and causes garbage collections. So a node encodes its commands into slabs from a `SlabPool`.
  *
- * A slab may be reused only when nobody needs its messages any more. The pool knows this by counting holds, as in
- * reference counting. Code that is given a view of a slab must follow these rules:
+ * The pool keeps a reference count for each slab, and calls each reference a hold. It reuses a slab only after the last
+ * hold is released. Code that is given a view of a slab must follow these rules:
  * - It may use the view until it returns, without a hold.
  * - To use the view for longer, it calls `holdSlab`, and releases the hold when it has finished.
  * - If it cannot tell for how long it needs the bytes, it copies them.
@@ -77,7 +77,7 @@ export class SlabPool {
   }
 
   /**
-   * Overwrites the slabs that nobody holds any more, and makes them available to `next`. Views of a released slab stay
+   * Overwrites the slabs that have no holds left, and makes them available to `next`. Views of a released slab stay
    * valid until this call. So do not call it while code further up the stack may be using a view without a hold.
    */
   recycle(): void {

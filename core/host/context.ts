@@ -70,7 +70,7 @@ export interface HostPorts {
   authorize(operation: string, access: readonly Access[], token: string | undefined): Promise<Authorization>
   /**
    * Begins to report a call that does not go through the store, so that it causes events like a store call. Returns
-   * undefined if the call is not traced and nobody listens to its events.
+   * undefined if the call is not traced and its events have no listener.
    *
    * @param by who is reported as the caller: `application` for `ctx.asOperation`, `client` for the command line, and
    *   `plugin` for an HTTP route.

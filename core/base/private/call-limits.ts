@@ -27,8 +27,8 @@ export interface LimitsRequest {
  * Returns the default timeout and signal of the store's calls.
  *
  * A lazy client (one that is handed out before it has connected) learns its default timeout from its first node. Until
- * it has reached a node, it reports nothing, so `timeoutMs` is 0 and there is no signal. The same holds while its calls
- * wait for the code of a method that was called before it connected.
+ * the client has reached a node, the result has a `timeoutMs` of 0 and no signal. The result is the same while the
+ * client's calls wait for the code of a method that was called before the client connected.
  *
  * A timeout of 0 also suits a caller that wants to retry: if a lazy client's call has failed for lack of a first node,
  * that call has already waited for its whole timeout.
