@@ -1,26 +1,33 @@
 /**
- * The change log is a node's history of the changes to the application's keys. Watches and plugins read it to learn
- * what has changed since a given revision (the number that the store gives to each change). It is separate from the
- * Raft log, which holds commands and is cut off after each snapshot. The node's state does not depend on the change
- * log.
+ * Remembers which of the application's keys have changed, so that a watch or a plugin can ask "what has happened since
+ * revision 100?". A revision is the number that Concord gives to each write. This history is called the change log.
+ * The Raft log cannot answer that question: it holds commands rather than their effects, and its old entries are
+ * deleted after each snapshot (a saved copy of the node's data).
  *
- * The node calls `recorderFor` before it applies a Raft entry, and `applied` afterwards (see core/node/apply.ts). In
- * between, the recorder writes the entry's changes into a buffer. This class connects that recording with storage and
- * with the readers. Its terms are:
+ * All changes of one revision form a "batch". The batches of a range of revisions are stored together in a "block".
+ * Each node has one `NodeChangeLog`, which has four jobs. The class has a section for each:
  *
- * - A batch is all changes of one revision.
- * - A block holds the batches of a range of revisions. New batches go into the last block, the open block. At about 128
- *   KiB that block is closed, and is written in the background to a storage of its own, the `ChangeStore`. "The store"
- *   in this file means that storage.
- * - A gap is a range of changes that this node lacks, but may still fetch. If a node at revision 100 installs a
- *   leader's snapshot of revision 500, it never records the changes 101 to 500. Other code fetches them from other
- *   members or from PostgreSQL, and passes them to `fill`.
- * - A skip is a range of revisions that is left unused, because a lost part of the log may have used them. That can
- *   happen in a failover of the database.
- * - A compaction deletes the changes up to a revision, at the request of `db.compactHistory`.
+ * 1. Recording. For each Raft entry, core/node/apply.ts gets a recorder from `recorderFor`, applies the entry, and
+ *    calls `applied`. The recorder writes the entry's changes into the newest block, the "open block". At about 128 KiB
+ *    that block is closed, and is written in the background to the `ChangeStore`, which normally keeps it in a file.
+ *    The oldest blocks are dropped when the history exceeds its size limit (`retention`).
+ * 2. Compaction. `db.compactHistory` deletes the changes up to a revision on purpose, for example to erase a secret.
+ * 3. Missing changes. If a node at revision 100 catches up by installing the leader's snapshot of revision 500, it
+ *    never records the changes 101 to 500. That range is the "gap". Other code fetches its blocks, newest first, from
+ *    other members or from PostgreSQL, and passes them to `fill`. A reader that needs them waits meanwhile.
+ * 4. Reading. `read` creates a reader (reader.ts), which goes forward from a revision and then follows new changes.
+ *    `search` and `lastBatch` look backward from a revision.
  *
- * Blocks that are lost in a crash are recorded again when the node replays its Raft log. A snapshot removes the entries
- * that such a replay needs, so a snapshot first waits until the blocks have been written (`flush`).
+ * The main rule is that a reader never misses a change without noticing. If its next changes are gone, for whatever
+ * reason, it fails with the error `COMPACTED`.
+ *
+ * A crash can lose the blocks that were not written yet. The node records them again when it replays its Raft log after
+ * the restart. A snapshot deletes the entries for that replay, so it first waits until the blocks are written
+ * (`flush`).
+ *
+ * Concord can also keep its log of entries in PostgreSQL, where a failover may lose the newest entries. Clients may
+ * have seen the revisions of those entries, so Concord jumps ahead instead of using the numbers again. The range that
+ * it jumps over is a "skip". Unlike a gap, a skip has no changes that could be fetched.
  */
 import { TimeSlice } from '../base/time.ts'
 import { Writer } from '../codec/bytes.ts'
@@ -63,7 +70,10 @@ const MEMORY_BYTES = 2 * BLOCK_BYTES
 const MAX_FREE = 8
 /** How long a search may run before it yields to the event loop. */
 const SEARCH_SLICE_MS = 2
-/** How long searches wait for the next missing block. The member that has it may be down for much longer. */
+/**
+ * How long a search that has reached the gap waits for the next block to be fetched. It needs a limit, because the
+ * member that has the block may be down for a long time.
+ */
 const SEARCH_WAIT_MS = 2000
 /** How many skips are remembered. */
 const MAX_SKIPS = 64
@@ -76,9 +86,10 @@ export interface ChangeLogPorts {
 
 export class NodeChangeLog implements ChangeLog {
   readonly retention: ChangeRetention
+  /** Keeps the batches of a few blocks in decoded form, so that readers can share them. */
   readonly decoded = new DecodedBlocks()
   readonly batchLimit: BatchLimit
-  /** Examines new changes once on behalf of all readers that have a prefix. */
+  /** Serves the readers that want only keys with some prefix. It examines each new batch once for all of them. */
   readonly dispatcher = new Dispatcher(() => this.read({ after: this.#revision }))
   readonly #clock: Clock
   readonly #store: ChangeStore
@@ -86,18 +97,18 @@ export class NodeChangeLog implements ChangeLog {
   readonly #writer: BlockWriter
   readonly #recorder: Recorder
   readonly #compaction: Compaction
-  /** The changes of entries up to this index were recorded before the node restarted. */
+  /** The Raft entries up to this index were recorded before the node restarted, so a replay must not record them. */
   #recordedIndex = 0
   /** The Raft index after which the open block begins. If the open block still ends there, it has no entries. */
   #closedIndex = 0
   /** The revision that this node has applied. */
   #revision = 0
   #lastChange = 0
-  /** Caches the answer of `lastBatch` for `#lastChange`. Undefined if that batch has to be searched in the blocks. */
+  /** Describes the newest batch, so that `lastBatch` need not read a block to find it. Undefined if it is not known. */
   #newestBatch: LastBatch | undefined
   /**
-   * The most recent skips. The revisions strictly between `before` and `after` were left unused, so a reader can know
-   * one of them only from a history that was lost.
+   * The most recent skips. The revisions strictly between `before` and `after` were jumped over. A client that asks for
+   * one of them must have got it from a write that the failover has lost.
    */
   #skips: readonly (readonly [before: number, after: number])[] = []
   /** The changes of the gap after this revision can be fetched on demand. See `offerMissing`. */
@@ -105,10 +116,11 @@ export class NodeChangeLog implements ChangeLog {
   /** The lowest revision from which a reader or a search has wanted changes that lie in the gap. See `awaitedGap`. */
   #awaitedAfter = Infinity
   /**
-   * The gap for which searches have last waited, and the time at which they give up. Each fetched block replaces the
-   * gap with a new object, so the wait starts again as long as blocks arrive.
+   * The time at which searches stop waiting for the next block of `gap`. Each fetched block replaces the gap with a new
+   * object, which gets a new deadline. So searches keep waiting as long as blocks keep arriving.
    */
   #searchWait: { readonly gap: ChangeGap; readonly untilMs: number } | undefined
+  /** The functions to call when there may be more to read. See `listen`. */
   readonly #waiting = new Set<() => void>()
   #isWaking = false
   readonly #readers = new Set<ChangeReader>()
@@ -162,9 +174,9 @@ export class NodeChangeLog implements ChangeLog {
   /**
    * Connects the change log to the running node.
    *
-   * @param failed called when the store fails, which stops the node.
-   * @param clusterTimeNow returns the node's estimate of the cluster's clock. Without it, the time of the last applied
-   *   entry is used.
+   * @param failed called when the `ChangeStore` fails, which stops the node.
+   * @param clusterTimeNow returns the node's estimate of the cluster time, the clock that the leader stamps on each
+   *   entry. Without this function, the time of the last applied entry is used.
    */
   start(failed: (error: Error) => void, clusterTimeNow?: () => number): void {
     this.#clusterTimeNow = clusterTimeNow
@@ -173,7 +185,7 @@ export class NodeChangeLog implements ChangeLog {
 
   // ------------------------------------------------------------------------------------------ recording
 
-  /** Size of all blocks, in the store and in memory. */
+  /** Size of all blocks, in the `ChangeStore` and in memory. */
   get sizeBytes(): number {
     return this.#blocks.sizeBytes
   }
@@ -183,9 +195,9 @@ export class NodeChangeLog implements ChangeLog {
    * being replayed, and its changes were recorded before the restart.
    */
   recorderFor({ index }: Entry): Recorder | undefined {
-    // A change also records the value that it replaces or deletes. So a few small entries that delete large values
-    // could overfill the writer's queue before the node slows writes down. Beyond `roomBytes`, the recorder omits those
-    // values, unless they are small.
+    // Tell the recorder how much room is left in the queue of blocks that wait to be written. A change also records the
+    // value that it replaces or deletes, so a few small entries that delete large values could overfill that queue.
+    // Once the room is used up, the recorder leaves out large previous values.
     this.#recorder.roomBytes = Math.max(BLOCK_BYTES, this.#writer.roomBytes)
     return index > this.#recordedIndex ? this.#recorder : undefined
   }
@@ -195,7 +207,8 @@ export class NodeChangeLog implements ChangeLog {
    * before it applies the other commands of the entry.
    *
    * A restore is not recorded key by key. If it has replaced all keys, the whole history is dropped. Otherwise a new
-   * block begins with a mark, which ends the readers that need keys under the prefix.
+   * block begins with a "restore mark", a record that names the prefix. A reader that reaches the mark fails if it
+   * needs keys under that prefix, because it cannot be told how they have changed.
    */
   restored({ index }: Entry, prefix: string, revision: number): void {
     if (index <= this.#recordedIndex) return
@@ -222,6 +235,7 @@ export class NodeChangeLog implements ChangeLog {
     const isRecorded = entry.index > this.#recordedIndex
     const isKnown = isRecorded && !recorder.isTooLarge
     if (!isKnown) {
+      // The recorder does not have this entry's changes, so assume that the entry has changed a key.
       this.#lastChange = revision
       this.#newestBatch = undefined
     } else if (recorder.revision > this.#lastChange) {
@@ -236,8 +250,9 @@ export class NodeChangeLog implements ChangeLog {
     if (recorder.isTooLarge) return this.#startOver({ ...entry, revision })
     const before = open.sizeBytes
     open.grow(recorder.writer, entry, revision)
-    // The skip gets a block of its own, which covers revisions but holds no changes. A node on PostgreSQL that fetches
-    // this block instead of applying the entry recognizes the skip by that (runtime/postgres/stored-changes.ts).
+    // Close the block again, so that the skip has a block of its own, which covers revisions but holds no changes.
+    // Another node may later fetch that block to fill its gap, and can then tell that these revisions were skipped (see
+    // runtime/postgres/stored-changes.ts).
     if (skippedRevisions > 0) this.close()
     if (open.sizeBytes === before) return
     this.#blocks.grew(open.sizeBytes - before)
@@ -287,8 +302,8 @@ export class NodeChangeLog implements ChangeLog {
   }
 
   /**
-   * Resolves when all changes recorded before the last `close` are on stable storage. Rejects when the store has
-   * failed.
+   * Resolves when all changes recorded before the last `close` are on stable storage. Rejects if the `ChangeStore`
+   * has failed.
    */
   flush(): Promise<void> {
     return this.#writer.flush()
@@ -299,7 +314,7 @@ export class NodeChangeLog implements ChangeLog {
     this.#startRecording()
   }
 
-  /** Starts recording after a snapshot; the changes that led to it were not recorded. */
+  /** Begins a new open block at a snapshot. The changes before the snapshot that this node lacks become the gap. */
   #beginAfter(
     { revision, clusterTime }: Machine,
     { index, term }: Pick<SnapshotMeta, 'index' | 'term'>,
@@ -310,7 +325,7 @@ export class NodeChangeLog implements ChangeLog {
   }
 
   /**
-   * Drops all blocks, and begins a new history. This is the answer when some changes cannot be kept. A reader that
+   * Drops all blocks, and begins a new history. It is called when some changes cannot be kept. A reader that
    * needs them then fails with `COMPACTED`, instead of silently passing over a hole.
    */
   #startOver(from: BlockStart = this.#blocks.open): void {
@@ -335,7 +350,10 @@ export class NodeChangeLog implements ChangeLog {
 
   // ----------------------------------------------------------------------------------------- compaction
 
-  /** None of the application's keys has changed after this revision. The true last change may be earlier. */
+  /**
+   * The revision of the last change to any of the application's keys. If that is not known, as after a restart, this is
+   * a later revision. Either way, no key has changed after it.
+   */
   get lastChange(): number {
     return this.#lastChange
   }
@@ -355,7 +373,10 @@ export class NodeChangeLog implements ChangeLog {
     this.#wake()
   }
 
-  /** Carries out the last step of a compaction: removes the changes from the blocks, and then from the store. */
+  /**
+   * Removes the compacted changes from the blocks, and then from the `ChangeStore`. `Compaction` calls this once the
+   * open readers have had a moment to read past these changes.
+   */
   async #erase(through: number): Promise<void> {
     if (this.#blocks.oldest < through) {
       this.close()
@@ -368,8 +389,8 @@ export class NodeChangeLog implements ChangeLog {
       await this.#store.erase(through)
     } catch (error) {
       if (!ConcordError.is(error) || !['STORAGE_FULL', 'CORRUPTED'].includes(error.code)) throw error
-      // A file can hold both compacted and later changes, and the store has failed to move the later ones elsewhere.
-      // The compacted changes must go in any case, so give up the later ones too.
+      // One file can hold both compacted and later changes. To delete it, the `ChangeStore` first copies the later
+      // ones, and that has failed. The compacted changes must go in any case, so give up the later ones too.
       this.#startOver()
       await this.#store.erase(through)
     }
@@ -381,23 +402,27 @@ export class NodeChangeLog implements ChangeLog {
     return this.#blocks.gap
   }
 
-  /** The gap, if a reader has asked for changes in it. On PostgreSQL, missing changes are fetched only in that case. */
+  /**
+   * Returns the gap if a reader or a search has asked for changes in it, and otherwise undefined. A node on PostgreSQL
+   * checks this regularly, because it fetches missing changes only when someone needs them.
+   */
   get awaitedGap(): ChangeGap | undefined {
     const { gap } = this
     return gap !== undefined && this.#awaitedAfter < gap.through ? gap : undefined
   }
 
   /**
-   * Declares that the missing changes after this revision will be fetched as soon as a reader waits for them. `range`
-   * then counts them as readable, although this node does not have them yet.
+   * Tells the change log that PostgreSQL has the changes after this revision, and that they will be fetched as soon as
+   * a reader waits for them. `range` then counts them as readable, although this node does not have them yet.
    */
   offerMissing(after: number): void {
     this.#offeredAfter = after
   }
 
   /**
-   * Shrinks the gap from its newer end, with a fetched block that contains the last missing change. Only the missing
-   * changes of that block are used. Resolves when readers can read them.
+   * Adds a fetched block, which must contain the newest missing change. If the gap is 101 to 500, a block with the
+   * changes 401 to 520 shrinks it to 101 to 400. Only the missing changes of the block are used. Resolves when readers
+   * can read them.
    */
   async fill(gap: ChangeGap, block: ChangeBlock, bytes: Uint8Array): Promise<void> {
     await this.#blocks.fill(gap, block, bytes)
@@ -434,6 +459,9 @@ export class NodeChangeLog implements ChangeLog {
 
   // -------------------------------------------------------------------------------------------- reading
 
+  // `range`, `left`, `read`, `search` and `lastBatch` are what plugins call. `ChangeLog` in types.ts has the details.
+
+  /** Says which revisions can be read. */
   get range(): ChangeLog['range'] {
     const { oldest, open, gap } = this.#blocks
     const { clusterTime } = open
@@ -448,6 +476,7 @@ export class NodeChangeLog implements ChangeLog {
     }
   }
 
+  /** Returns how far the changes after this revision are from being dropped as too old, from 1 (far) to 0. */
   left(after: number): number {
     return this.#blocks.left(after)
   }
@@ -459,6 +488,10 @@ export class NodeChangeLog implements ChangeLog {
     return new ChangeReader(this, selection)
   }
 
+  /**
+   * Finds the changes of one key in the block that contains the revision `through`. To go further back, the caller
+   * calls again with the result's `after`. Resolves with undefined if the revision is no longer kept.
+   */
   async search({ key, through: wanted, signal }: ChangeSearch): Promise<FoundChanges | undefined> {
     checkRevision('through', wanted)
     const through = Math.min(wanted, this.#revision)
@@ -484,19 +517,21 @@ export class NodeChangeLog implements ChangeLog {
       }
       const { gap } = this
       if (block !== gap?.next) return undefined
-      // The search has reached the gap. Ask for the whole gap at once. Otherwise each further step of the search would
-      // ask for one more block, and would wait until the next tick of the node for its fetch to start.
+      // The search has reached the gap. Mark the whole gap as wanted (see `awaitedGap`), not only its next block. A
+      // fetch starts only at the node's periodic tick, so the search would otherwise wait one tick for every block.
       this.#awaitedAfter = 0
       if (!(await this.#awaitFetch(gap, signal)))
         return { batches: [], after, searchedBytes: 0, isMissing: true }
     }
   }
 
+  /** Finds the revision and the times of the last batch up to the revision `through`, whichever keys it changed. */
   async lastBatch(through: number): Promise<LastBatch> {
     checkRevision('through', through)
     const lastChange = this.#lastChange
-    // `#newestBatch` caches the last batch that this node has applied. Use it only if `through` is at most `#revision`.
-    // While the node replays its Raft log after a restart, the blocks already hold later batches than the cached one.
+    // `#newestBatch` is the answer if no key has changed after `through`, and the node has applied `through`. The
+    // second condition matters while the node replays its Raft log after a restart. The blocks then already hold later
+    // batches than `#newestBatch`.
     const isNewest = through >= lastChange && through <= this.#revision
     const known = this.#newestBatch
     if (isNewest && known !== undefined && known.revision <= through) return known
@@ -554,8 +589,8 @@ export class NodeChangeLog implements ChangeLog {
   }
 
   /**
-   * Returns the block in which a reader at the revision `after` continues. Returns undefined if the reader has to wait,
-   * because there is no later revision yet, or because its next changes lie in the gap.
+   * Returns the block that covers the revisions right after `after`, for a reader. Returns undefined if the reader has
+   * to wait, because there is no later revision yet, or because its next changes lie in the gap.
    *
    * @param isCompacted true if a compaction forbids the reader to get these changes, even if they are not erased yet.
    * @throws `COMPACTED`, `REVISION_UNKNOWN`, `STOPPED`
@@ -576,6 +611,7 @@ export class NodeChangeLog implements ChangeLog {
     return this.#blocks.load(block)
   }
 
+  /** Registers a reader that has begun to read, so that a compaction can wait for it. `closed` undoes this. */
   opened(reader: ChangeReader): void {
     this.#readers.add(reader)
   }
@@ -635,7 +671,7 @@ const compacted = (after: number, oldest: number): ConcordError =>
     { details: { after, oldest } },
   )
 
-/** The limit of `BatchLimit`. Readers that do little with each batch get through this many in a few milliseconds. */
+/** How many batches readers may take in one turn of the event loop. Fast readers need a few milliseconds for them. */
 const BATCHES = 4096
 
 /**

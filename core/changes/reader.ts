@@ -1,26 +1,37 @@
 /**
- * Lets one consumer, such as a watch, read the change log at its own pace. The change log is the history of changes to
- * users' keys. `NodeChangeLog.read` creates a reader, which is an async iterator of batches. A batch is all changes of
- * one revision. The log is stored in blocks, each of which covers a range of revisions.
+ * Lets one consumer, such as a watch, read the changes to the application's keys in order and at its own pace. It first
+ * gets the past changes after a given revision (the number of a write), and then each new change as it happens.
  *
- * A reader does not queue batches. It holds its position, and at most one block, so a slow consumer costs little
- * memory. It gets the next batch in one of two ways:
- * - Shared batches. A block that is in memory is decoded once, and its readers share the result.
- * - Its own decoder. If the block had to be loaded and has left memory again, or its shared batches have been dropped,
- *   the reader decodes the block's bytes itself.
+ * The changes come from the node's change log (change-log.ts), whose method `read` creates a `ChangeReader`. All
+ * changes of one revision form a "batch", and the reader is an async iterator of batches. The log stores batches as
+ * bytes, in "blocks" that each cover a range of revisions. The newest block still grows, and older ones may be only on
+ * disk.
  *
- * A reader with a prefix wants only the batches in which some key starts with that prefix. If a thousand such readers
- * each examined every new batch, writes would become slow. So once such a reader has caught up, it joins the
- * dispatcher, which examines each new batch once for all of them. The dispatcher offers a matching batch directly to a
- * waiting reader, or else notes the revision in the reader's `Notices`. It drops a reader that falls too far behind,
- * and that reader then searches the log itself again.
+ * A reader has no queue of batches, so a slow consumer costs little memory. It keeps its "position", the revision up to
+ * which it has read. Reading alternates between two steps:
  *
- * All readers together may take only a limited number of batches in one turn of the event loop (`batchLimit`), so that
- * they cannot block the node.
+ * 1. `#takeNow` finds the block for the position, and returns the next batch if that is possible without waiting.
+ * 2. If it is not, `#requestWake` arranges for `wake` to be called later, for example when the block has been loaded or
+ *    a new change has arrived. Step 1 is then tried again.
  *
- * A reader ends with `COMPACTED` if its next changes are gone. They may have been dropped as too old, or "compacted",
- * which means deleted by `compactHistory`. It also ends that way where a restore from a backup has replaced keys that
- * it needs.
+ * `next` runs this loop for the consumer. A consumer that wants to avoid a promise for each batch runs the loop itself,
+ * with `take` for step 1 and `whenMore` for step 2.
+ *
+ * The rest of the file keeps large numbers of readers cheap:
+ *
+ * - Shared batches. A block in memory is decoded once, and all its readers use the resulting batches. If the block or
+ *   these batches have been dropped from memory, a reader decodes the bytes with a decoder of its own.
+ * - The dispatcher (dispatcher.ts). A reader with a prefix wants only the batches in which some key starts with that
+ *   prefix. A thousand such readers should not each examine every write. So a reader that has caught up joins the
+ *   dispatcher, which examines each new batch once. It hands a matching batch to a waiting reader (`offer`), or else
+ *   notes the revision in the reader's inbox (`#notices`). If the inbox gets too full, the dispatcher drops the reader,
+ *   which then examines every batch itself until it has caught up again.
+ * - `batchLimit`. All readers together may take only a limited number of batches in one turn of the event loop, so that
+ *   they cannot block the node.
+ *
+ * A reader fails with `COMPACTED` rather than miss a change. That happens if its next changes were dropped as too old,
+ * or were deleted by `db.compactHistory` (a "compaction"). It also happens when the reader reaches the restore of a
+ * backup that has replaced keys which it needs, because the log does not record a restore key by key.
  */
 import { AbortError, ConcordError } from '../errors.ts'
 import type { ChangeBatch, ChangeReading, ChangeSelection } from './types.ts'
@@ -48,17 +59,22 @@ type Log = Pick<
 type Result = IteratorResult<ChangeBatch, undefined>
 
 const DONE: Result = { done: true, value: undefined }
-/** Skipping a batch is cheaper than processing one, so this many skipped batches count as one against `batchLimit`. */
+/**
+ * A reader with a prefix skips the batches that have no matching key. That is cheaper than processing them, so this
+ * many skipped batches count as one against `batchLimit`.
+ */
 const SKIPS_PER_BATCH = 8
 
 export class ChangeReader implements ChangeReading, PrefixReader {
   readonly #log: Log
   readonly #prefix: string
+  /** Given the prefix that a restore has replaced, returns whether the consumer needs any key under that prefix. */
   readonly #needsPrefix: (restored: string) => boolean
   readonly #signal: AbortSignal | undefined
   /**
-   * The revision up to which the log was compacted when this reader, or the reader that it continues, was created. The
-   * reader may not read those changes. For later compactions it gets a short time to catch up (see `#findBlock`).
+   * The revision up to which the log had been compacted when this reader was created. The reader may not read those
+   * changes, even if they have not been erased yet. A later compaction is more lenient (see `#findBlock`). A reader
+   * that takes over from another one (the option `continues`) inherits this value, and so gets the same leniency.
    */
   readonly #compactedBefore: number
   /** The position: the reader has returned or skipped every batch up to this revision. */
@@ -86,7 +102,7 @@ export class ChangeReader implements ChangeReading, PrefixReader {
   #isLoading = false
   /** An error that occurred while the reader waited. The next attempt to take a batch throws it. */
   #failure: { readonly error: unknown } | undefined
-  /** Stands for the latest call of `next` that had to wait, until that call settles. Later calls queue behind it. */
+  /** Set while a call of `next` is waiting, and resolves when the latest such call ends. Later calls wait for it. */
   #pending: Promise<Result> | undefined
   /** The function that `wake` calls, once, when there may be more to read. */
   #waiter: (() => void) | undefined
@@ -105,12 +121,17 @@ export class ChangeReader implements ChangeReading, PrefixReader {
     return this
   }
 
+  /**
+   * The revision up to which the consumer has got all batches that it wants. This can be ahead of `#after`: if the
+   * inbox is empty, nothing that the dispatcher has examined is left for this reader.
+   */
   get position(): number {
     const notices = this.#notices
     if (notices === undefined || notices.nextAfter(this.#after) !== undefined) return this.#after
     return Math.max(this.#after, notices.position)
   }
 
+  /** Registers the reader with the log and the abort signal. This happens at the first read, not in the constructor. */
   #begin(): void {
     this.#hasBegun = true
     this.#log.opened(this)
@@ -134,8 +155,10 @@ export class ChangeReader implements ChangeReading, PrefixReader {
   }
 
   /**
-   * Called by the dispatcher with a matching batch. Wakes the consumer, which may take the batch synchronously. Returns
-   * false if the reader still needs the batch, so that the dispatcher notes its revision.
+   * Called by the dispatcher with a batch that matches the prefix. If a consumer is waiting, this wakes it. A consumer
+   * that uses `whenMore` can then call `take` at once, and gets this batch without a look into the log.
+   *
+   * Returns false if the reader still needs the batch. The dispatcher then notes its revision in the inbox.
    */
   offer(batch: ChangeBatch): boolean {
     // The reader can be ahead of the dispatcher when it joins, and then needs no batch up to its own position.
@@ -264,10 +287,12 @@ export class ChangeReader implements ChangeReading, PrefixReader {
   }
 
   /**
-   * Moves the position to just before the next revision that the dispatcher has noted. If none is noted, moves past
-   * everything that the dispatcher has examined.
+   * Uses the inbox to jump over batches that do not match the prefix. If the position is 100 and the next revision in
+   * the inbox is 250, the position becomes 249. If the inbox is empty, the position moves past everything that the
+   * dispatcher has examined.
    *
-   * Returns whether to read the log now. That is so if there is a match, or if the dispatcher has dropped this reader.
+   * Returns true if the caller should now read the log: either to get the matching batch, or because the dispatcher has
+   * dropped this reader.
    */
   #skipToMatch(notices: Notices): boolean {
     const revision = notices.nextAfter(this.#after)
@@ -283,7 +308,8 @@ export class ChangeReader implements ChangeReading, PrefixReader {
 
   /**
    * Returns the next batch of the log, whichever keys it has, and moves the position to it. Returns undefined if the
-   * reader has to wait. Throws at a restore of keys that the reader needs, and passes other restores.
+   * reader has to wait. The restore of a backup appears in the log as a batch with a `restoredPrefix`. This method
+   * throws if the consumer needs keys under that prefix, and otherwise skips that batch.
    */
   #readLog(): RecordedBatch | undefined {
     for (;;) {
@@ -292,13 +318,14 @@ export class ChangeReader implements ChangeReading, PrefixReader {
       const batch =
         this.#own === undefined ? this.#log.decoded.batchAt(block, this.#place!) : this.#own.next()
       if (batch === undefined || batch.revision > block.revision) {
-        // No batch is left in the block, so move to the block's end. The exception is a reader whose own decoder has
-        // only a part of the bytes, because the block has grown since. That reader stays, and looks at the block again.
+        // No batch is left, so move the position to the end of the block. But the block may have grown since `#own` got
+        // its bytes. In that case keep the position, so that the next round of the loop finds the new batches.
         if (this.#own === undefined || this.#own.length >= block.sizeBytes) this.#after = block.revision
         this.#releaseBytes()
         continue
       }
       if (batch.revision <= this.#after) {
+        // The position is already past this batch. `#own` simply decodes the next one, and `#place` is looked up again.
         if (this.#own === undefined) this.#place = undefined
         continue
       }
@@ -332,8 +359,9 @@ export class ChangeReader implements ChangeReading, PrefixReader {
    * Returns the block that contains the next batch, and makes it the current block. Returns undefined if the reader has
    * caught up, or if the block is still to be fetched from another member.
    *
-   * Throws `COMPACTED` if the changes are gone. A compaction ends an open reader only once `endedThrough` has risen,
-   * which gives the reader a moment to read past the compacted changes.
+   * Throws `COMPACTED` if the changes are gone. If a compaction begins while this reader is open, the reader gets about
+   * a second to read past the compacted changes. After that, the compaction raises `endedThrough`, and a reader that is
+   * still before that revision fails.
    */
   #findBlock(): Block | undefined {
     const held = this.#block
@@ -349,6 +377,7 @@ export class ChangeReader implements ChangeReading, PrefixReader {
     return block
   }
 
+  /** Calls `fn` once, when there may be more to read. If that cannot be arranged, the next read throws the error. */
   #listen(fn: () => void): void {
     this.#waiter = fn
     try {
@@ -362,15 +391,16 @@ export class ChangeReader implements ChangeReading, PrefixReader {
   /** Arranges that `wake` is called when the reader may be able to continue, depending on what it waits for. */
   #requestWake(): void {
     const log = this.#log
-    // The next `take` throws, which ends the reader.
+    // The reader was aborted. Wake the consumer at once, so that its next read throws.
     if (this.#isAborted) return void Promise.resolve().then(this.wake)
     // If the limit is used up, wait for the next turn of the event loop. This check must come before the cases below,
-    // which may wake the reader in a microtask. `take` would fail again and ask for another wake, and the turn would
-    // never end.
+    // which may wake the reader in a microtask. The reader would then hit the limit again and ask for another wake, in
+    // an endless chain of microtasks that blocks the event loop.
     if (!log.batchLimit.isFree) return void log.batchLimit.next().then(this.wake)
-    // The dispatcher has dropped this reader: the next `take` continues in the log.
+    // The dispatcher has dropped this reader. Wake the consumer at once, so that it goes on reading from the log.
     if (this.#notices?.isFollowed === false) return void Promise.resolve().then(this.wake)
     if (this.#notices === undefined || this.#notices.nextAfter(this.#after) !== undefined) {
+      // The next batch has to come from the log. Load its block, or wait until the log has such a block.
       const block = this.#findBlock()
       if (block !== undefined) return void this.#load(block)
       if (this.#prefix === '' || this.#after < log.range.newest) return log.listen(this.wake)
@@ -379,6 +409,7 @@ export class ChangeReader implements ChangeReading, PrefixReader {
     this.#notices ??= log.dispatcher.join(this.#prefix, this)
   }
 
+  /** Gets the bytes of a block, from disk if necessary, and then wakes the consumer. */
   async #load(block: Block): Promise<void> {
     if (this.#isLoading) return
     this.#isLoading = true
@@ -386,7 +417,8 @@ export class ChangeReader implements ChangeReading, PrefixReader {
       const bytes = await this.#log.load(block)
       if (this.#block === block) {
         this.#bytes = bytes
-        // The block has been dropped: the next `find` throws the error for that.
+        // No bytes means that the log has dropped the block. Forget it, so that `#findBlock` asks the log, which
+        // throws.
         if (bytes === undefined) this.#block = undefined
       }
     } catch (error) {

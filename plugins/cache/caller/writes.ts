@@ -1,18 +1,29 @@
 /**
- * Sends a cache's writes from the calling process to the store. A cache may fail to store a value, but it must not go
- * on serving an old one. So if a delete or a plain set fails because the store is unavailable, the removal of the old
- * value goes into a backlog, which repeats it in the background (removals.ts). methods.ts calls this file.
+ * Carries out the writes of a cache (`set`, `delete`, `invalidate` and `clear`) in the application's process. The
+ * cache's items live in Concord's store, which may be on another machine. ../methods.ts checks the arguments, and then
+ * calls `storeValue` for a set, or `removeItems` for the other three.
  *
- * There are two kinds of set:
+ * The rule is that a cache may fail to store a new value, but must not go on serving the old one. Suppose that the
+ * application renames a user and calls `cache.set('user:1', renamed)`. If that value is not stored, the old user has to
+ * be deleted instead:
  *
- *   - A set without a ticket replaces the key's value. If the new value is not stored, the old value must be deleted.
- *   - A set with a ticket, as from `getOrSet`, stores a copy of data that was loaded after a miss. The ticket names the
- *     moment of that miss, so that the store can refuse the value if the key was invalidated since. An empty ticket
- *     means that the read gave no usable answer, and then nothing is sent.
+ * - If the value is too large or has too many tags, this file deletes the key right away.
+ * - If the store is unavailable, the deletion goes into the "backlog" (removals.ts), which retries it in the
+ *   background. A failed `delete`, `invalidate` or `clear` goes there too. Each item of the backlog is a `Removal`.
+ * - If too many sets are already in progress (a "burst"), the set is skipped, and the backlog deletes the key. Sets are
+ *   measured by their "weight": their size in bytes, plus an allowance for the work that they cause.
  *
- * The "weight" of a set is its size in bytes, plus an allowance for the work that it causes. In a "burst", the
- * unfinished sets of one node or client reach a maximum weight, and further sets are skipped. With the option
- * `queuesBursts`, sets wait in a bounded queue instead. Later writes to that cache wait behind them, to keep the order.
+ * A set with a "ticket" is different. `getOrSet` makes such a set after a miss, to store the value that it has loaded,
+ * say from a database. The ticket is a string from the read that missed. With it, the store can refuse the value if the
+ * key was invalidated during the load. Such a set does not mean that the data has changed, so nothing goes into the
+ * backlog if it fails. If the read got no usable answer, the ticket is empty and nothing is sent.
+ *
+ * Two options of a cache matter here. With `queuesBursts`, the sets of a burst wait in a queue (write-queue.ts) instead
+ * of being skipped, and later writes to that cache wait behind them. With `onError`, a write does not reject when the
+ * store is unavailable, but passes the error to that function.
+ *
+ * Most functions take a `CacheCall`, which describes one call of a cache's method. Its `defaults` are the cache's
+ * options. Its `caller` is the state that all caches of one `db` share, such as the queue and the backlog.
  */
 import { limitsOf } from '../../../core/base/private/call-limits.ts'
 import type { Removal } from '../../../core/base/removal-backlog.ts'
@@ -26,8 +37,10 @@ import { storable } from './values.ts'
 
 /**
  * Runs `work`, a write that deletes or replaces items. If the store is unavailable, or the call stops waiting for the
- * answer, the old items may still exist. Then `removal` is added to the backlog. Resolves with undefined if the failure
- * was passed to the cache's `onError` instead of being thrown.
+ * answer, the old items may still exist. Then `removal` is added to the backlog.
+ *
+ * If the cache has `onError`, `attempt` passes an outage to that function and resolves with undefined instead of
+ * throwing. This function then resolves with undefined too.
  */
 async function removing<R>(
   call: CacheCall,
@@ -49,7 +62,13 @@ async function removing<R>(
   return undefined
 }
 
-/** Runs `removing` as soon as the cache's queued writes have started. */
+/**
+ * Carries out a `delete`, `invalidate` or `clear`. If earlier writes to this cache are still in the queue, it waits
+ * until they have been started, so that it does not overtake them.
+ *
+ * @param removal what to put into the backlog if the store is unavailable.
+ * @param work sends the request to the store.
+ */
 export function removeItems<R>(
   call: CacheCall,
   input: Input,
@@ -60,7 +79,10 @@ export function removeItems<R>(
   return call.caller.queue.inOrder(call.name, weightOf(0), () => removing(call, input, () => removal, work))
 }
 
-/** Stores a value, in order with the cache's queued writes. Resolves with whether the value was stored. */
+/**
+ * Carries out a `set`, and resolves with whether the value was stored. With `queuesBursts`, the set waits in the queue
+ * until few enough sets are in progress (`paced`). Otherwise it waits only for queued writes to this cache (`inOrder`).
+ */
 export function storeValue(call: CacheCall, input: Input, given: unknown): Promise<boolean> {
   const { queue } = call.caller
   const value = storable(given)
@@ -72,11 +94,16 @@ export function storeValue(call: CacheCall, input: Input, given: unknown): Promi
 }
 
 /**
- * Whether the store is known not to answer reads or writes. During such an outage a write must not wait for the queue,
- * but must not overtake the queued writes either. So the callers of this function start the whole queue.
+ * Whether recent reads or writes have shown that the store is not answering. A new write should then fail quickly
+ * instead of waiting in the queue, but it must not overtake the queued writes. So `removeItems` and `storeValue` first
+ * start all queued writes at once.
  */
 const isOutageKnown = ({ caller }: CacheCall): boolean => caller.reads.isKnown || caller.writes.isKnown
 
+/**
+ * Carries out a set that no longer has to wait in the queue: sends it, or skips it. If the value is not stored, the
+ * reason is counted in `caller.uncached`, which reports its counts to the node for a metric.
+ */
 async function storeNow(call: CacheCall, input: Input, value: unknown, weight: number): Promise<boolean> {
   const { ctx, caller, name } = call
   const { key, ticket, tags = [] } = input
@@ -86,12 +113,14 @@ async function storeNow(call: CacheCall, input: Input, value: unknown, weight: n
     if (caller.weight >= MAX_PENDING.caller) return skipInBurst(call, input)
     return send(call, input, value, weight, (writeId = caller.id + ++caller.sets))
   }
+  // If the set was sent but got no answer, it may still arrive after the backlog has deleted the key. So use `cancel`,
+  // which deletes the key and also makes the store refuse the set with this `writeId`.
   const removal = (): Removal =>
     writeId === undefined ? { op: 'delete', keys: [key] } : { op: 'cancel', key, writeId }
   let result: SetResult | undefined
   try {
-    // A set with a ticket needs no removal if it fails. Its value is only a copy of the source, which has not been
-    // changed by this call, so the key's earlier value stays valid.
+    // Only a set without a ticket needs the backlog if it fails. A set with a ticket merely caches data that was
+    // loaded, so it does not make the key's earlier value outdated.
     if (ticket === undefined) result = await removing(call, input, removal, work)
     else if (ticket !== '') result = await attempt(call, 'writes', work)
   } catch (error) {
@@ -105,14 +134,15 @@ async function storeNow(call: CacheCall, input: Input, value: unknown, weight: n
 }
 
 /**
- * The result of a set. A boolean is the node's answer to whether it has stored the value. Otherwise the result is the
- * reason why there is no such answer. Only these reasons are counted here, because the node counts its own refusals.
+ * The result of a set. It is true or false if the store has answered whether it stored the value. Otherwise it is the
+ * reason why the value was not stored, such as `'burst'`. `storeNow` counts these reasons for the metric. It does not
+ * count the result false, because the node has counted that refusal itself.
  */
 type SetResult = boolean | UncachedReason
 
 /**
  * Skips a set during a burst. If the set has no ticket, the key's earlier value must still be deleted. That goes
- * through the backlog, which deletes many keys with few calls.
+ * through the backlog, which deletes many keys with few calls. The set then waits until the backlog has done so.
  */
 async function skipInBurst(call: CacheCall, input: Input): Promise<SetResult> {
   const removal: Removal = { op: 'delete', keys: [input.key] }
@@ -124,9 +154,10 @@ async function skipInBurst(call: CacheCall, input: Input): Promise<SetResult> {
 }
 
 /**
- * Sends one set. If the store rejects it for its size or its tags, deletes the key's earlier value instead.
+ * Sends one set to the store, and counts its weight as in progress meanwhile. If the store rejects the set for its size
+ * or its tags, this function deletes the key's earlier value instead.
  *
- * @param writeId the id of this set. A delete with the same id cancels the set, in case the set arrives later.
+ * @param writeId a unique id for this set. If a delete names this id, the store refuses the set should it arrive later.
  */
 async function send(
   call: CacheCall,
@@ -150,9 +181,9 @@ async function send(
     const timeoutMs = input.timeoutMs ?? limitsOf(ctx.store).timeoutMs
     const leftMs = Math.floor(startedMs + timeoutMs - ctx.clock.monotonicMs())
     if (leftMs < 1 || input.ticket !== undefined) throw error
-    // The store was unavailable, and the set may or may not have arrived. Do not repeat it, because the repetition
-    // could be applied after a later invalidation. Delete the key instead: that is always safe, and cancels the lost
-    // set.
+    // The store was unavailable, so the set may or may not have arrived. Do not repeat the set. Someone may invalidate
+    // the key meanwhile, and the repetition would then bring back an outdated value. Instead, use the rest of the
+    // timeout to delete the key and cancel the set. That is safe, because a deletion can only cause a miss.
     await deleteEarlier(call, { ...input, timeoutMs: leftMs }, writeId).catch(() => Promise.reject(error))
     return reason
   } finally {
@@ -168,6 +199,7 @@ async function reportTooLarge({ ctx, name, defaults }: CacheCall, { key }: Input
   }
 }
 
+/** Returns why a set that failed with this error was not stored. Returns undefined for an error that must be thrown. */
 function reasonOf(error: unknown): UncachedReason | undefined {
   if (hasCode(error, 'VALUE_TOO_LARGE', 'BATCH_TOO_LARGE')) return 'too_large'
   if (isRefusalOfTags(error)) return 'too_many_tags'
