@@ -102,12 +102,8 @@ export const CALLS: Readonly<Record<string, RandomCall>> = {
 
 /** The writes that are not generated, by the words of docs/internals/rare-cases.md that exempt them. */
 export const EXCEPTIONS: Readonly<Record<string, readonly string[]>> = {
-  "Renewals of locks, registrations, scheduled runs and the audit log's heartbeat are not ordered": [
-    'locks.renew',
-    'serviceInstances.renew',
-    'schedules.renew',
-    'audit.heartbeat',
-  ],
+  "does not order the renewals of locks, service registrations and scheduled runs, or the audit log's heartbeat":
+    ['locks.renew', 'serviceInstances.renew', 'schedules.renew', 'audit.heartbeat'],
   'operations with a default timeout of their own': ['limits.resetPrefix'],
   '`schedule` and other methods that read before they call an operation': [
     'schedule',
