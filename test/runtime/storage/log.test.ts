@@ -494,6 +494,41 @@ describe('relaxed fsync: a log at rest', () => {
     assert.equal((await afterPowerLoss(killed)).storage.dirtyRelaxed, false)
   })
 
+  /** Cuts off each write to the log after `bytes`, as a full disk does at the end of a block. */
+  function cutWrites(disk: CrashDisk, bytes: number): void {
+    disk.faults.write = (path) => (path.startsWith(`${DIR}/log/`) ? bytes : undefined)
+  }
+
+  test('overwrites an idle mark that a full disk has cut off', async () => {
+    for (let bytes = 0; bytes < 96; bytes += 8) {
+      for (const next of ['batch', 'closing mark']) {
+        const { disk, clock, storage } = await rested()
+        await append(storage, 2, 'b')
+        cutWrites(disk, bytes)
+        await clock.advance(60)
+        await clock.advance(REST_MS)
+        const torn = await afterPowerLoss(disk, 1)
+        assert.deepEqual([indexes(torn.log.entries), torn.storage.dirtyRelaxed], [[1, 2], true])
+
+        disk.faults = {}
+        if (next === 'batch') await storage.log.append({ entries: [], hardState: voteFor(2), mustSync: true })
+        await storage.close(true)
+        const { log } = await afterPowerLoss(disk, 1)
+        assert.deepEqual([indexes(log.entries), log.cleanStop], [[1, 2], true])
+      }
+    }
+  })
+
+  test('closes without a closing mark on a full disk, and loses nothing', async () => {
+    const { disk, storage } = await rested()
+    await append(storage, 2, 'b')
+    await append(storage, 3, 'c')
+    cutWrites(disk, 40)
+    await storage.close(true)
+    const { log } = await afterPowerLoss(disk, 1)
+    assert.deepEqual([indexes(log.entries), log.cleanStop], [[1, 2, 3], false])
+  })
+
   test('is damaged when it was closed, but ends at its last mark of rest', async () => {
     const { disk, storage } = await rested()
     const file = await disk.open(SEGMENT(1), 'update')

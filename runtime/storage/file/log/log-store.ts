@@ -17,7 +17,7 @@
  * A disk error is final, because the contents of the disk are unknown after a failed fsync (H34 in
  * docs/internals/hazards.md). The exception is a full disk while a sparse segment is created, or a batch is written to
  * one. The log then tries again with a file whose space is allocated. If `Space` has none, that call rejects with
- * `STORAGE_FULL`, and the log does not fail.
+ * `STORAGE_FULL`, and the log does not fail. A mark for which the disk has no space is left out.
  */
 import { assert } from '../../../../core/base/assert.ts'
 import { Writer } from '../../../../core/codec/bytes.ts'
@@ -117,8 +117,8 @@ export class FileLog implements LogStore {
   /** The `append` or `reset` in progress. Only one may run at a time. */
   #busy: Promise<void> | undefined
   /**
-   * A write has failed, and may have left part of its data after the end of the current segment. While this is true, no
-   * mark is written. A roll clears it.
+   * A write has failed, and may have left more data after the end of the current segment than a mark would cover. While
+   * this is true, no mark is written. A roll clears it.
    */
   #writeFailed = false
   #hasClosingMark = false
@@ -331,17 +331,36 @@ export class FileLog implements LogStore {
     this.#writer.truncate(0)
     const chain = writeIdleMark(this.#writer, frameOf(current), this.#options.runId)
     if (!this.#fits(current)) return
-    const marked = (): void => {
-      this.#atRest = true
+    const marked = (isWritten: boolean): void => {
+      if (isWritten) this.#atRest = true
       this.#options.space.wrote(this.#writer.length, current.sparse)
     }
     const failed = (error: unknown): void => {
       this.#writeFailed = true
       this.#fail(error, 'append to')
     }
-    this.#markingIdle = this.#write(current, chain, true)
+    this.#markingIdle = this.#writeMark(current, chain)
       .then(marked, failed)
       .finally(() => (this.#markingIdle = undefined))
+  }
+
+  /**
+   * Appends the mark in `#writer`, and makes the segment durable. Resolves with false if the disk has no space for the
+   * mark. The log is then complete, but cannot prove that after a power failure.
+   *
+   * A full disk may cut the mark off at the end of a block. Recovery treats that part like a torn batch, and later
+   * writes overwrite it. A closing mark covers all of it, although an idle mark can be 8 bytes longer: marks begin and
+   * end at multiples of 8 bytes, so the part lacks at least 8 bytes.
+   */
+  async #writeMark(current: OpenSegment, chain: number): Promise<boolean> {
+    try {
+      await this.#write(current, chain, true)
+      return true
+    } catch (error) {
+      if (!isDiskFull(error)) throw error
+      await syncSegment(current)
+      return false
+    }
   }
 
   get #syncsEach(): boolean {
@@ -511,7 +530,7 @@ export class FileLog implements LogStore {
 
   /**
    * Ends all waits for space, lets a write in progress finish, and closes the segment. If `clean` is true and no write
-   * has failed, the segment gets the closing mark before it is closed.
+   * has failed, the segment gets the closing mark before it is closed, provided that the disk has space for it.
    */
   async close(clean: boolean): Promise<void> {
     await this.#options.space.close()
@@ -528,8 +547,7 @@ export class FileLog implements LogStore {
       await this.#settleSync()
       this.#writer.truncate(0)
       const chain = writeClose(this.#writer, frameOf(current), this.#options.runId)
-      await this.#write(current, chain, true)
-      this.#hasClosingMark = true
+      this.#hasClosingMark = await this.#writeMark(current, chain)
       await current.file.close()
     })
   }

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import type { Writer } from '../../../../core/codec/bytes.ts'
 import type { HardState, Index } from '../../../../core/raft/types.ts'
 import { type Disk, type DiskFile, isDiskFull, syncFile, writeAll } from '../disk.ts'
-import { inFile } from '../errors.ts'
+import { inFile, storageFailed } from '../errors.ts'
 import { segmentName } from '../layout.ts'
 import { type Frame, writeBatch, writeSeal } from './record.ts'
 import type { ReadLog } from './recovery.ts'
@@ -43,9 +43,15 @@ export const frameOf = ({ header, end, durable, chain }: OpenSegment): Frame => 
 /** Bytes left in the segment, without the space reserved for a mark. */
 export const roomIn = ({ header, end }: OpenSegment): number => header.capacity - end - MARK_ROOM_BYTES
 
+/**
+ * Makes all that was written to the segment durable. Any failure becomes `STORAGE_FAILED`, even a full disk, so that no
+ * caller tries again. A second fsync could succeed without writing the data (H34 in docs/internals/hazards.md).
+ */
 export async function syncSegment(segment: OpenSegment): Promise<void> {
   const { end } = segment
-  await syncFile(segment.file)
+  await syncFile(segment.file).catch((error: unknown) => {
+    throw storageFailed('fsync', segment.path, error)
+  })
   segment.durable = Math.max(segment.durable, end)
 }
 
