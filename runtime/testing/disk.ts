@@ -11,7 +11,7 @@
  * A simulated crash has two steps:
  *
  * 1. Stop the disk, either at once with `crash()`, or at a chosen operation by setting `crashAt`. Operations that begin
- *    afterwards never complete.
+ *    afterwards never complete. `crash()` also interrupts the pending operations, while `crashAt` lets them complete.
  * 2. Get a new disk for the restart. `processCrash` returns one with the live state intact. `powerLoss` returns one
  *    with the durable state, plus a random subset of the sectors and directory entries that were not synced.
  */
@@ -64,8 +64,9 @@ export class CrashDisk implements Disk {
   /** How many operations have begun. */
   operations = 0
   /**
-   * The number of the operation that a crash interrupts. With 3, the first two operations complete normally, and the
-   * third is interrupted.
+   * The number of the operation that a crash interrupts, counted from the creation of this disk. With 3, the first two
+   * operations complete normally, even if they are still pending when the third begins. The third gets no result, but
+   * may take effect: `#write` and `#run` say when. `crash()` sets this to the number of operations that have begun.
    */
   crashAt = Infinity
   readonly crashed: Promise<void>
@@ -112,8 +113,9 @@ export class CrashDisk implements Disk {
   }
 
   /**
-   * Schedules an operation, and resolves with its result. On a disk that has crashed, the promise never settles. The
-   * operation that `crashAt` interrupts takes effect if its number is even, so that tests cover both outcomes.
+   * Schedules an operation other than a write, and resolves with its result. On a disk that has crashed, the promise
+   * never settles. The operation that `crashAt` interrupts takes effect if its number is even, so that tests cover both
+   * outcomes. It does so at once, ahead of any pending operations. If it throws, the promise rejects.
    */
   #run<T>(work: Work, path: string, operation: () => T): Promise<T> {
     return new Promise((resolve, reject) => {
@@ -221,6 +223,10 @@ export class CrashDisk implements Disk {
     }
   }
 
+  /**
+   * Schedules a write. If `crashAt` interrupts the write, all of its bytes reach the live state at once, whatever its
+   * number is. They are not synced, even with `durable`, and neither `faults` nor a full disk limits them.
+   */
   #write(
     path: string,
     inode: Inode,
