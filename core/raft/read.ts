@@ -33,7 +33,7 @@ import { updateQuiet } from './quiet.ts'
 import { quorumValue } from './quorum.ts'
 import type { RaftState } from './raft.ts'
 import { isEstablished, leaderOf, countLapse, type Leader } from './role.ts'
-import type { EntryId, Index, NodeId, Time } from './types.ts'
+import type { Entry, EntryId, Index, NodeId, Time } from './types.ts'
 
 /** While this many rounds are unconfirmed, reads start no further round. They can still join the next heartbeat. */
 const ROUNDS_MAX = 64
@@ -90,15 +90,31 @@ function sendHeartbeat(raft: RaftState, leader: Leader, peer: Peer): void {
   if (progress.kind === 'replicate' && progress.mark === null && progress.nextIndex - 1 > peer.matchIndex) {
     progress.mark = { round: leader.round, sentIndex: progress.nextIndex - 1 }
   }
-  peer.sentCommitIndex = Math.max(peer.sentCommitIndex, Math.min(raft.commitIndex, peer.matchIndex))
+  sendAppend(raft, leader, peer, prev, [], leader.round)
+}
+
+/**
+ * Sends an AppendEntries, and records how far it lets the follower commit. `round` is the number of a heartbeat's round,
+ * and 0 in every other message.
+ */
+export function sendAppend(
+  raft: RaftState,
+  leader: Leader,
+  peer: Peer,
+  prev: EntryId,
+  entries: readonly Entry[],
+  round = 0,
+): void {
+  const through = entries.at(-1)?.index ?? peer.matchIndex
+  peer.sentCommitIndex = Math.max(peer.sentCommitIndex, Math.min(raft.commitIndex, through))
   send(raft, peer.id, {
     type: 'appendEntries',
     term: raft.term,
     prevIndex: prev.index,
     prevTerm: prev.term,
-    entries: [],
+    entries,
     commitIndex: raft.commitIndex,
-    round: leader.round,
+    round,
     clusterTime: clusterTimeNow(raft, raft.time),
     termStarts: leader.termStarts,
   })

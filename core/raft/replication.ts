@@ -32,12 +32,11 @@ import {
 } from './log.ts'
 import { memberIds } from './membership.ts'
 import { ROOM_MAX_BYTES, type AppendEntriesResult } from './message.ts'
-import { send } from './outbox.ts'
 import { accepted, acknowledge, becomeProbe, becomeSnapshot, createPeer, refused } from './progress.ts'
 import type { Peer, Probe, Replicate } from './progress.ts'
 import { quorumValue } from './quorum.ts'
 import type { RaftState } from './raft.ts'
-import { answerRound, entryBefore, provenEntry } from './read.ts'
+import { answerRound, entryBefore, provenEntry, sendAppend } from './read.ts'
 import type { Leader } from './role.ts'
 import type { Entry, EntryId, EntryKind, Index, Membership, NodeId } from './types.ts'
 
@@ -158,28 +157,6 @@ function sendEntries(
   const throughIndex = from + entries.length - 1
   if (progress.kind === 'probe') progress.sent = { throughIndex, round: leader.round }
   else progress.nextIndex = throughIndex + 1
-}
-
-function sendAppend(
-  raft: RaftState,
-  leader: Leader,
-  peer: Peer,
-  prev: EntryId,
-  entries: readonly Entry[],
-): void {
-  const through = entries.at(-1)?.index ?? peer.matchIndex
-  peer.sentCommitIndex = Math.max(peer.sentCommitIndex, Math.min(raft.commitIndex, through))
-  send(raft, peer.id, {
-    type: 'appendEntries',
-    term: raft.term,
-    prevIndex: prev.index,
-    prevTerm: prev.term,
-    entries,
-    commitIndex: raft.commitIndex,
-    round: 0,
-    clusterTime: clusterTimeNow(raft, raft.time),
-    termStarts: leader.termStarts,
-  })
 }
 
 /**
