@@ -6,7 +6,6 @@ import type { RaftState } from './raft.ts'
 import type { Leadership } from './ready.ts'
 import type { Removal } from './removal.ts'
 import { isEstablished, leaderOf } from './role.ts'
-import { uncommittedBytes } from './step.ts'
 import type { Index, Membership, NodeId, Term, EntryId } from './types.ts'
 
 export interface PeerStatus {
@@ -33,9 +32,8 @@ export interface Status extends Leadership {
   readonly durableIndex: Index
   readonly lastIndex: Index
   readonly lastTerm: Term
-  /** Bytes of entries in memory, and of the uncommitted ones among them. */
+  /** Bytes of entries in memory. */
   readonly logBytes: number
-  readonly uncommittedBytes: number
   readonly membership: Membership
   /** Index of the entry (or snapshot) that the membership came from. */
   readonly membershipIndex: Index
@@ -74,7 +72,6 @@ export function status(raft: RaftState): Status {
     lastIndex: last.index,
     lastTerm: last.term,
     logBytes: memoryBytes(log),
-    uncommittedBytes: uncommittedBytes(raft),
     membership,
     membershipIndex: index,
     stallCount: raft.stallCount,
