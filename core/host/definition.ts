@@ -13,10 +13,9 @@
  *   them.
  * - `commands`: subcommands that the plugin adds to the `concord` command line. A subcommand is also called a verb.
  */
-import type { RecordKind } from '../hooks/builtin-records.ts'
 import { APPLY_VERSION, checkSettings } from '../machine/settings.ts'
 import type { Context } from './context-types.ts'
-import type { ClientMethods, JsonSchema, Plugin } from './contract.ts'
+import type { JsonSchema, Plugin, PluginDefinition } from './contract.ts'
 import type { NeededPackage } from './needed-package.ts'
 import type { CheckResult, ChecksCall } from './verbs/plugin-checks.ts'
 import type { CommandOption, PluginCommand } from './verbs/plugin-command.ts'
@@ -26,26 +25,21 @@ import { type Operation, operation } from './operations/operation.ts'
 import { checkMethods, checkOperations } from './operations/operation-definition.ts'
 import { PERMISSIONS } from './routes/routes.ts'
 
-/** A validated definition as Concord uses it internally: `PluginDefinition` without its type parameters. */
-export interface AnyDefinition {
-  readonly name: string
-  readonly version: string
-  readonly apiVersion: 1
+type UntypedDefinition = PluginDefinition<string, object, object, unknown, unknown, unknown>
+
+/** The fields of `PluginDefinition` whose types are inferred from a plugin's options, service or commands. */
+type InferredField = 'options' | 'packages' | 'slice' | 'setup' | 'operations' | 'commands' | 'checks'
+
+/**
+ * A validated definition as Concord uses it internally: `PluginDefinition` without its type parameters. Its `requires`
+ * also includes the names in `enables`, because `checkDefinition` adds them.
+ */
+export interface AnyDefinition extends Omit<UntypedDefinition, InferredField> {
   readonly options?: { readonly json: JsonSchema } | undefined
   readonly packages?: ((options: object) => readonly NeededPackage[]) | undefined
-  readonly requires?: readonly string[] | undefined
-  /** Plugins to turn on with this one. `checkDefinition` also adds these names to `requires`. */
-  readonly enables?: readonly string[] | undefined
-  readonly after?: readonly string[] | undefined
-  readonly everyMember?: boolean | undefined
-  readonly managesMembers?: boolean | undefined
-  readonly isTransient?: boolean | undefined
-  readonly records?: readonly RecordKind[] | undefined
   readonly slice?: Slice<unknown, unknown> | undefined
   readonly setup: (ctx: Context<unknown, unknown>, options: object) => unknown
-  readonly callOptions?: readonly string[] | undefined
   readonly operations?: Readonly<Record<string, Operation>> | undefined
-  readonly methods?: ClientMethods | undefined
   readonly commands?: readonly PluginCommand[] | undefined
   readonly checks?: ((call: ChecksCall) => Promise<readonly CheckResult[]>) | undefined
 }

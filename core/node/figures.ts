@@ -4,7 +4,7 @@
  */
 import { isPluginSpace, memoryOf } from '../machine/index.ts'
 import type { PeerStats } from '../ports.ts'
-import type { NodeId } from '../raft/index.ts'
+import type { NodeId, PeerStatus } from '../raft/index.ts'
 import type { NodeState } from './node-state.ts'
 import type { LogFigures, LogStatus } from './replicated-log.ts'
 
@@ -152,12 +152,7 @@ interface ReplicationFacts {
   readonly logBytes: number
   readonly leaseLapseCount: number
   /** The followers; empty on a node that does not lead. */
-  readonly peers: readonly {
-    readonly id: NodeId
-    readonly matchIndex: number
-    readonly heardAtMs: number
-    readonly caughtUp: boolean
-  }[]
+  readonly peers: readonly Pick<PeerStatus, 'id' | 'matchIndex' | 'heardAtMs' | 'caughtUp'>[]
 }
 
 export function figuresOf(node: NodeState, facts: ReplicationFacts): LogFigures {

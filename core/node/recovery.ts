@@ -16,8 +16,9 @@ import { TimeSlice } from '../base/time.ts'
 import type { NodeChangeLog } from '../changes/change-log.ts'
 import { ConcordError } from '../errors.ts'
 import { checkSupported, createMachine, snapshotLoader, type Machine, type Slice } from '../machine/index.ts'
-import type { Clock, LogStore, RecoveredLog, SnapshotReader, SnapshotStore } from '../ports.ts'
+import type { Clock, RecoveredLog, SnapshotReader } from '../ports.ts'
 import type { Entry, SnapshotMeta } from '../raft/index.ts'
+import type { NodePorts } from './node-state.ts'
 import { unusableStateError } from './state-errors.ts'
 
 /** Maximum time before yielding to the event loop. */
@@ -25,12 +26,7 @@ const TIME_SLICE_MS = 5
 /** Bytes loaded between two checks of the clock: about a millisecond for small records. */
 const PIECE_BYTES = 64 * 1024
 
-export interface RecoveryPorts {
-  readonly clock: Clock
-  readonly log: LogStore
-  readonly snapshots: SnapshotStore
-  /** See `NodePorts.dataDir`. */
-  readonly dataDir?: string | undefined
+export interface RecoveryPorts extends Pick<NodePorts, 'clock' | 'log' | 'snapshots' | 'dataDir'> {
   /** The change log, which is the history of changes that watches read. Absent when no plugin reads it. */
   readonly changeLog?: Pick<NodeChangeLog, 'recover'> | undefined
 }

@@ -6,8 +6,9 @@
 import { MalformedError } from '../codec/bytes.ts'
 import { ConcordError } from '../errors.ts'
 import { snapshotLoader, type Machine, type Slice } from '../machine/index.ts'
-import type { Clock, SnapshotReader, SnapshotStore, SnapshotWriter } from '../ports.ts'
+import type { SnapshotReader, SnapshotWriter } from '../ports.ts'
 import type { SnapshotMeta, SnapshotRead, SnapshotWrite } from '../raft/index.ts'
+import type { NodePorts } from '../node/node-state.ts'
 import type { Installed } from '../node/snapshots.ts'
 import { unusableStateError } from '../node/state-errors.ts'
 import type { RaftNode } from './node.ts'
@@ -19,12 +20,7 @@ const REFUSED_MS = 1000
 
 type InstallingNode = Pick<RaftNode, 'input' | 'fail'>
 
-export interface InstallPorts {
-  readonly clock: Clock
-  readonly snapshots: SnapshotStore
-  /** See `NodePorts.dataDir`. */
-  readonly dataDir?: string | undefined
-}
+type InstallPorts = Pick<NodePorts, 'clock' | 'snapshots' | 'dataDir'>
 
 interface Incoming {
   readonly meta: SnapshotMeta

@@ -84,16 +84,13 @@ export function measureLag(node: { readonly raft: Raft; readonly lag: Lag; reado
   node.lag.measure(storedIndex, dueIndex, isWriting ? 'its disk' : 'writes from its leader')
 }
 
-export interface NodeFacts {
+export interface NodeFacts extends Pick<
+  LogStatus,
+  'readiness' | 'ready' | 'waitsFor' | 'stalls' | 'sliceFailures' | 'memory'
+> {
   readonly isStopped: boolean
-  readonly readiness: LogStatus['readiness']
-  readonly ready: boolean
   /** Applied index of the machine: a restore takes some time after the log has returned it. */
   readonly appliedIndex: number
-  readonly stalls: LogStatus['stalls']
-  readonly sliceFailures: LogStatus['sliceFailures']
-  readonly waitsFor: LogStatus['waitsFor']
-  readonly memory: LogStatus['memory']
 }
 
 export function logStatus(

@@ -92,11 +92,9 @@ export {
 } from './next-membership.ts'
 export type { CurrentMembership, Exchange } from './next-membership.ts'
 export { quorumValue } from './quorum.ts'
-export type { Room } from './raft.ts'
 export type { Removal } from './removal.ts'
 export type { TransferEnd } from './transfer.ts'
-export type { MembershipProposal } from './membership-change.ts'
-export type { Status } from './status.ts'
+export type { PeerStatus, Status } from './status.ts'
 export type { CheckedState } from './invariants.ts'
 
 const inside = (raft: Raft) => raft as unknown as RaftState

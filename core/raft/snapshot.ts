@@ -20,6 +20,7 @@ import { assert } from '../base/assert.ts'
 import { clusterTimeNow } from './clock.ts'
 import { checkCommitted } from './committed-conflict.ts'
 import { followLeader, sendOwedResult } from './follower.ts'
+import type { Input } from './input.ts'
 import {
   adoptSnapshot,
   adoptTermStarts,
@@ -145,13 +146,7 @@ export function readChunks(raft: RaftState, leader: Leader): void {
   }
 }
 
-export interface ChunkRead {
-  readonly to: NodeId
-  readonly index: Index
-  readonly offset: number
-  readonly data: Uint8Array
-  readonly done: boolean
-}
+type ChunkRead = Extract<Input, { readonly type: 'snapshotChunkRead' }>
 
 export function onChunkRead(raft: RaftState, chunk: ChunkRead): void {
   const progress = transferTo(raft, chunk.to, chunk.index)

@@ -95,27 +95,23 @@ export interface StoreOperation {
     | undefined
 }
 
+/** The functions of a `StoreOperation`, with the types of the call's two parameters. */
+interface TypedFunctions<First, Second> {
+  keys?(first: First): Key | readonly Key[] | undefined
+  target?(first: First): string | undefined
+  reportedAs?(first: First): Called
+  check?(options: Call['options'], first: First, second: Second): void
+  run(backend: Backend, call: Call, first: First, second: Second): unknown
+  describe?(first: First, options: Call['options'], consistency: Consistency, record: CallRecord): object
+}
+
+/** The fields that `storeOperation` computes from the others. */
+type DerivedField = 'arity' | 'acceptsConsistency' | 'acceptsTtl'
+
 /** Checks the types of a declaration's parameters, and erases them. */
 export const storeOperation = <First = undefined, Second = undefined>(
-  declared: Omit<
-    StoreOperation,
-    | 'arity'
-    | 'acceptsConsistency'
-    | 'acceptsTtl'
-    | 'check'
-    | 'run'
-    | 'describe'
-    | 'keys'
-    | 'target'
-    | 'reportedAs'
-  > & {
-    keys?(first: First): Key | readonly Key[] | undefined
-    target?(first: First): string | undefined
-    reportedAs?(first: First): Called
-    check?(options: Call['options'], first: First, second: Second): void
-    run(backend: Backend, call: Call, first: First, second: Second): unknown
-    describe?(first: First, options: Call['options'], consistency: Consistency, record: CallRecord): object
-  },
+  declared: Omit<StoreOperation, DerivedField | keyof TypedFunctions<First, Second>> &
+    TypedFunctions<First, Second>,
 ): StoreOperation => ({
   ...declared,
   arity: Object.keys(declared.params).length,

@@ -87,15 +87,12 @@ export interface BatchDone {
   readonly failed?: FailedOp | undefined
 }
 
-export interface TxnDone {
+/** The `results` are those of the branch that ran. */
+export interface TxnDone extends BatchDone {
   /** All compares held, and the operations of `success` ran. */
   readonly succeeded: boolean
-  readonly revision: number
-  /** One per operation of the branch that ran, in order; empty when `failed`. */
-  readonly results: readonly OpResult[]
   /** The first compare that did not hold, and the current record of its key. */
   readonly conflict?: { readonly index: number; readonly current: RecordView | undefined } | undefined
-  readonly failed?: FailedOp | undefined
 }
 
 export interface ExpireDone {

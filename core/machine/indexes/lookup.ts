@@ -1,6 +1,7 @@
 /** Translates conditions on fields of values to ranges of an index. */
 import { compareKeys } from '../../codec/index.ts'
 import type { EntryRange, IndexDefinition } from './field-index.ts'
+import type { KeyBounds } from '../keyspace/last-keys.ts'
 import { type TextRange, beginningWith, intersection } from '../keyspace/order.ts'
 import { between, indexKeyOf, mayBeTruncated } from './index-keys.ts'
 
@@ -28,11 +29,8 @@ export interface MemberRange {
 }
 
 /** The bounds of the requested keys; `to` is included. */
-export interface KeyStart {
-  readonly prefix?: string | undefined
-  readonly from?: string | undefined
+export interface KeyStart extends KeyBounds {
   readonly after?: string | undefined
-  readonly to?: string | undefined
 }
 
 /** Ranges of the index's entries, in order, none inside another. */
