@@ -6,7 +6,8 @@ import { pino } from 'pino'
 
 import { type SliceChange, type SliceSpace, definePlugin } from '../../../core/plugin.ts'
 import { type Concord, type Config, open } from '../../../runtime/index.ts'
-import { atEnd, temporary } from '../../support/node.ts'
+import { stopSystemClock } from '../../support/clock.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
 
 /** Counts the users' keys, and notes who has had it counted. */
 const counterOf = (version: number) =>
@@ -188,4 +189,29 @@ suite('a restore', () => {
     assert.deepEqual(await other.get('users/3'), { mail: 'other' })
     assert.equal(await other.get('users/1'), undefined)
   })
+})
+
+test('a node starts from a snapshot that follows the restore of a prefix in which another key has expired', async (t) => {
+  const clock = stopSystemClock(t)
+  const dir = await temporary(t)
+  const config = {
+    use: [counter],
+    plugins: { backup: { dir: `${dir}/backups` }, query: true, counter: true },
+  }
+  const db = await fileNode(t, dir, config)
+  await db.plugin(counter).count()
+  await db.indexes.create({ name: 'by-mail', prefix: 'users/', path: 'mail', unique: true })
+  await db.put('users/members/ada', { mail: 'ada@example.org' })
+  const { name } = await db.backup.create()
+  await db.delete('users/members/ada')
+  await db.put('users/guests/ada', { mail: 'ada@example.org' }, { ttl: 1 })
+  // No timer runs, so the guest is still stored when the restore needs her address.
+  clock.nowMs += 1500
+  await db.backup.restore({ name, prefix: 'users/members/' })
+  await db.cluster.snapshot()
+  await db.close()
+
+  const restarted = await fileNode(t, dir, config)
+  assert.deepEqual(await restarted.get('users/members/ada'), { mail: 'ada@example.org' })
+  assert.equal(await restarted.plugin(counter).count(), 1)
 })
