@@ -5,6 +5,7 @@
  */
 import type { Store, StoreDefaults } from '../../core/api/store.ts'
 import type { CallOptions, Entries, EntriesOptions } from '../../core/api/types.ts'
+import { type LimitsRequest, REPORT_LIMITS } from '../../core/base/private/call-limits.ts'
 import { copyOptions } from '../../core/codec/copy-argument.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
 import { type Call, type CallRules, OPTIONS, checkCall } from '../../core/store/call-options.ts'
@@ -41,11 +42,11 @@ class Startup {
   /** Of the first connection. */
   hello: NodeHello | undefined
   isClosing = false
-  readonly #parts: LazyParts
+  readonly parts: LazyParts
   #assembled: ReturnType<LazyParts['assemble']> | undefined
 
   constructor(parts: LazyParts) {
-    this.#parts = parts
+    this.parts = parts
     this.client = parts.client
     this.operations = knownOperations(parts.plugins)
     for (const [name, method] of this.operations) addPluginMethod(name, method)
@@ -58,7 +59,7 @@ class Startup {
   }
 
   root(hello: NodeHello): RemoteStore {
-    return (this.#assembled ??= this.#parts.assemble(hello)).store
+    return (this.#assembled ??= this.parts.assemble(hello)).store
   }
 
   /** Checks the values of the store's own options. Any other name may belong to a plugin of the node. */
@@ -66,7 +67,7 @@ class Startup {
     const others = Object.keys(Object(options) as object).filter((name) => !own.has(name))
     const rules: CallRules = {
       nowMs: () => this.client.nowMs(),
-      timeoutMs: this.#parts.timeoutMs,
+      timeoutMs: this.parts.timeoutMs,
       consistency: 'leader',
       pluginOptions: new Map(others.map((name) => [name, ''])),
     }
@@ -138,8 +139,15 @@ class LazyClientStore extends StoreMethods {
   }
 
   override readonly with = (given: StoreDefaults): Store => {
-    const direct = this.#mustWait ? undefined : this.#direct
+    // `limitsOf` asks for this store's timeout and signal. It makes no call, so it cannot overtake an early method.
+    const report = (given as LimitsRequest | undefined)?.[REPORT_LIMITS]
+    const direct = this.#mustWait && report === undefined ? undefined : this.#direct
     if (direct !== undefined) return direct.with(given)
+    // The node's default timeout is not known yet, so report how long a call waits for the first connection.
+    report?.({
+      timeoutMs: this.#defaults.timeoutMs ?? this.#startup.parts.timeoutMs,
+      signal: this.#defaults.signal,
+    })
     const changed = copyOptions(given)
     // `withoutGuards` passes no option, but a mark for the store that takes the calls.
     const checked = (changed?.guard as unknown) === NO_GUARD ? {} : changed

@@ -135,8 +135,7 @@ export function awaitRound(
     const text = `cache.${method}: earlier values were not removed within ${timeoutMs} ms`
     throw new ConcordError('TIMEOUT', text, { outcome: 'unknown' })
   }
-  // A lazy client that has never had a node knows no deadline. The round has its own.
-  return withDeadline(ctx.clock, timeoutMs || 2 ** 31 - 1, round, late, { signal, keepAlive: true }).catch(
+  return withDeadline(ctx.clock, timeoutMs, round, late, { signal, keepAlive: true }).catch(
     (error: unknown) => {
       throw error instanceof AbortError ? new AbortError(error.cause, 'unknown') : error
     },

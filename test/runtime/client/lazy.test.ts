@@ -170,6 +170,28 @@ test('a waiting call ends at its deadline, by its signal, or when the client clo
   assert.equal(clock.pending, 0)
 })
 
+test('a burst of messages waits for the first connection, until its deadline or its signal', async (t) => {
+  const clock = stopSystemClock(t)
+  const { dir, db } = await early(t)
+  const abort = new AbortController()
+  // This call loads the code of `publish`, so that the following calls start before the clock moves.
+  await fails(db.publish('', 'no channel'), 'INVALID_ARGUMENT')
+  // These fill the publisher's window, so the publisher itself enforces the limits of the later messages.
+  const large = Array.from({ length: 5 }, () => db.publish('news', 'x'.repeat(500_000)))
+  const plain = db.publish('news', 'plain')
+  const short = outcome(db.with({ timeoutMs: 1000 }).publish('news', 'short'))
+  const aborted = outcome(db.with({ signal: abort.signal }).publish('news', 'aborted'))
+  const published = outcome(Promise.all([...large, plain]))
+  await clock.advance(500)
+  assert.deepEqual([published, short, aborted], [{}, {}, {}])
+  abort.abort()
+  await clock.advance(500)
+  assert.deepEqual([short.error?.code, aborted.error?.name], ['TIMEOUT', 'AbortError'])
+  await fileNode(t, dir, { plugins: { 'event-stream': true } })
+  await clock.advanceUntil('the messages are answered', () => Object.keys(published).length > 0, 10)
+  assert.equal(published.error, undefined)
+})
+
 test('the client dials without calls, and a call has only the time that is left', async (t) => {
   const clock = stopSystemClock(t)
   const hello = Promise.withResolvers<void>()
