@@ -329,7 +329,11 @@ export interface PluginDefinition<
    * them to `connect` in `use`.
    */
   readonly methods?: ClientMethods | undefined
-  /** Adds subcommands to the `concord` command line. The name of each one begins with the plugin's name. */
+  /**
+   * Adds subcommands to the `concord` command line. Each name must consist of the plugin's name and at least one
+   * more word, as in `acme tickets`. Otherwise the plugin is refused with `PLUGIN_INVALID` when it is loaded.
+   * Only the built-in plugins may use other names.
+   */
   readonly commands?: readonly PluginCommand<NoInfer<Awaited<S>>>[] | undefined
   /**
    * Adds checks to `concord doctor`. They must leave nothing changed. If a node is running, they run on that

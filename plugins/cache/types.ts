@@ -220,7 +220,10 @@ export interface CacheOperations {
   ): Promise<{ stored: boolean; isTooLarge?: true }>
   /** One attempt of `Cache.delete`. Also cancels a delayed `set` with the same `writeId`. */
   delete(input: CacheInput<'key', 'writeId'>): Promise<{ deleted: boolean }>
-  /** Deletes at most 1,024 keys whose sets were not sent. Loads of this cache that are in progress will not be stored. */
+  /**
+   * Deletes at most 1,024 keys whose sets were not sent. Loads of this cache that are in progress will not be stored.
+   * The cache's items with more than 256 tags become invalid too, even if their keys are not listed.
+   */
   deleteMany(input: CacheInput<never> & Record<'keys', readonly string[]>): Promise<{ ok: boolean }>
   /** One attempt of `Cache.invalidate`. */
   invalidate(input: CacheInput<never> & Pick<CacheItemOptions, 'tags'>): Promise<{ ok: boolean }>

@@ -140,6 +140,10 @@ export interface OperationCall<Service = unknown, Command = unknown, Result = un
   /**
    * The store, with the caller's permissions. Its calls use the token, deadline, signal and consistency of
    * this call.
+   *
+   * Unlike `space`, it keeps the consistency `eventual` even in an operation that writes, so a read may return
+   * an old value. If a write depends on what you have read, use a conditional write such as `putIf`, or pass
+   * `consistency: 'leader'` to the read.
    */
   readonly store: Store
   /**
@@ -242,6 +246,8 @@ export interface OperationCall<Service = unknown, Command = unknown, Result = un
    * - The node is closing and stops waiting for the call. It waits for `shutdownMs`, or for 1 s if the call
    *   is a read.
    * - The call is a stream, and its caller has lost its permissions.
+   * - The call or its stream has ended, even successfully. So do not pass the signal to work that should go on
+   *   after the call.
    */
   readonly signal: AbortSignal
   /**
