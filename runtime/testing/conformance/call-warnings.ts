@@ -24,6 +24,12 @@ import { type LifecycleTest, builtinsWith, configWith } from './lifecycle.ts'
 import type { MethodUse, Step } from './usage.ts'
 
 const QUOTA_BYTES = 1024 * 1024
+/**
+ * The check of the order counts revisions, so it can mistake a plugin's background write for a write of the call. A background
+ * write hits a call by chance, whereas a call that loses its order does so every time. So a call gets a warning only if it
+ * fails on this many nodes. Each node is new, because a call may lose its order only when it is first used.
+ */
+const ORDER_NODES = 3
 
 /** A repeated call may be refused for reasons of the plugin. Only these codes show that a promise is broken. */
 const CODES: Readonly<Record<ConformanceWarning['promise'], readonly string[]>> = {
@@ -67,9 +73,16 @@ export async function warningsAboutCalls(
       if ('key' in step) await db.put(step.key, step.value as Value).catch(() => undefined)
     return opened.at(-1)!
   }
+  /**
+   * Warns of each call that fails the check `times` times in a row.
+   *
+   * @param suspects the calls that have failed all earlier times.
+   */
   const run = async (
     promise: ConformanceWarning['promise'],
     check: () => Promise<Breach[]>,
+    times = 1,
+    suspects = samples.map(({ name }) => name),
   ): Promise<void> => {
     running.clear()
     const tooLate = (): Breach[] => {
@@ -86,14 +99,17 @@ export async function warningsAboutCalls(
       { keepAlive: true },
     )
     for (const { close } of opened.splice(0)) await close()
-    for (const { message, error } of breaches) {
-      if (error === undefined || hasCode(error, ...CODES[promise]))
-        warnings.push({ promise, message: `${message}. ${ADVICE[promise]}` })
-    }
+    const failed = breaches.filter(
+      ({ call, error }) =>
+        suspects.includes(call) && (error === undefined || hasCode(error, ...CODES[promise])),
+    )
+    const names = failed.map(({ call }) => call)
+    if (times > 1 && names.length > 0) return run(promise, check, times - 1, names)
+    for (const { message } of failed) warnings.push({ promise, message: `${message}. ${ADVICE[promise]}` })
   }
   await run('stall', async () => checkStall([await open()], samples))
   await run('close', () => checkClose(open, samples))
-  await run('order', async () => checkOrder(await open(), samples))
+  await run('order', async () => checkOrder(await open(), samples), ORDER_NODES)
   await run('full-store', async () => checkFullStore(await open({ memoryBytes: QUOTA_BYTES }), samples))
   for (const [name, message] of new Map(declarations.flatMap((ofNode) => [...ofNode])))
     if (life.definition.operations?.[name] !== undefined) warnings.push({ promise: 'order', message })

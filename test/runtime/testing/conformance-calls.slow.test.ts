@@ -2,7 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConcordError, type MethodContext, type OperationCall, sleep } from '../../../core/plugin.ts'
+import {
+  ConcordError,
+  type Context,
+  type MethodContext,
+  type OperationCall,
+  sleep,
+} from '../../../core/plugin.ts'
 import type { Store } from '../../../runtime/index.ts'
 import { type ConformanceWarning, pluginConformance } from '../../../runtime/testing/index.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
@@ -67,6 +73,37 @@ test('each broken promise is a warning that names the call', async (t) => {
       'order large',
     ],
   )
+})
+
+test('a background write causes no warning, and hides no call that loses its order only at its first use', async () => {
+  let backgroundWrite: Promise<unknown> | undefined
+  let isFirstUse = true
+  const setup = (ctx: Context) => {
+    isFirstUse = true
+    // The check of the order makes four puts for each call, and `declared` is the first call. On the first node of that
+    // check, a write of the plugin lands between the first two puts.
+    ctx.hooks.write.tap(({ writes: [write] }) => {
+      if (write?.op !== 'put' || write.key !== 'conformance-order' || backgroundWrite !== undefined) return
+      backgroundWrite = Promise.resolve().then(() => ctx.space.put('heartbeat', 1))
+    })
+  }
+  async function lazy({ store }: MethodContext): Promise<void> {
+    if (isFirstUse) await settled()
+    isFirstUse = false
+    await store.delete('conformance-order')
+  }
+  const plugin = pluginOf({ declared: operations.declared }, 'sample', { methods: { lazy }, setup })
+  const warnings: string[] = []
+  const findings = await pluginConformance(plugin as never, {
+    config: { plugins: { auth: false, http: false, otel: false, prometheus: false, console: false } },
+    async exercise(_, db) {
+      for (const name of ['declared', 'lazy']) await call(db, name)
+    },
+    onSkipped() {},
+    onWarning: ({ promise, message }) => warnings.push(`${promise} ${message.split(' ')[0]}`),
+  })
+  assert.ok(await backgroundWrite)
+  assert.deepEqual([findings, warnings], [[], ['order lazy']])
 })
 
 test('a repeated operation or method that waits for another caller is aborted, without a warning', async (t) => {
