@@ -5,12 +5,12 @@
  * deleted after each snapshot (a saved copy of the node's data).
  *
  * All changes of one revision form a "batch". The batches of a range of revisions are stored together in a "block".
- * Each node has one `NodeChangeLog`, which has four jobs. The class has a section for each:
+ * A node has a `NodeChangeLog` only if one of its plugins asks for it. The class has four jobs, and a section for each:
  *
  * 1. Recording. For each Raft entry, core/node/apply.ts gets a recorder from `recorderFor`, applies the entry, and
  *    calls `applied`. The recorder writes the entry's changes into the newest block, the "open block". At about 128 KiB
  *    that block is closed, and is written in the background to the `ChangeStore`, which normally keeps it in a file.
- *    The oldest blocks are dropped when the history exceeds its size limit (`retention`).
+ *    The oldest blocks are dropped when `retention` no longer requires them, normally because of the history's size.
  * 2. Compaction. `db.compactHistory` deletes the changes up to a revision on purpose, for example to erase a secret.
  * 3. Missing changes. If a node at revision 100 catches up by installing the leader's snapshot of revision 500, it
  *    never records the changes 101 to 500. That range is the "gap". Other code fetches its blocks, newest first, from

@@ -357,7 +357,7 @@ export class ChangeReader implements ChangeReading, PrefixReader {
 
   /**
    * Returns the block that contains the next batch, and makes it the current block. Returns undefined if the reader has
-   * caught up, or if the block is still to be fetched from another member.
+   * caught up, or if the block is still to be fetched from another member or from PostgreSQL.
    *
    * Throws `COMPACTED` if the changes are gone. If a compaction begins while this reader is open, the reader gets about
    * a second to read past the compacted changes. After that, the compaction raises `endedThrough`, and a reader that is

@@ -94,15 +94,16 @@ export function storeValue(call: CacheCall, input: Input, given: unknown): Promi
 }
 
 /**
- * Whether recent reads or writes have shown that the store is not answering. A new write should then fail quickly
- * instead of waiting in the queue, but it must not overtake the queued writes. So `removeItems` and `storeValue` first
- * start all queued writes at once.
+ * Whether recent reads or writes have shown that the store is not answering. A new write should then not wait in the
+ * queue, but it must not overtake the queued writes either. So `removeItems` and `storeValue` first start all queued
+ * writes at once.
  */
 const isOutageKnown = ({ caller }: CacheCall): boolean => caller.reads.isKnown || caller.writes.isKnown
 
 /**
  * Carries out a set that no longer has to wait in the queue: sends it, or skips it. If the value is not stored, the
- * reason is counted in `caller.uncached`, which reports its counts to the node for a metric.
+ * reason is counted in `caller.uncached`, which reports its counts to the node for a metric. See `SetResult` for the
+ * exception.
  */
 async function storeNow(call: CacheCall, input: Input, value: unknown, weight: number): Promise<boolean> {
   const { ctx, caller, name } = call
