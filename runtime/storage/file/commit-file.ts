@@ -8,7 +8,7 @@ import { MalformedError, Reader } from '../../../core/codec/bytes.ts'
 import { readTermStarts, writeTermStarts } from '../../../core/codec/entry.ts'
 import type { CommitStore } from '../../../core/ports.ts'
 import type { CommitRecord } from '../../../core/raft/types.ts'
-import { type Disk, errorCode, syncFile, writeAll } from './disk.ts'
+import { type Disk, syncFile, unlessMissing, writeAll } from './disk.ts'
 import { encodeFileHeader, FIXED_HEADER_BYTES, type FileOwner, isIntact } from './file-header.ts'
 import { commitPath } from './layout.ts'
 
@@ -45,7 +45,7 @@ export class CommitFile implements CommitStore {
         await file.close()
       }
     } catch (error) {
-      if (errorCode(error) !== 'ENOENT') throw error
+      unlessMissing(error)
     }
     for (const offset of [0, SLOT_BYTES]) {
       const slot = decodeSlot(bytes.subarray(offset, offset + SLOT_BYTES), this.#owner())
@@ -67,9 +67,7 @@ export class CommitFile implements CommitStore {
     const sequence = this.#sequence + 1
     const slot = encodeSlot({ sequence, record }, this.#owner())
     const path = commitPath(this.#dir)
-    const existing = await this.#disk.open(path, 'update').catch((error: unknown) => {
-      if (errorCode(error) !== 'ENOENT') throw error
-    })
+    const existing = await this.#disk.open(path, 'update').catch(unlessMissing)
     const file = existing ?? (await this.#disk.open(path, 'create'))
     try {
       if (existing === undefined) await writeAll(file, Buffer.alloc(2 * SLOT_BYTES), 0)

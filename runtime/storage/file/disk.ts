@@ -165,8 +165,7 @@ export async function listDirectory(
   try {
     return (await readdir()).filter((name) => !isDesktopFile(name)).sort()
   } catch (error) {
-    if (errorCode(error) === 'ENOENT') return undefined
-    throw error
+    return unlessMissing(error)
   }
 }
 
@@ -209,6 +208,11 @@ export const nodeDisk: Disk = {
 
 export function errorCode(error: unknown): string | undefined {
   return typeof error === 'object' && error !== null ? (error as NodeJS.ErrnoException).code : undefined
+}
+
+/** For `catch`: throws the error again, unless it says that the file does not exist. */
+export function unlessMissing(error: unknown): undefined {
+  if (errorCode(error) !== 'ENOENT') throw error
 }
 
 /** No space: the only error that may go away by itself, if it concerns a file that nothing depends on yet. */

@@ -14,7 +14,7 @@
 import { join } from 'node:path'
 
 import { ConcordError } from '../../../core/errors.ts'
-import { type Disk, errorCode } from './disk.ts'
+import { type Disk, unlessMissing } from './disk.ts'
 import { readIdentity, writeIdentity } from './identity-files.ts'
 import type { Identity, IdentityFile } from './identity.ts'
 import {
@@ -58,7 +58,7 @@ export async function setAside(
     const names = (await disk.list(folder)) ?? []
     for (const name of names.filter(reservesSpace)) await disk.unlink(join(folder, name))
   }
-  await unlinkIfThere(disk, commitPath(dir))
+  await disk.unlink(commitPath(dir)).catch(unlessMissing)
   await disk.makeDir(former)
   await disk.syncDir(dir)
   const identity = { ...old.identity, mustRejoin: undefined, hasEnded: undefined }
@@ -91,7 +91,7 @@ export async function deleteFormerData(disk: Disk, dir: string, name: string): P
     await disk.syncDir(pathIn(former))
     await disk.removeDir?.(pathIn(former))
   }
-  await unlinkIfThere(disk, latestIdentityPath(former))
+  await disk.unlink(latestIdentityPath(former)).catch(unlessMissing)
   await disk.unlink(identityPath(former))
   await disk.removeDir?.(former)
 }
@@ -102,10 +102,4 @@ async function ownerOf(disk: Disk, dir: string, name: string): Promise<Identity 
     if (!ConcordError.is(error)) throw error
   })
   return found?.identity.name === name ? found.identity : undefined
-}
-
-async function unlinkIfThere(disk: Disk, path: string): Promise<void> {
-  await disk.unlink(path).catch((error: unknown) => {
-    if (errorCode(error) !== 'ENOENT') throw error
-  })
 }

@@ -8,7 +8,7 @@
  */
 import { dirname } from 'node:path'
 
-import { type Disk, errorCode, syncFile, writeAll } from './disk.ts'
+import { type Disk, syncFile, unlessMissing, writeAll } from './disk.ts'
 import { corrupted } from './errors.ts'
 import { checksumIn, decodeIdentity, encodeIdentity, type IdentityFile } from './identity.ts'
 import { identityPath, latestIdentityPath, temporary } from './layout.ts'
@@ -93,8 +93,7 @@ async function readFile(disk: Disk, path: string): Promise<Buffer | undefined> {
       await file.close()
     }
   } catch (error) {
-    if (errorCode(error) === 'ENOENT') return undefined
-    throw error
+    return unlessMissing(error)
   }
 }
 

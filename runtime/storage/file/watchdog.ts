@@ -10,7 +10,7 @@
 import { untilBeat } from '../../../core/base/time.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { Clock, Timer } from '../../../core/ports.ts'
-import { type Disk, type DiskFile, type FileState, errorCode, nodeDisk, statFile } from './disk.ts'
+import { type Disk, type DiskFile, type FileState, nodeDisk, statFile, unlessMissing } from './disk.ts'
 import type { SystemLock } from './lock/lock.ts'
 import type { OpenSegment } from './log/open-segment.ts'
 
@@ -140,9 +140,7 @@ export class Watchdog {
       async unlink(path) {
         await verify()
         // A file that the node no longer needs may have been deleted by another process.
-        await disk.unlink(path).catch((error: unknown) => {
-          if (errorCode(error) !== 'ENOENT') throw error
-        })
+        await disk.unlink(path).catch(unlessMissing)
       },
     }
   }

@@ -17,7 +17,7 @@ import { retryWhileBusy } from '../../../../core/base/busy-files.ts'
 import { sleep, untilBeat } from '../../../../core/base/time.ts'
 import type { Timer } from '../../../../core/ports.ts'
 import { systemPorts } from '../../../system/system-ports.ts'
-import { type Disk, errorCode, isOutOfDescriptors, nodeDisk, statFile } from '../disk.ts'
+import { type Disk, isOutOfDescriptors, nodeDisk, statFile, unlessMissing } from '../disk.ts'
 import type { LockFiles } from '../layout.ts'
 import { type Holder, type OwnHolder, createHolderFile, judgeHolder, readHolder } from './lock-holder.ts'
 import {
@@ -270,7 +270,3 @@ const readUncached = (path: string): Promise<Found> => refreshFile(path).then(()
 const isSame = (one: Found, other: Found): boolean => one?.claim?.id === other?.claim?.id
 
 const remove = (path: string): Promise<void> => retryWhileBusy(() => fs.promises.rm(path, { force: true }))
-
-function unlessMissing(error: unknown): void {
-  if (errorCode(error) !== 'ENOENT') throw error
-}
