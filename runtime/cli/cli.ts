@@ -17,7 +17,7 @@ import { ConcordError } from '../../core/errors.ts'
 import { pemText } from '../../core/base/text.ts'
 import type { Consistency } from '../../core/api/types.ts'
 import { oddPath } from '../config/validate/odd-paths.ts'
-import { CliError } from './failure.ts'
+import { CliError, invalidValue } from './failure.ts'
 import { readInput, textIn } from './input.ts'
 import { toJson } from '../../core/codec/tagged-json.ts'
 import { type Column, hasColor, inCell, readable, table } from './text.ts'
@@ -240,7 +240,7 @@ export class Cli {
     if (this.yes) return
     const given = variable('CONCORD_YES')
     if (given !== undefined && !['0', 'false'].includes(given.toLowerCase())) {
-      throw new CliError('USAGE', `CONCORD_YES: found ${JSON.stringify(given)}, expected 1 or true`)
+      throw invalidValue('CONCORD_YES', given, '1 or true')
     }
     if (!process.stdin.isTTY || !process.stderr.isTTY) {
       throw new CliError('NOT_CONFIRMED', question, '--yes, if you mean it')
@@ -291,10 +291,7 @@ function endpointsOf({ endpoint, data }: GlobalFlags): readonly string[] | undef
 
 function oneOf(flag: string, found: string, allowed: readonly string[]): string {
   if (allowed.includes(found)) return found
-  throw new CliError(
-    'USAGE',
-    `${flag}: found ${JSON.stringify(found)}, expected ${allowed.join(', ')}.${didYouMean(found, allowed)}`,
-  )
+  throw invalidValue(flag, found, `${allowed.join(', ')}.${didYouMean(found, allowed)}`)
 }
 
 /**
@@ -326,17 +323,14 @@ const TOKEN_ALONE = 'the value of "token" in the output of `token create`, witho
 export function seconds(flag: string, text: string): number {
   const found = secondsIn(text)
   if (found !== undefined) return found
-  throw new CliError(
-    'USAGE',
-    `${flag}: found ${JSON.stringify(text)}, expected a duration of more than 0, such as 500ms, 30s, 5m, 2h or 7d`,
-  )
+  throw invalidValue(flag, text, 'a duration of more than 0, such as 500ms, 30s, 5m, 2h or 7d')
 }
 
 /** Parses the value of a flag as a whole number, 0 or more. */
 export function whole(flag: string, text: string): number {
   const found = /^\d+$/.test(text) ? Number(text) : Number.NaN
   if (Number.isSafeInteger(found)) return found
-  throw new CliError('USAGE', `${flag}: found ${JSON.stringify(text)}, expected a whole number from 0`)
+  throw invalidValue(flag, text, 'a whole number from 0')
 }
 
 async function readAll(): Promise<Buffer> {

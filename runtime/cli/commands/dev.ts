@@ -13,7 +13,7 @@ import { VERSION } from '../../../core/base/version.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import type { Cli } from '../cli.ts'
 import { exitWhenPipeCloses } from '../exit.ts'
-import { CliError, COMMAND, EXIT, nodeExitCodeOf, sentenceOf } from '../failure.ts'
+import { COMMAND, EXIT, invalidValue, nodeExitCodeOf, sentenceOf } from '../failure.ts'
 import { SAME_SIGNAL_MS, SIGNALS, watchNpm } from '../npm.ts'
 import { facts } from '../text.ts'
 
@@ -42,7 +42,7 @@ export async function dev(cli: Cli, options: Options): Promise<number> {
 
 function countOf(text: string): number {
   if (/^[1-9]$/.test(text)) return Number(text)
-  throw new CliError('USAGE', `--nodes: found ${JSON.stringify(text)}, expected a number from 1 to 9`)
+  throw invalidValue('--nodes', text, 'a number from 1 to 9')
 }
 
 /** The entry module of a node's process: `.ts` in the source, `.js` in the build. */

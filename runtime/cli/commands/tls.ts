@@ -12,7 +12,7 @@ import { makeDurableDirectory } from '../../../core/base/durable-files.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { replaceFiles } from '../../system/replace-file.ts'
 import { type Cli, whole } from '../cli.ts'
-import { CliError, COMMAND } from '../failure.ts'
+import { CliError, COMMAND, invalidValue } from '../failure.ts'
 import { createAuthority, isAddress, issue as sign, type Issued, type Validity } from './x509.ts'
 
 interface Flags {
@@ -43,15 +43,12 @@ export async function issue(cli: Cli, name: string, flags: Flags): Promise<void>
   if (!NODE_NAME.test(name) || name === AUTHORITY) {
     const expected =
       'a letter or digit, then up to 62 letters, digits, dots, dashes and underscores; not "ca"'
-    throw new CliError(
-      'USAGE',
-      `NAME: found ${JSON.stringify(name)}, expected the name of a node: ${expected}`,
-    )
+    throw invalidValue('NAME', name, `the name of a node: ${expected}`)
   }
   const names = [name, ...(flags.san ?? [])] as const
   for (const san of names.slice(1)) {
     if (isAddress(san) || DNS_NAME.test(san)) continue
-    throw new CliError('USAGE', `--san: found ${JSON.stringify(san)}, expected a DNS name or an address`)
+    throw invalidValue('--san', san, 'a DNS name or an address')
   }
   const authority = await authorityIn(flags.dir)
   const asked = validityOf(flags.days)
