@@ -4,6 +4,7 @@
  * (from the dialling node) and `backward`. Nodes use whichever connection is up, their own or their peer's: to
  * separate two nodes, impair both links.
  */
+import { once } from 'node:events'
 import { createServer, connect, type Server, type Socket } from 'node:net'
 import { sleep } from '../../core/base/time.ts'
 import type { Clock } from '../../core/ports.ts'
@@ -176,7 +177,8 @@ export class Link {
       server.maxConnections = MAX_CONNECTIONS
       const port = this.#port || FIRST_PORT + Math.floor(PORTS * this.#system.entropy.random())
       try {
-        await listen(server, port)
+        await once(server.listen(port, HOST), 'listening')
+        server.on('error', () => undefined)
         this.#port = port
         this.#server = server
         return
@@ -263,14 +265,4 @@ function reset(socket: Socket): void {
   const isEnding = socket.writableEnded && !socket.writableFinished
   if (socket.connecting || isEnding) socket.destroy()
   else if (!socket.destroyed) socket.resetAndDestroy()
-}
-
-function listen(server: Server, port: number): Promise<void> {
-  return new Promise((resolve, reject) => {
-    server.once('error', reject)
-    server.listen(port, HOST, () => {
-      server.off('error', reject).on('error', () => undefined)
-      resolve()
-    })
-  })
 }

@@ -2,6 +2,7 @@
  * Listens on a unix socket or a named pipe. When a server closes, Node.js deletes whatever file has its path by then, which
  * may be the socket of another node. This listener deletes only its own.
  */
+import { once } from 'node:events'
 import fs from 'node:fs'
 import { chmod, lstat } from 'node:fs/promises'
 import type { Server, Socket } from 'node:net'
@@ -54,15 +55,9 @@ export class SocketListener {
     await chmod(this.#boundPath, 0o600)
   }
 
-  #bind(path: string): Promise<void> {
+  async #bind(path: string): Promise<void> {
     this.#boundPath = path
-    return new Promise((resolve, reject) => {
-      this.#server.once('error', reject)
-      this.#server.listen({ path, exclusive: true }, () => {
-        this.#server.off('error', reject)
-        resolve()
-      })
-    })
+    await once(this.#server.listen({ path, exclusive: true }), 'listening')
   }
 
   /** Whether clients reach this listener at its path. */

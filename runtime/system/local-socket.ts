@@ -1,4 +1,5 @@
 /** Unix sockets and named pipes: what the client, the server and the directory lock share. */
+import { once } from 'node:events'
 import { lstat, rename } from 'node:fs/promises'
 import { type OnReadOpts, type Server, Socket, createConnection, createServer } from 'node:net'
 
@@ -45,15 +46,10 @@ export function localServer(accept: (socket: Socket) => void): Server {
 }
 
 /** Connects to a path. Rejects with the error of the system. */
-export function dialPath(path: string): Promise<Socket> {
-  return new Promise((resolve, reject) => {
-    const socket: Socket = createConnection({ path, ...readsOf(() => socket) })
-    socket.once('error', reject)
-    socket.once('connect', () => {
-      socket.off('error', reject)
-      resolve(socket)
-    })
-  })
+export async function dialPath(path: string): Promise<Socket> {
+  const socket: Socket = createConnection({ path, ...readsOf(() => socket) })
+  await once(socket, 'connect')
+  return socket
 }
 
 /**

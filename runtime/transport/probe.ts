@@ -5,6 +5,7 @@
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import { addressOf, hostToBind } from '../../core/base/address.ts'
+import { succeeds } from '../../core/base/succeeds.ts'
 
 /** Why this process cannot listen there; undefined when it just could. */
 export function portProblem(address: string): Promise<string | undefined> {
@@ -22,15 +23,6 @@ export function portProblem(address: string): Promise<string | undefined> {
 export async function takesConnections(address: string, timeoutMs: number): Promise<boolean> {
   const { host, port } = addressOf(address, 'address')
   const socket = connect({ host, port, timeout: timeoutMs })
-  try {
-    await Promise.race([
-      once(socket, 'connect'),
-      once(socket, 'timeout').then(() => Promise.reject(new Error('no answer in time'))),
-    ])
-    return true
-  } catch {
-    return false
-  } finally {
-    socket.destroy()
-  }
+  const timedOut = once(socket, 'timeout').then(() => Promise.reject(new Error('no answer in time')))
+  return succeeds(Promise.race([once(socket, 'connect'), timedOut])).finally(() => socket.destroy())
 }
