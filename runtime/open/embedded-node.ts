@@ -42,8 +42,6 @@ import { OpenReaders } from '../../core/store/scan/open-readers.ts'
 import { CatchUpLog } from './replicated-log/catch-up-log.ts'
 import { FirstStateLog } from './managed/first-state-log.ts'
 import type { FirstState } from './managed/first-state.ts'
-import type { ManagedParts } from './managed/managed-parts.ts'
-import type { NodeLog } from './node-log.ts'
 import {
   type Machine,
   activeSlice,
@@ -55,15 +53,13 @@ import {
 } from '../../core/machine/index.ts'
 import type { CallDeadline, ManagedLog } from '../../core/node/replicated-log.ts'
 import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
-import type { Peers } from './node-peers.ts'
 import type { NodeRun } from './node-run.ts'
 import type { NodeStorage } from './node-storage.ts'
-import { Shutdown } from './shutdown.ts'
+import { type BuiltParts, Shutdown } from './shutdown.ts'
 import { memoryLimits, memoryOfProcess } from './memory-limits.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
 import type { PluginHost } from '../../core/host/host.ts'
 import type { DeclaredMetric, Log, Plugin, PluginName, ServiceOf, StatusReader } from '../../core/plugin.ts'
-import type { Clock } from '../../core/ports.ts'
 import type { LocalReads, Store } from '../../core/api/store.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
 import type { CallOptions, Closed, Status } from '../../core/api/types.ts'
@@ -147,22 +143,14 @@ export interface Concord extends Store, AsyncDisposable {
 }
 
 /** The components of a node, which open.ts has built. */
-export interface NodeParts {
-  readonly config: ResolvedConfig
-  readonly clock: Clock
-  readonly host: PluginHost
-  readonly methods: MethodRunner
+export interface NodeParts extends BuiltParts {
   readonly rules: CallRules
   readonly reads: ReadBudget
-  readonly nodeLog: NodeLog
   readonly telemetry: Telemetry
   /** Connects the node to the code that opens the next node when this one fails. Undefined if there is no such code. */
   readonly run?: NodeRun | undefined
   /** Holds calls back while a new cluster restores its backup. Undefined if the cluster cannot be waiting for one. */
   readonly firstState?: FirstState | undefined
-  readonly managed?: ManagedParts | undefined
-  /** The connections to other nodes; undefined for a single node. */
-  readonly peers: Pick<Peers, 'close' | 'remember'> | undefined
 }
 
 const EVENTS: readonly (keyof ConcordEvents)[] = ['leader', 'ready', 'restart', 'stall', 'stopped']

@@ -36,16 +36,21 @@ import type { Peers } from './node-peers.ts'
 import type { NodeStorage } from './node-storage.ts'
 import { detachError } from '../../core/base/kept-error.ts'
 
-export interface ShutdownParts {
+/** The components of a node that exist before its `OpenNode`, and that take part in stopping it. */
+export interface BuiltParts {
   readonly config: ResolvedConfig
   readonly clock: Clock
   readonly host: PluginHost
   readonly methods: MethodRunner
   readonly nodeLog: NodeLog
+  readonly managed?: ManagedParts | undefined
+  /** The connections to other nodes; undefined for a single node. */
   readonly peers: Pick<Peers, 'close' | 'remember'> | undefined
+}
+
+export interface ShutdownParts extends BuiltParts {
   readonly replicatedLog: ManagedLog
   readonly storage: NodeStorage
-  readonly managed?: ManagedParts | undefined
   readonly operations: OperationCalls
   readonly unfinished: UnfinishedCalls
   /** Called when the node begins to stop. Returns true if the failure has been reported because a new node follows. */

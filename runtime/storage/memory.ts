@@ -9,6 +9,7 @@ import type {
   ChangeBlock,
   ChangeStore,
   Founding,
+  IdentityChange,
   IdentityStore,
   LogBatch,
   LogRoom,
@@ -45,14 +46,7 @@ export class MemoryIdentity implements IdentityStore {
     this.incarnation = incarnation
   }
 
-  async update(change: {
-    readonly clusterId?: string
-    readonly founding?: Founding | null
-    readonly clusterName?: string
-    readonly lossTerm?: number
-    readonly lossRun?: string
-    readonly promisedMs?: number
-  }): Promise<void> {
+  async update(change: IdentityChange): Promise<void> {
     Object.assign(this, change)
   }
 }

@@ -2,6 +2,7 @@
 import type { SecureVersion } from 'node:tls'
 import type { ConcordError } from '../../../core/errors.ts'
 import type { PasswordFunction } from '../../config/password.ts'
+import type { PostgresTlsOptions } from '../../config/types.ts'
 import { type AuthMethod, allowedMethods, checkParameters, invalidOption } from './parameters.ts'
 
 export interface DatabaseOptions {
@@ -12,18 +13,9 @@ export interface DatabaseOptions {
   /** Overrides the password of the URL. */
   readonly passwordFile?: string | undefined
   /** Overrides `sslmode` of the URL. */
-  readonly tls?: boolean | TlsOptions | undefined
+  readonly tls?: boolean | PostgresTlsOptions | undefined
   /** The connection is dropped if the server sends nothing for this long while a response is due. */
   readonly timeoutMs: number
-}
-
-interface TlsOptions {
-  readonly ca?: string | undefined
-  readonly cert?: string | undefined
-  readonly key?: string | undefined
-  readonly servername?: string | undefined
-  /** Default: true. */
-  readonly verify?: boolean | undefined
 }
 
 export interface Target {
@@ -129,7 +121,7 @@ function sslModeOf(parameters: Parameters, environment: NodeJS.ProcessEnv): stri
   return parameters.has('sslrootcert') ? 'verify-ca' : 'no-verify'
 }
 
-function tlsOf(mode: string, given: TlsOptions, parameters: Parameters): TlsTarget {
+function tlsOf(mode: string, given: PostgresTlsOptions, parameters: Parameters): TlsTarget {
   const rootCert = parameters.get('sslrootcert')
   const ca = given.ca ?? (rootCert === 'system' ? undefined : rootCert)
   const ofClient = (name: string): string | undefined =>
