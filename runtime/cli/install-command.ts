@@ -24,8 +24,7 @@ export function installCommand(
 }
 
 /** Installs the package with npm, for a project that needs a copy of its own. */
-export const installOwnCopyCommand = (from: string = import.meta.url): string =>
-  addCommand('npm', ownCopy('npm', from))
+export const installOwnCopyCommand = (): string => addCommand('npm', ownCopy('npm', import.meta.url))
 
 function ownCopy(manager: PackageManager, from: string): string[] {
   const source = sourceOf(packageRoot(from))

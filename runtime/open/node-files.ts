@@ -2,12 +2,9 @@
 import { assert } from '../../core/base/assert.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { type ResolvedConfig, filesIn } from '../config/index.ts'
-import {
-  type StorageHost,
-  buildOutputWarning,
-  modeWarning,
-  openFileStorage,
-} from '../storage/file/storage.ts'
+import { buildOutputWarning } from '../storage/file/build-output.ts'
+import { modeWarning } from '../storage/file/directory.ts'
+import { type StorageHost, openFileStorage } from '../storage/file/storage.ts'
 import type { SystemPorts } from '../system/system-ports.ts'
 import type { NodeStorage } from './node-storage.ts'
 

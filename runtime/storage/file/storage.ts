@@ -30,7 +30,7 @@ import type {
   Timer,
 } from '../../../core/ports.ts'
 import { bootId } from '../../system/boot.ts'
-import { modeWarning, identify, prepareDirectory, checkNotForeign, sweepDirectory } from './directory.ts'
+import { identify, prepareDirectory, checkNotForeign, sweepDirectory } from './directory.ts'
 import { checkChangeFormat } from './change-file.ts'
 import { FileChanges } from './change-store.ts'
 import { CommitFile } from './commit-file.ts'
@@ -49,9 +49,7 @@ import { DirectWrites } from './thread/direct-writes.ts'
 import { type ThreadDisk, threadDisk } from './thread/thread-disk.ts'
 import { type Repairable, type RepairListener, Watchdog } from './watchdog.ts'
 
-export { buildOutputWarning } from './build-output.ts'
-export { modeWarning }
-export type { FsyncMode, Repairable, RepairListener }
+export type { FsyncMode }
 
 const DEFAULT_SEGMENT_BYTES = 64 * 1024 * 1024
 const DEFAULT_INTERVAL_MS = 100

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { chmod, mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { modeWarning } from '../../../runtime/storage/file/storage.ts'
+import { modeWarning } from '../../../runtime/storage/file/directory.ts'
 import { temporary } from '../../support/node.ts'
 import { needs } from '../../support/features.ts'
 
