@@ -1,5 +1,6 @@
 /** The options under `plugins['audit-log']`. */
 import { optionsSchema } from '../../core/plugin.ts'
+import type { WithDefaults } from '../with-defaults.ts'
 
 export interface AuditOptions {
   /** The directory in which the audit log is stored. Default: `audit` in the node's data directory. */
@@ -72,24 +73,7 @@ export interface AuditOptions {
   readonly anchorMs?: number | undefined
 }
 
-export interface AuditConfig {
-  readonly dir?: string | undefined
-  readonly rotateBytes: number
-  readonly retentionDays: number
-  readonly maxBytes?: number | undefined
-  readonly reads: number
-  readonly messages: boolean
-  readonly cacheItems: boolean
-  readonly limits: boolean
-  readonly plainKeys: boolean
-  readonly key?: string | undefined
-  readonly oldKeys: readonly string[]
-  readonly sync: 'answers' | 'interval' | 'never'
-  readonly failClosed: boolean
-  readonly queueBytes: number
-  readonly deadlineMs: number
-  readonly anchorMs: number
-}
+export type AuditConfig = WithDefaults<AuditOptions, 'dir' | 'maxBytes' | 'key'>
 
 const secret = { type: 'string', minLength: 16, 'x-secret': true } as const
 

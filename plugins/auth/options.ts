@@ -1,5 +1,6 @@
 /** Options in the config under `plugins.auth`. */
 import { optionsSchema } from '../../core/plugin.ts'
+import type { WithDefaults } from '../with-defaults.ts'
 
 export interface AuthOptions {
   /**
@@ -26,12 +27,7 @@ export interface AuthOptions {
   readonly bootstrapToken?: string | undefined
 }
 
-export interface AuthConfig {
-  readonly embedded: 'token' | 'trusted'
-  readonly staleMs: number
-  readonly staleReads: boolean
-  readonly bootstrapToken?: string | undefined
-}
+export type AuthConfig = WithDefaults<AuthOptions, 'bootstrapToken'>
 
 export const options = optionsSchema<AuthOptions, AuthConfig>({
   title: 'AuthOptions',

@@ -1,5 +1,6 @@
 /** Options in the config under `plugins.coordination`. */
 import { optionsSchema } from '../../core/plugin.ts'
+import type { WithDefaults } from '../with-defaults.ts'
 import type { LimitWhenFull } from './limits/types.ts'
 
 export interface CoordinationOptions {
@@ -17,11 +18,7 @@ export interface CoordinationOptions {
   readonly limitsWhenFull?: LimitWhenFull | undefined
 }
 
-export interface CoordinationConfig {
-  readonly waitersPerLock: number
-  readonly limitsMemoryShare: number
-  readonly limitsWhenFull: LimitWhenFull
-}
+export type CoordinationConfig = WithDefaults<CoordinationOptions>
 
 export const options = optionsSchema<CoordinationOptions, CoordinationConfig>({
   title: 'CoordinationOptions',

@@ -1,5 +1,6 @@
 /** Options in the config under `plugins.http`. */
 import { optionsSchema } from '../../core/plugin.ts'
+import type { WithDefaults } from '../with-defaults.ts'
 
 export interface HttpOptions {
   /** The TCP port of the HTTP API. With 0, any free port is chosen. Default 4000. */
@@ -73,24 +74,7 @@ export interface HttpOptions {
   readonly docs?: boolean | undefined
 }
 
-export interface HttpConfig {
-  readonly port: number
-  readonly host: string
-  readonly advertise?: string | undefined
-  readonly listen: boolean
-  readonly insecure: boolean
-  readonly tls?: { readonly cert: string; readonly key: string; readonly ca?: string } | undefined
-  readonly corsOrigins: readonly string[]
-  readonly allowedHosts?: readonly string[] | undefined
-  readonly rateLimit: number
-  readonly rateWindowMs: number
-  readonly bodyBytes: number
-  readonly connections: number
-  readonly keepAliveMs: number
-  readonly requests: number
-  readonly streams: number
-  readonly docs: boolean
-}
+export type HttpConfig = WithDefaults<HttpOptions, 'advertise' | 'tls' | 'allowedHosts'>
 
 const file = (description: string, variable: string) =>
   ({ type: 'string', minLength: 1, description, 'x-path': true, 'x-env': variable }) as const

@@ -48,14 +48,8 @@ export interface OtelOptions {
   readonly keys?: 'none' | 'hash' | 'plain' | undefined
 }
 
-export interface OtelConfig {
-  readonly exporter?: Exporter | undefined
-  readonly endpoint?: string | undefined
-  readonly headers?: { readonly [name: string]: string } | undefined
-  readonly sampleRatio?: number | undefined
+export interface OtelConfig extends OtelOptions {
   readonly tracesPerSecond: number
-  readonly serviceName?: string | undefined
-  readonly metrics?: boolean | undefined
   readonly keys: 'none' | 'hash' | 'plain'
 }
 

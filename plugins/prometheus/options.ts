@@ -1,5 +1,6 @@
 /** Options in the config under `plugins.prometheus`. */
 import { optionsSchema } from '../../core/plugin.ts'
+import type { WithDefaults } from '../with-defaults.ts'
 
 /**
  * Says under which names the Prometheus metrics are exported. `current` uses Concord's own names, `seed` uses the names
@@ -35,13 +36,7 @@ export interface PrometheusOptions {
   readonly process?: boolean | undefined
 }
 
-export interface PrometheusConfig {
-  readonly port: number
-  readonly host: string
-  readonly listen: boolean
-  readonly names: Names
-  readonly process: boolean
-}
+export type PrometheusConfig = WithDefaults<PrometheusOptions>
 
 export const options = optionsSchema<PrometheusOptions, PrometheusConfig>({
   title: 'PrometheusOptions',
