@@ -2,6 +2,7 @@
  * The files of the log: `audit_2026-01-31.jsonl`, then `audit_2026-01-31_2.jsonl` for the second file of that day
  * (UTC). Files are never renamed, so that log shippers can follow them.
  */
+import { closeSync, openSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 
@@ -56,8 +57,20 @@ export async function listFiles(dir: string): Promise<LogFile[]> {
   try {
     return logFiles(dir, await readdir(dir))
   } catch (error) {
-    const { code } = error as NodeJS.ErrnoException
-    if (code === 'ENOENT' || code === 'ENOTDIR') return []
+    if (isMissing(error)) return []
     throw error
+  }
+}
+
+export const isMissing = (error: unknown): boolean =>
+  ['ENOENT', 'ENOTDIR'].includes((error as NodeJS.ErrnoException).code ?? '')
+
+/** Opens a file or a directory, calls `use` with its descriptor, and closes it even if `use` throws. */
+export function withDescriptor<R>(path: string, flags: 'r' | 'r+', use: (fd: number) => R): R {
+  const fd = openSync(path, flags)
+  try {
+    return use(fd)
+  } finally {
+    closeSync(fd)
   }
 }

@@ -12,8 +12,8 @@ import {
   type LockedDirectory,
   type Timer,
 } from '../../../core/plugin.ts'
+import { isMissing } from '../files.ts'
 import type { LockResult } from './log-writer.ts'
-import { isMissing } from './open-file.ts'
 import type { LogEnd } from './writer-messages.ts'
 
 const CHECK_MS = 1000

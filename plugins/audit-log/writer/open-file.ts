@@ -20,7 +20,7 @@ import {
 } from 'node:fs'
 import { dirname } from 'node:path'
 import * as zlib from 'node:zlib'
-import { endOf, fileOf, type LogFile } from '../files.ts'
+import { endOf, fileOf, isMissing, type LogFile, withDescriptor } from '../files.ts'
 
 export type WriteSync = typeof writeSync
 
@@ -165,18 +165,12 @@ function inodeAt(path: string): number | undefined {
   }
 }
 
-export const isMissing = (error: unknown): boolean =>
-  ['ENOENT', 'ENOTDIR'].includes((error as NodeJS.ErrnoException).code ?? '')
-
 /** Calls `use` with a second descriptor of the same file, which is not restricted to appending. */
 function reopened(path: string, appending: number, use: (fd: number) => void): void {
-  const fd = openSync(path, 'r+')
-  try {
+  withDescriptor(path, 'r+', (fd) => {
     if (fstatSync(fd).ino !== fstatSync(appending).ino) throw new Error(`${path} was replaced`)
     use(fd)
-  } finally {
-    closeSync(fd)
-  }
+  })
 }
 
 function truncate(path: string, appending: number, bytes: number): void {
@@ -202,12 +196,7 @@ function openNew(path: string): number | undefined {
 /** Makes new and removed names survive a power failure, without loading core. Windows does not support this. */
 export function syncDirectory(dir: string): void {
   if (process.platform === 'win32') return
-  const fd = openSync(dir, 'r')
-  try {
-    fsyncSync(fd)
-  } finally {
-    closeSync(fd)
-  }
+  withDescriptor(dir, 'r', fsyncSync)
 }
 
 /**

@@ -1,7 +1,7 @@
 /** Reads the end of a log for its writer: the newest line, and a partial line that a crash has left after it. */
-import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
+import { fstatSync, readSync } from 'node:fs'
 import { type Head, START, VERSION, linkOf } from '../chain/chain.ts'
-import type { LogFile } from '../files.ts'
+import { type LogFile, withDescriptor } from '../files.ts'
 
 /** Minimum size of a read, in bytes. */
 const STEP_BYTES = 4096
@@ -21,8 +21,7 @@ export interface Tail {
 }
 
 export function tailOf({ path }: Pick<LogFile, 'path'>): Tail {
-  const fd = openSync(path, 'r')
-  try {
+  return withDescriptor(path, 'r', (fd) => {
     const { size } = fstatSync(fd)
     let text = Buffer.alloc(0)
     let from = size
@@ -38,30 +37,22 @@ export function tailOf({ path }: Pick<LogFile, 'path'>): Tail {
       readSync(fd, before, 0, before.length, from)
       text = Buffer.concat([before, text])
     }
-  } finally {
-    closeSync(fd)
-  }
+  })
 }
 
 export function firstBytesOf({ path }: Pick<LogFile, 'path'>): string {
-  const fd = openSync(path, 'r')
-  try {
+  return withDescriptor(path, 'r', (fd) => {
     const bytes = Buffer.alloc(START_BYTES)
     return bytes.toString('latin1', 0, readSync(fd, bytes, 0, START_BYTES, 0))
-  } finally {
-    closeSync(fd)
-  }
+  })
 }
 
 export function lastBytesOf({ path }: Pick<LogFile, 'path'>, count: number): Buffer {
-  const fd = openSync(path, 'r')
-  try {
+  return withDescriptor(path, 'r', (fd) => {
     const { size } = fstatSync(fd)
     const bytes = Buffer.alloc(Math.min(count, size))
     return bytes.subarray(0, readSync(fd, bytes, 0, bytes.length, size - bytes.length))
-  } finally {
-    closeSync(fd)
-  }
+  })
 }
 
 /**
