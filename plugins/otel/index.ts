@@ -48,8 +48,9 @@ export const otel = definePlugin({
     const conventions = conventionsFor(config.keys, process.env['OTEL_SEMCONV_STABILITY_OPT_IN'])
     const node = { name: ctx.node.id }
     const selection = new TraceSelection(selectionLimits(config, own?.sampling), ctx.clock)
-    const calls = new CallSpans(api, tracer, conventions, node, selection, own?.sampling.isParentBased)
-    const requests = new RequestSpans(api, tracer, conventions, node, selection, own?.formats)
+    const tools = { api, tracer, conventions, node, selection }
+    const calls = new CallSpans(tools, own?.sampling.isParentBased)
+    const requests = new RequestSpans(tools, own?.formats)
     let request: Tracer['request'] = (start) => requests.startSpan(start)
     if (config.metrics === true || releaseMeters !== undefined) {
       request = timed(request, recordMetrics(api, ctx, VERSION), ctx.clock)

@@ -4,51 +4,35 @@
  */
 import type { Context as TraceContext, Span, SpanContext } from '@opentelemetry/api'
 import type { FollowedRequest, RequestStart } from '../../core/plugin.ts'
-import type { Conventions } from './conventions.ts'
 import { PRESELECTED } from './sampling.ts'
-import type { Api } from './packages.ts'
 import { contextIn, traceparentOf, unrecorded, type Formats } from './propagation.ts'
-import { hasProvider, type SpanSource } from './provider.ts'
-import type { TraceSelection } from './selection.ts'
+import { hasProvider } from './provider.ts'
+import type { SpanTools } from './span-tools.ts'
 
 const FIRST_SERVER_ERROR = 500
 
 export class RequestSpans {
-  readonly #api: Api
-  readonly #tracer: SpanSource
-  readonly #conventions: Conventions
-  readonly #node: { readonly name: string }
-  readonly #selection: Pick<TraceSelection, 'shouldRecord'>
+  readonly #tools: SpanTools
   readonly #formats: Formats | undefined
 
-  constructor(
-    api: Api,
-    tracer: SpanSource,
-    conventions: Conventions,
-    node: { readonly name: string },
-    selection: Pick<TraceSelection, 'shouldRecord'>,
-    formats?: Formats,
-  ) {
-    this.#api = api
-    this.#tracer = tracer
-    this.#conventions = conventions
-    this.#node = node
-    this.#selection = selection
+  constructor(tools: SpanTools, formats?: Formats) {
+    this.#tools = tools
     this.#formats = formats
   }
 
   startSpan(request: RequestStart): FollowedRequest | undefined {
-    const { context, trace, SpanKind } = this.#api
+    const { api, tracer, conventions, node, selection } = this.#tools
+    const { context, trace, SpanKind } = api
     const active = context.active()
     const outer = trace.getSpan(active)
     if (outer !== undefined) return this.#within(outer, active, request)
-    if (!hasProvider(this.#api)) return undefined
-    const caller = contextIn(this.#api, request.headers, this.#formats)
-    if (caller === undefined && !this.#selection.shouldRecord()) return this.#unrecorded(active)
+    if (!hasProvider(api)) return undefined
+    const caller = contextIn(api, request.headers, this.#formats)
+    if (caller === undefined && !selection.shouldRecord()) return this.#unrecorded(active)
     const parent =
       caller === undefined ? active.setValue(PRESELECTED, true) : trace.setSpanContext(active, caller)
-    const attributes = { ...this.#conventions.requestAttributes(request), 'concord.node': this.#node.name }
-    const span = this.#tracer.startSpan(
+    const attributes = { ...conventions.requestAttributes(request), 'concord.node': node.name }
+    const span = tracer.startSpan(
       `${request.method} ${request.route}`,
       { kind: SpanKind.SERVER, attributes },
       parent,
@@ -67,13 +51,13 @@ export class RequestSpans {
     outer.setAttribute('http.route', route)
     return {
       headers: this.#headersOf(outer.spanContext()),
-      run: (work) => this.#api.context.with(active, work),
+      run: (work) => this.#tools.api.context.with(active, work),
       ended: () => undefined,
     }
   }
 
   #unrecorded(active: TraceContext): FollowedRequest {
-    const { context, trace } = this.#api
+    const { context, trace } = this.#tools.api
     const own = unrecorded()
     const inside = trace.setSpanContext(active, own)
     return {
@@ -84,9 +68,9 @@ export class RequestSpans {
   }
 
   #end(span: Span, status: number | undefined): void {
-    span.setAttributes(this.#conventions.responseAttributes(status))
+    span.setAttributes(this.#tools.conventions.responseAttributes(status))
     if (status === undefined || status >= FIRST_SERVER_ERROR) {
-      span.setStatus({ code: this.#api.SpanStatusCode.ERROR })
+      span.setStatus({ code: this.#tools.api.SpanStatusCode.ERROR })
     }
     span.end()
   }

@@ -5,48 +5,31 @@
  */
 import type { Context as TraceContext, Span } from '@opentelemetry/api'
 import type { FollowedCall, TelemetryEvents, Tracer } from '../../core/plugin.ts'
-import type { Conventions } from './conventions.ts'
-import type { Api } from './packages.ts'
 import { SAMPLED, traceparentOf } from './propagation.ts'
 import { PRESELECTED } from './sampling.ts'
-import { hasProvider, type SpanSource } from './provider.ts'
-import type { TraceSelection } from './selection.ts'
+import { hasProvider } from './provider.ts'
+import type { SpanTools } from './span-tools.ts'
 
 /** The same form as in the metrics of the original Elixir library: `putMany` -> `concord.api.put_many`. */
 const nameOf = (operation: string): string =>
   `concord.api.${operation.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)}`
 
 export class CallSpans {
-  readonly #api: Api
-  readonly #tracer: SpanSource
-  readonly #conventions: Conventions
-  readonly #node: { readonly name: string }
-  readonly #selection: Pick<TraceSelection, 'shouldRecord'>
+  readonly #tools: SpanTools
   /** False if the sampler may record a trace that its caller in another process does not record. */
   readonly #isParentBased: boolean
   /** Whether there is a tracer provider. The application may register its own after it has opened the store. */
   #hasProvider = false
   readonly #names = new Map<string, string>()
 
-  constructor(
-    api: Api,
-    tracer: SpanSource,
-    conventions: Conventions,
-    node: { readonly name: string },
-    selection: Pick<TraceSelection, 'shouldRecord'>,
-    isParentBased = true,
-  ) {
-    this.#api = api
-    this.#tracer = tracer
-    this.#conventions = conventions
-    this.#node = node
-    this.#selection = selection
+  constructor(tools: SpanTools, isParentBased = true) {
+    this.#tools = tools
     this.#isParentBased = isParentBased
   }
 
   readonly startSpan: Tracer['call'] = (operation, caller, within) => {
-    if (!this.#hasProvider && !(this.#hasProvider = hasProvider(this.#api))) return undefined
-    const { context, trace, ROOT_CONTEXT } = this.#api
+    if (!this.#hasProvider && !(this.#hasProvider = hasProvider(this.#tools.api))) return undefined
+    const { context, trace, ROOT_CONTEXT } = this.#tools.api
     const active = context.active()
     // Most calls are made outside of any trace: this saves the search for one.
     const parent = active === ROOT_CONTEXT ? undefined : trace.getSpanContext(active)
@@ -57,15 +40,15 @@ export class CallSpans {
     }
     if (within !== undefined || caller === 'plugin') return undefined
     // Decided here, because the SDK needs about a third of the time of a put to find out that a span is not recorded.
-    if (!this.#selection.shouldRecord()) return undefined
+    if (!this.#tools.selection.shouldRecord()) return undefined
     return this.#start(operation, active.setValue(PRESELECTED, true), caller === 'client')
   }
 
   /** @param isRemote true if the call comes from another process, and no request span surrounds it. */
   #start(operation: string, parent: TraceContext, isRemote: boolean): FollowedCall | undefined {
-    const { context, trace, SpanKind } = this.#api
+    const { context, trace, SpanKind } = this.#tools.api
     const options = isRemote ? { kind: SpanKind.SERVER } : undefined
-    const span = this.#tracer.startSpan(this.#nameOf(operation), options, parent)
+    const span = this.#tools.tracer.startSpan(this.#nameOf(operation), options, parent)
     if (!span.isRecording()) return undefined
     const inside = trace.setSpan(parent, span)
     return {
@@ -76,9 +59,10 @@ export class CallSpans {
   }
 
   #end(span: Span, call: TelemetryEvents['call.finished']): void {
-    span.setAttributes({ ...this.#conventions.callAttributes(call), 'concord.node': this.#node.name })
+    const { api, conventions, node } = this.#tools
+    span.setAttributes({ ...conventions.callAttributes(call), 'concord.node': node.name })
     // Only the code: error messages contain keys.
-    if (call.code !== 'OK') span.setStatus({ code: this.#api.SpanStatusCode.ERROR, message: call.code })
+    if (call.code !== 'OK') span.setStatus({ code: api.SpanStatusCode.ERROR, message: call.code })
     span.end()
   }
 
@@ -91,8 +75,9 @@ export class CallSpans {
   }
 
   readonly logFields = (): object | undefined => {
-    const active = this.#api.trace.getSpanContext(this.#api.context.active())
-    if (active === undefined || !this.#api.trace.isSpanContextValid(active)) return undefined
+    const { context, trace } = this.#tools.api
+    const active = trace.getSpanContext(context.active())
+    if (active === undefined || !trace.isSpanContextValid(active)) return undefined
     const { traceId, spanId, traceFlags } = active
     return { trace_id: traceId, span_id: spanId, trace_flags: traceFlags.toString(16).padStart(2, '0') }
   }

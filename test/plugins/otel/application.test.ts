@@ -158,13 +158,13 @@ async function openWith(t: TestContext, plugin: unknown) {
 }
 
 test('a request span fails on 5xx or without a response', () => {
-  const requests = new RequestSpans(
+  const requests = new RequestSpans({
     api,
     tracer,
-    conventionsFor('none'),
-    { name: 'n1' },
-    { shouldRecord: () => true },
-  )
+    conventions: conventionsFor('none'),
+    node: { name: 'n1' },
+    selection: { shouldRecord: () => true },
+  })
   for (const status of [200, 404, 503, undefined]) {
     const route = `/${status}`
     requests.startSpan({ method: 'GET', route, scheme: 'http', headers: {} } as RequestStart)!.ended(status)
