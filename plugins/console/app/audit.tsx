@@ -2,9 +2,8 @@
 import type { VNode } from 'preact'
 import { useLayoutEffect, useMemo, useRef } from 'preact/hooks'
 import { labelOf } from './keys/text.ts'
-import { AdminsOnly } from './shared/admins-only.tsx'
 import { lines } from './shared/api.ts'
-import { Badge, type Column, Field, NeedsPlugin, Panel, Show, Table, Time } from './shared/components.tsx'
+import { Badge, type Column, Field, Panel, Show, Table, Time } from './shared/components.tsx'
 import { count, duration, excerpt, localTime } from './shared/format.ts'
 import { useLoad } from './shared/hooks.ts'
 import { OtherMembers } from './shared/member-links.tsx'
@@ -156,7 +155,7 @@ function subjectOf(entry: Entry, wanted: string | undefined): VNode {
   )
 }
 
-function Audit(): VNode {
+export function AuditView(): VNode {
   const status = useStatus()
   const { params: filter } = useRoute()
   const shown = useMemo(() => ({ limit: PAGE_SIZE }), [filter])
@@ -239,11 +238,3 @@ function Audit(): VNode {
     </Panel>
   )
 }
-
-export const AuditView = (): VNode => (
-  <NeedsPlugin name="audit-log">
-    <AdminsOnly what="the audit log">
-      <Audit />
-    </AdminsOnly>
-  </NeedsPlugin>
-)

@@ -2,19 +2,8 @@
 import type { VNode } from 'preact'
 import { useEffect, useMemo, useState } from 'preact/hooks'
 import { labelOf } from './keys/text.ts'
-import { AdminsOnly } from './shared/admins-only.tsx'
 import { call, request } from './shared/api.ts'
-import {
-  Badge,
-  type Column,
-  Field,
-  NeedsPlugin,
-  Panel,
-  Problem,
-  Show,
-  Table,
-  Time,
-} from './shared/components.tsx'
+import { Badge, type Column, Field, Panel, Problem, Show, Table, Time } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
 import { bytes, count, localTime, zoneAt } from './shared/format.ts'
 import { useAction, useLoad } from './shared/hooks.ts'
@@ -105,7 +94,7 @@ const othersLabel = (place = ''): string =>
     ? 'Members with the same bucket list the same backups. Other members:'
     : 'Members that do not share this backup destination list their own backups. Other members:'
 
-function Backups(): VNode {
+export function BackupsView(): VNode {
   const status = useStatus()
   const { place, next } = (status?.reports['backup'] ?? {}) as { place?: string; next?: string }
   const list = useLoad((signal) => call<Backup[]>('GET', 'backups', { signal, timeoutMs }), [], REFRESH_MS)
@@ -211,11 +200,3 @@ function Backups(): VNode {
     </Panel>
   )
 }
-
-export const BackupsView = (): VNode => (
-  <NeedsPlugin name="backup">
-    <AdminsOnly what="backups">
-      <Backups />
-    </AdminsOnly>
-  </NeedsPlugin>
-)

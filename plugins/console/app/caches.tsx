@@ -3,7 +3,7 @@ import type { VNode } from 'preact'
 import { may, useRights } from './keys/rights.ts'
 import { labelOf } from './keys/text.ts'
 import { call } from './shared/api.ts'
-import { type Column, Empty, NeedsPlugin, Panel, Problem, Show, Table } from './shared/components.tsx'
+import { type Column, Empty, Panel, Problem, Show, Table } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
 import { bytes, count } from './shared/format.ts'
 import { useAction, useLoad } from './shared/hooks.ts'
@@ -35,7 +35,7 @@ async function clear(name: string): Promise<void> {
   notify(`Cleared ${labelOf(name)}.`)
 }
 
-function Caches(): VNode {
+export function CachesView(): VNode {
   const list = useLoad((signal) => call<CacheList>('GET', 'caches/list', { signal }), [], REFRESH_MS)
   const { data: rights } = useRights()
   const { run, isBusy, error } = useAction()
@@ -70,9 +70,3 @@ function Caches(): VNode {
     </Panel>
   )
 }
-
-export const CachesView = (): VNode => (
-  <NeedsPlugin name="cache">
-    <Caches />
-  </NeedsPlugin>
-)

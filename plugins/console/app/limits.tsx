@@ -5,7 +5,7 @@ import { grantedWithin, type Rights } from '../keys-api.ts'
 import { forbidden, may, useRights } from './keys/rights.ts'
 import { labelOf, quoted } from './keys/text.ts'
 import { call } from './shared/api.ts'
-import { Badge, type Column, Empty, NeedsPlugin, Panel, Problem, Show, Table } from './shared/components.tsx'
+import { Badge, type Column, Empty, Panel, Problem, Show, Table } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
 import { count, duration } from './shared/format.ts'
 import { useAction, useLoad } from './shared/hooks.ts'
@@ -128,9 +128,7 @@ function Limits({ rights }: { readonly rights: Rights }): VNode {
 }
 
 export const LimitsView = (): VNode => (
-  <NeedsPlugin name="coordination">
-    <Show of={useRights()} what="counters">
-      {(rights) => <Limits rights={rights} />}
-    </Show>
-  </NeedsPlugin>
+  <Show of={useRights()} what="counters">
+    {(rights) => <Limits rights={rights} />}
+  </Show>
 )

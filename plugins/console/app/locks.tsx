@@ -3,7 +3,7 @@ import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
 import { labelOf } from './keys/text.ts'
 import { call, envelope } from './shared/api.ts'
-import { type Column, Empty, NeedsPlugin, Panel, Problem, Show, Table, Time } from './shared/components.tsx'
+import { type Column, Empty, Panel, Problem, Show, Table, Time } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
 import { count, duration, excerpt } from './shared/format.ts'
 import { useAction, useLoad } from './shared/hooks.ts'
@@ -179,7 +179,7 @@ export function LocksView(): VNode {
     EXPIRY,
   ]
   return (
-    <NeedsPlugin name="coordination">
+    <>
       <LeaseList title="Locks" empty="No locks are held." load={loadLocks} columns={locks} error={error} />
       <LeaseList
         title="Services"
@@ -187,6 +187,6 @@ export function LocksView(): VNode {
         load={loadServices}
         columns={services}
       />
-    </NeedsPlugin>
+    </>
   )
 }

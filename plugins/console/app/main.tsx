@@ -10,8 +10,9 @@ import { KeysView } from './keys/view.tsx'
 import { LimitsView } from './limits.tsx'
 import { LocksView } from './locks.tsx'
 import { SchedulesView } from './schedules.tsx'
+import { AdminsOnly } from './shared/admins-only.tsx'
 import { call, hasCode } from './shared/api.ts'
-import { Empty, Problem } from './shared/components.tsx'
+import { Empty, NeedsPlugin, Problem } from './shared/components.tsx'
 import { Dialogs } from './shared/dialogs.tsx'
 import { useLoad } from './shared/hooks.ts'
 import { MembersContext, usePolledMembers } from './shared/members.ts'
@@ -22,16 +23,26 @@ import { SignIn } from './sign-in.tsx'
 import { SecretDialog } from './tokens/secret.tsx'
 import { TokensView } from './tokens/view.tsx'
 
-const VIEWS: readonly { readonly id: string; readonly title: string; readonly View: ComponentType }[] = [
+interface ViewEntry {
+  readonly id: string
+  readonly title: string
+  readonly View: ComponentType
+  /** The plugin that must be on for this view. */
+  readonly plugin?: string
+  /** Set if the view is only for admins. Names what the view shows, as in "Only a token … can see backups". */
+  readonly adminsOnly?: string
+}
+
+const VIEWS: readonly ViewEntry[] = [
   { id: 'cluster', title: 'Cluster', View: ClusterView },
   { id: 'keys', title: 'Keys', View: KeysView },
-  { id: 'locks', title: 'Locks', View: LocksView },
-  { id: 'schedules', title: 'Schedules', View: SchedulesView },
-  { id: 'limits', title: 'Rate limits', View: LimitsView },
-  { id: 'caches', title: 'Caches', View: CachesView },
-  { id: 'tokens', title: 'Tokens', View: TokensView },
-  { id: 'backups', title: 'Backups', View: BackupsView },
-  { id: 'audit', title: 'Audit', View: AuditView },
+  { id: 'locks', title: 'Locks', View: LocksView, plugin: 'coordination' },
+  { id: 'schedules', title: 'Schedules', View: SchedulesView, plugin: 'coordination' },
+  { id: 'limits', title: 'Rate limits', View: LimitsView, plugin: 'coordination' },
+  { id: 'caches', title: 'Caches', View: CachesView, plugin: 'cache' },
+  { id: 'tokens', title: 'Tokens', View: TokensView, plugin: 'auth', adminsOnly: 'tokens' },
+  { id: 'backups', title: 'Backups', View: BackupsView, plugin: 'backup', adminsOnly: 'backups' },
+  { id: 'audit', title: 'Audit', View: AuditView, plugin: 'audit-log', adminsOnly: 'the audit log' },
 ]
 
 const STATUS_MS = 1000
@@ -39,6 +50,13 @@ const STATUS_TIMEOUT_MS = 4000
 
 const loadStatus = (signal: AbortSignal): Promise<NodeStatus> =>
   call('GET', 'status', { signal, timeoutMs: STATUS_TIMEOUT_MS })
+
+/** Shows a view, or the reason why the user cannot see it. */
+function ViewOrReason({ View, plugin, adminsOnly }: ViewEntry): VNode {
+  const view = <View />
+  const guarded = adminsOnly === undefined ? view : <AdminsOnly what={adminsOnly}>{view}</AdminsOnly>
+  return plugin === undefined ? guarded : <NeedsPlugin name={plugin}>{guarded}</NeedsPlugin>
+}
 
 function Frame({ hasToken }: { readonly hasToken: boolean }): VNode {
   const { view } = useRoute()
@@ -49,6 +67,8 @@ function Frame({ hasToken }: { readonly hasToken: boolean }): VNode {
   const isDisconnected = hasCode(error, 'DISCONNECTED')
   const members = usePolledMembers(status, current.View === ClusterView)
   const alarm = status && !isDisconnected ? alarmOf(status, members.data ?? []) : undefined
+  // With the key, each view gets its own `AdminsOnly`, which asks the node again.
+  const content = <ViewOrReason key={current.id} {...current} />
   useEffect(() => void (document.title = `${current.title} · Concord`), [current])
   return (
     <StatusContext.Provider value={status}>
@@ -84,7 +104,7 @@ function Frame({ hasToken }: { readonly hasToken: boolean }): VNode {
           <Problem error={isForbidden ? undefined : error} />
         )}
         <MembersContext.Provider value={{ ...members, isDisconnected }}>
-          {status || isForbidden ? <current.View /> : !error && <Empty>Loading…</Empty>}
+          {status || isForbidden ? content : !error && <Empty>Loading…</Empty>}
         </MembersContext.Provider>
         <Dialogs />
       </main>

@@ -4,7 +4,7 @@ import { useState } from 'preact/hooks'
 import { may, useRights } from './keys/rights.ts'
 import { labelOf } from './keys/text.ts'
 import { call } from './shared/api.ts'
-import { Badge, type Column, NeedsPlugin, Panel, Problem, Show, Table, Time } from './shared/components.tsx'
+import { Badge, type Column, Panel, Problem, Show, Table, Time } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
 import { count, duration, excerpt } from './shared/format.ts'
 import { useAction, useLoad } from './shared/hooks.ts'
@@ -116,7 +116,7 @@ async function pauseOrResume({ name, isPaused }: Schedule): Promise<void> {
   notify(`${isPaused ? 'Resumed' : 'Paused'} ${labelOf(name)}.`)
 }
 
-function ScheduleList(): VNode {
+export function SchedulesView(): VNode {
   const [{ prefix, cursors }, setPosition] = useState({ prefix: '', cursors: [] as readonly string[] })
   const query = { prefix, after: cursors.at(-1), limit: PAGE_SIZE + 1 }
   const page = useLoad(
@@ -178,9 +178,3 @@ function ScheduleList(): VNode {
     </Panel>
   )
 }
-
-export const SchedulesView = (): VNode => (
-  <NeedsPlugin name="coordination">
-    <ScheduleList />
-  </NeedsPlugin>
-)

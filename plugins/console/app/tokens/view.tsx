@@ -1,19 +1,8 @@
 /** The tokens of the cluster: list, create, rotate and revoke. */
 import type { VNode } from 'preact'
 import { useMemo, useRef, useState } from 'preact/hooks'
-import { AdminsOnly } from '../shared/admins-only.tsx'
 import { call } from '../shared/api.ts'
-import {
-  Badge,
-  type Column,
-  Empty,
-  NeedsPlugin,
-  Panel,
-  Problem,
-  Show,
-  Table,
-  Time,
-} from '../shared/components.tsx'
+import { Badge, type Column, Empty, Panel, Problem, Show, Table, Time } from '../shared/components.tsx'
 import { count } from '../shared/format.ts'
 import { useAction, useLoad } from '../shared/hooks.ts'
 import { Pager } from '../shared/pager.tsx'
@@ -77,7 +66,7 @@ function rightsCell({ roles, grants }: Token): VNode {
 const timeCell = (atMs: number | null, otherwise: string): VNode =>
   atMs === null ? <span class="muted">{otherwise}</span> : <Time at={atMs} />
 
-function Tokens(): VNode {
+export function TokensView(): VNode {
   const list = useLoad(loadTokens, [])
   const { run, isBusy, error } = useAction()
   const [isCreating, setCreating] = useState(false)
@@ -175,11 +164,3 @@ function Tokens(): VNode {
     </>
   )
 }
-
-export const TokensView = (): VNode => (
-  <NeedsPlugin name="auth">
-    <AdminsOnly what="tokens">
-      <Tokens />
-    </AdminsOnly>
-  </NeedsPlugin>
-)
