@@ -3,7 +3,7 @@ import type { VNode } from 'preact'
 import { may, useRights } from './keys/rights.ts'
 import { labelOf } from './keys/text.ts'
 import { call } from './shared/api.ts'
-import { type Column, Empty, Panel, Problem, Show, Table } from './shared/components.tsx'
+import { type Column, Panel, Problem, Show, Table } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
 import { bytes, count } from './shared/format.ts'
 import { useAction, useLoad } from './shared/hooks.ts'
@@ -59,13 +59,15 @@ export function CachesView(): VNode {
     <Panel title="Caches" actions={usage}>
       <Problem error={error} isSticky />
       <Show of={list} what="caches">
-        {({ caches }) =>
-          caches.length === 0 ? (
-            <Empty>No caches.</Empty>
-          ) : (
-            <Table label="Caches" columns={[...COLUMNS, actions]} rows={caches} rowKey={({ name }) => name} />
-          )
-        }
+        {({ caches }) => (
+          <Table
+            label="Caches"
+            columns={[...COLUMNS, actions]}
+            rows={caches}
+            rowKey={({ name }) => name}
+            empty="No caches."
+          />
+        )}
       </Show>
     </Panel>
   )

@@ -5,7 +5,7 @@ import { grantedWithin, type Rights } from '../keys-api.ts'
 import { forbidden, may, useRights } from './keys/rights.ts'
 import { labelOf, quoted } from './keys/text.ts'
 import { call } from './shared/api.ts'
-import { Badge, type Column, Empty, Panel, Problem, Show, Table } from './shared/components.tsx'
+import { Badge, type Column, Panel, Problem, Show, Table } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
 import { count, duration } from './shared/format.ts'
 import { useAction, useLoad } from './shared/hooks.ts'
@@ -79,18 +79,15 @@ function Counters({ rights, prefix }: { readonly rights: Rights; readonly prefix
     <>
       <Problem error={error} isSticky />
       <Show of={page} what="counters">
-        {({ counters }) =>
-          counters.length === 0 ? (
-            <Empty>{none}</Empty>
-          ) : (
-            <Table
-              label="Counters"
-              columns={[...COLUMNS, actions]}
-              rows={counters}
-              rowKey={({ key, algorithm, window }) => `${algorithm} ${window} ${key}`}
-            />
-          )
-        }
+        {({ counters }) => (
+          <Table
+            label="Counters"
+            columns={[...COLUMNS, actions]}
+            rows={counters}
+            rowKey={({ key, algorithm, window }) => `${algorithm} ${window} ${key}`}
+            empty={none}
+          />
+        )}
       </Show>
       <Pager starts={starts} next={page.data?.next ?? undefined} onChange={setStarts} />
     </>

@@ -1,17 +1,15 @@
 /** The holders of locks and elections, and the instances of services. */
 import type { VNode } from 'preact'
-import { useState } from 'preact/hooks'
 import { labelOf } from './keys/text.ts'
 import { call, envelope } from './shared/api.ts'
-import { type Column, Empty, Panel, Problem, Show, Table, Time } from './shared/components.tsx'
+import { type Column, Time } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
 import { count, duration, excerpt } from './shared/format.ts'
-import { useAction, useLoad } from './shared/hooks.ts'
-import { Pager } from './shared/pager.tsx'
+import { useAction } from './shared/hooks.ts'
+import { type LoadPage, NameList } from './shared/name-list.tsx'
 import { href } from './shared/route.ts'
 
 const PAGE_SIZE = 50
-const REFRESH_MS = 2000
 /** A semaphore may have thousands of holders. Its name links to the keys of all of them. */
 const HOLDERS_SHOWN = 10
 
@@ -37,12 +35,6 @@ interface Lock {
 }
 type Holding = Lease & Holder & Lock
 type Instance = Lease & { readonly address: string; readonly meta: unknown }
-
-type LoadPage<Row> = (
-  prefix: string,
-  cursor: string | undefined,
-  signal: AbortSignal,
-) => Promise<{ rows: Row[]; next: string | undefined }>
 
 const loadLocks: LoadPage<Holding> = async (prefix, after, signal) => {
   const locks = await call<Lock[]>('GET', 'locks', { query: { prefix, after, limit: PAGE_SIZE + 1 }, signal })
@@ -75,51 +67,6 @@ const loadServices: LoadPage<Instance> = async (prefix, cursor, signal) => {
     }
   })
   return { rows, next: page.next_cursor ?? undefined }
-}
-
-interface ListProps<Row> {
-  readonly title: string
-  readonly empty: string
-  readonly load: LoadPage<Row>
-  readonly columns: (reload: () => void) => readonly Column<Row>[]
-  readonly error?: Error | undefined
-}
-
-function LeaseList<Row extends Lease>({ title, empty, load, columns, error }: ListProps<Row>): VNode {
-  const [{ prefix, cursors }, setPosition] = useState({ prefix: '', cursors: [] as readonly string[] })
-  const page = useLoad((signal) => load(prefix, cursors.at(-1), signal), [prefix, cursors], REFRESH_MS)
-  const next = page.data?.next
-  const isFirst = cursors.length === 0
-  const what = title.toLowerCase()
-  const actions = (
-    <input
-      type="search"
-      aria-label={`Prefix of ${what}`}
-      placeholder="Name starts with…"
-      value={prefix}
-      onInput={({ currentTarget }) => setPosition({ prefix: currentTarget.value, cursors: [] })}
-    />
-  )
-  return (
-    <Panel title={title} actions={actions}>
-      <Problem error={error} isSticky />
-      <Show of={page} what={what}>
-        {({ rows }) =>
-          rows.length > 0 ? (
-            <Table label={title} columns={columns(page.reload)} rows={rows} rowKey={({ key }) => key} />
-          ) : (
-            <Empty>{prefix === '' && isFirst && !next ? empty : `No ${what} match on this page.`}</Empty>
-          )
-        }
-      </Show>
-      <Pager
-        key={prefix}
-        starts={cursors}
-        next={next}
-        onChange={(starts) => setPosition({ prefix, cursors: starts })}
-      />
-    </Panel>
-  )
 }
 
 const nameColumn = (title: string, root: string): Column<Lease> => ({
@@ -180,13 +127,8 @@ export function LocksView(): VNode {
   ]
   return (
     <>
-      <LeaseList title="Locks" empty="No locks are held." load={loadLocks} columns={locks} error={error} />
-      <LeaseList
-        title="Services"
-        empty="No services are registered."
-        load={loadServices}
-        columns={services}
-      />
+      <NameList title="Locks" empty="No locks are held." load={loadLocks} columns={locks} error={error} />
+      <NameList title="Services" empty="No services are registered." load={loadServices} columns={services} />
     </>
   )
 }

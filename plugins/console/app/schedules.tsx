@@ -1,17 +1,15 @@
 /** The last and the next run of each schedule: run it now, pause and resume it. */
 import type { VNode } from 'preact'
-import { useState } from 'preact/hooks'
 import { may, useRights } from './keys/rights.ts'
 import { labelOf } from './keys/text.ts'
 import { call } from './shared/api.ts'
-import { Badge, type Column, Panel, Problem, Show, Table, Time } from './shared/components.tsx'
+import { Badge, type Column, Time } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
 import { count, duration, excerpt } from './shared/format.ts'
-import { useAction, useLoad } from './shared/hooks.ts'
-import { Pager } from './shared/pager.tsx'
+import { useAction } from './shared/hooks.ts'
+import { type LoadPage, NameList } from './shared/name-list.tsx'
 
 const PAGE_SIZE = 50
-const REFRESH_MS = 2000
 /** A planned time may be this far in the past without a warning: clocks differ, and the list is not live. */
 const OVERDUE_MS = 60_000
 
@@ -116,24 +114,22 @@ async function pauseOrResume({ name, isPaused }: Schedule): Promise<void> {
   notify(`${isPaused ? 'Resumed' : 'Paused'} ${labelOf(name)}.`)
 }
 
+const loadSchedules: LoadPage<Schedule & { readonly key: string }> = async (prefix, after, signal) => {
+  const query = { prefix, after, limit: PAGE_SIZE + 1 }
+  const found = await call<Schedule[]>('GET', 'schedules', { query, signal })
+  const rows = found.slice(0, PAGE_SIZE).map((schedule) => ({ ...schedule, key: schedule.name }))
+  return { rows, next: found.length > PAGE_SIZE ? rows.at(-1)!.name : undefined }
+}
+
 export function SchedulesView(): VNode {
-  const [{ prefix, cursors }, setPosition] = useState({ prefix: '', cursors: [] as readonly string[] })
-  const query = { prefix, after: cursors.at(-1), limit: PAGE_SIZE + 1 }
-  const page = useLoad(
-    (signal) => call<Schedule[]>('GET', 'schedules', { query, signal }),
-    [prefix, cursors],
-    REFRESH_MS,
-  )
-  const next =
-    page.data !== undefined && page.data.length > PAGE_SIZE ? page.data[PAGE_SIZE - 1]!.name : undefined
   const { data: rights } = useRights()
   const { run, isBusy, error } = useAction()
   const button = (label: string, work: () => Promise<void>): VNode => (
-    <button aria-disabled={isBusy} onClick={() => run(() => work().finally(page.reload))}>
+    <button aria-disabled={isBusy} onClick={() => run(work)}>
       {label}
     </button>
   )
-  const buttons: Column<Schedule> = {
+  const buttons = (reload: () => void): Column<Schedule> => ({
     title: 'Actions',
     kind: 'actions',
     cell: (schedule) =>
@@ -141,40 +137,19 @@ export function SchedulesView(): VNode {
       rights !== undefined &&
       may(rights, 'write', `schedules/${schedule.name}/`) && (
         <>
-          {button('Run now…', () => runNow(schedule))}{' '}
-          {button(schedule.isPaused ? 'Resume' : 'Pause', () => pauseOrResume(schedule))}
+          {button('Run now…', () => runNow(schedule).finally(reload))}{' '}
+          {button(schedule.isPaused ? 'Resume' : 'Pause', () => pauseOrResume(schedule).finally(reload))}
         </>
       ),
-  }
-  const isAll = prefix === '' && cursors.length === 0
-  const actions = (
-    <input
-      type="search"
-      aria-label="Prefix of schedules"
-      placeholder="Name starts with…"
-      value={prefix}
-      onInput={({ currentTarget }) => setPosition({ prefix: currentTarget.value, cursors: [] })}
-    />
-  )
+  })
   return (
-    <Panel title="Schedules" actions={actions}>
-      <Problem error={error} isSticky />
-      <Show of={page} what="schedules" empty={isAll ? 'There are no schedules.' : 'No schedules match.'}>
-        {(rows) => (
-          <Table
-            label="Schedules"
-            columns={[...COLUMNS, buttons]}
-            rows={rows.slice(0, PAGE_SIZE)}
-            rowKey={({ name }) => name}
-          />
-        )}
-      </Show>
-      <Pager
-        key={prefix}
-        starts={cursors}
-        next={next}
-        onChange={(starts) => setPosition({ prefix, cursors: starts })}
-      />
-    </Panel>
+    <NameList
+      title="Schedules"
+      empty="There are no schedules."
+      noMatch="No schedules match."
+      load={loadSchedules}
+      columns={(reload) => [...COLUMNS, buttons(reload)]}
+      error={error}
+    />
   )
 }

@@ -1,6 +1,6 @@
 /** The steps that the plugin `autopilot` has taken. */
 import type { VNode } from 'preact'
-import { Badge, type Column, Empty, Panel, Table, Time } from '../shared/components.tsx'
+import { Badge, type Column, Panel, Table, Time } from '../shared/components.tsx'
 import { sentence } from '../shared/format.ts'
 import type { AutopilotStep, Member } from '../shared/members.ts'
 
@@ -30,11 +30,7 @@ export function AutopilotSteps({ members }: { readonly members: readonly Member[
     .slice(0, MAX_STEPS)
   return (
     <Panel title="Autopilot" actions={<span class="muted">steps of the members that run</span>}>
-      {rows.length === 0 ? (
-        <Empty>No steps.</Empty>
-      ) : (
-        <Table label="Steps" columns={COLUMNS} rows={rows} rowKey={(_, at) => at} />
-      )}
+      <Table label="Steps" columns={COLUMNS} rows={rows} rowKey={(_, at) => at} empty="No steps." />
     </Panel>
   )
 }

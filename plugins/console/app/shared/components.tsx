@@ -98,10 +98,13 @@ interface TableProps<Row> {
   readonly columns: readonly Column<Row>[]
   readonly rows: readonly Row[]
   readonly rowKey: (row: Row, at: number) => string | number
+  /** Shown instead of a table without rows. */
+  readonly empty?: string
 }
 
 /** On a phone each row becomes a block of labelled cells. */
-export function Table<Row>({ label, columns, rows, rowKey }: TableProps<Row>): VNode {
+export function Table<Row>({ label, columns, rows, rowKey, empty }: TableProps<Row>): VNode {
+  if (empty !== undefined && rows.length === 0) return <Empty>{empty}</Empty>
   return (
     <table class="rows" aria-label={label}>
       <thead>
