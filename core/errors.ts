@@ -7,10 +7,11 @@
  *   the operation may have been applied or may still be applied, for example after a timeout.
  * - `retryable` says whether the same call can be made again unchanged.
  *
- * With the outcome `unknown`, a retry could apply a write twice. It is safe only if the call has a `requestId`, an id
- * by which the store recognizes a write that it has already applied.
+ * With the outcome `unknown`, a retry could apply a write twice. To prevent that, give the call a `requestId`, an id by
+ * which the store recognizes a write that it has already applied.
  *
- * If the condition of a conditional write is not met, the call reports that in its result, and does not fail.
+ * If a write's condition, such as `ifRevision`, is not met, the call reports that in its result, and does not fail. A
+ * `guard` that does not hold is an error, though.
  *
  * The file also has helpers that bound the length of error messages, and `refusedAs`. That function builds the error
  * for a command (a write in the Raft log) that the replicated state machine has refused to apply.
@@ -304,7 +305,9 @@ function limitStack(frames: number): void {
 /** How many characters `abridge` keeps. This is enough to recognize a name or a key. */
 const QUOTED_LENGTH = 100
 
-/** The most characters in an error message, and in one string in the `details` of an error or in a line of the log. */
+/**
+ * The most characters in an error message. It also limits each string field of `details`, and strings that are logged.
+ */
 const MAX_MESSAGE_LENGTH = 8192
 
 /**

@@ -1,7 +1,7 @@
 /**
- * Writes and reads numbers, strings and raw bytes. Concord's binary formats, on disk and on the network, are built from
- * these two classes. Neither class knows what the bytes mean. Each format is defined where it is used, and checksums
- * are added by the storage.
+ * Writes and reads numbers, strings and raw bytes. Concord builds binary formats for the disk and the network with the
+ * two classes `Writer` and `Reader`. Neither class knows what the bytes mean. Each format is defined where it is used,
+ * and checksums are added by the storage.
  *
  * A `Writer` builds messages. A message is any sequence of bytes that the caller wants as one piece, such as a command
  * or a network frame. To avoid an allocation for each message, the writer puts one message after another into a large
@@ -92,8 +92,8 @@ export class Writer {
   busy = false
   /**
    * Bounds the memory of a message, in bytes. The limit is checked only when the message needs a larger slab: if the
-   * message is already longer than this, the writer throws `OutgrownError`. So a message can take about this size plus
-   * the last part that was written.
+   * message is already longer than this, the writer throws `OutgrownError`. So a message can exceed the limit until its
+   * slab is full, and a single large write can exceed it too.
    */
   limit = Infinity
   /**
@@ -103,7 +103,8 @@ export class Writer {
    */
   keepsBuffers = false
   /**
-   * Set when a value with a `Buffer` is encoded. A caller that wants to know this clears the field before it encodes.
+   * Set when the encoder meets a `Buffer`, but not when it merely copies a value that is encoded already. A caller that
+   * wants to know this clears the field before it encodes.
    */
   metBuffer = false
   /** Minimum size of the next slab. */
@@ -198,8 +199,8 @@ export class Writer {
   }
 
   /**
-   * The fast path of `utf8` for short ASCII strings, which include most keys and all of Concord's own names. Returns
-   * false, and leaves the message unchanged, if `text` has another character.
+   * The fast path of `utf8` for short ASCII strings, such as most keys. Returns false, and leaves the message
+   * unchanged, if `text` has another character.
    */
   #shortAscii(text: string): boolean {
     const { buffer, length: at } = this

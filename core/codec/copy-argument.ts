@@ -35,7 +35,7 @@ export function copyArgument<T>(given: T): T {
 
 /**
  * Like `copyArgument`, for an object of options. If the options are an instance of a class, their own fields are copied
- * to a plain object. That loses nothing, because calls do not read inherited options.
+ * to a plain object. Inherited fields are left out, because they do not count as options of a store call.
  */
 export function copyOptions<T>(given: T): T {
   if (typeof given !== 'object' || given === null || Array.isArray(given)) return given

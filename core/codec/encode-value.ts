@@ -7,15 +7,15 @@
  * object that holds an envelope, and so stands for a value that is encoded already. docs/internals/value-format.md
  * gives the details.
  *
- * A value is refused if decoding would not give a deeply equal copy. The error names the path to the cause, such as
- * "value.users[2].save". To keep the normal case fast, that path is built only after a failure: a `Refusal` is thrown,
- * and each container on the way up adds its step.
+ * A value is refused if the format cannot represent one of its parts, such as a function. The error names the path to
+ * the cause, such as "value.users[2].save". To keep the normal case fast, that path is built only after a failure: a
+ * `Refusal` is thrown, and each container on the way up adds its step.
  *
- * The value is validated and written in one pass, so each getter runs once, and its result is stored. The encodings of
- * two equal values differ at most in the order of their fields.
+ * The value is validated and written in one pass, so a getter cannot give one result for the check and another for
+ * storing. Fields, and the items of maps and sets, keep their order. So two equal values can have different encodings.
  *
- * In the functions that take a writer, `limit` is the highest `writer.length` that is allowed. `depth` counts nested
- * containers, and is 1 for the outermost container of a value.
+ * In the functions that take a writer, `limit` is the highest `writer.length` that is allowed while the body is
+ * written. `depth` counts nested containers, and is 1 for the outermost container of a value.
  */
 import { assert } from '../base/assert.ts'
 import { OutgrownError, type Writer } from './bytes.ts'
@@ -43,8 +43,8 @@ import { bodyBytes, Packed, writeScalar, writeStored } from './stored.ts'
 import { quote } from '../base/quote.ts'
 
 /**
- * Writes the envelope of a value. `maxBytes` limits the size of its body before compression. A `Packed` is written
- * unchanged. After one of the following errors, the writer's message is as it was before.
+ * Writes the envelope of a value. `maxBytes` limits the size of its body before compression. If `value` is a `Packed`,
+ * it is written unchanged. After one of the following errors, the writer's message is as it was before.
  *
  * @throws `INVALID_VALUE` - a part cannot be stored, and the error names its path. This applies to `undefined` as the
  *   whole value, functions, symbols and symbol keys, instances of classes, holes in arrays, cycles, and more than 64
@@ -171,7 +171,8 @@ function writeContainer(writer: Writer, value: object, depth: number, limit: num
  * is copied without being decoded.
  *
  * In two cases it is decoded and encoded again. At a depth above 1, the value's own nesting could exceed the maximum,
- * which has to be checked. And if the receiver does not know the tag for a `Buffer`, that tag has to be replaced.
+ * which has to be checked. And without `writer.keepsBuffers`, the receiver may not know the tag for a `Buffer`, so that
+ * tag has to be replaced.
  */
 function writePacked(writer: Writer, value: Packed, depth: number, limit: number): void {
   if (depth <= 1 && writer.keepsBuffers) writer.bytes(bodyOf(value))

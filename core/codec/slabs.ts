@@ -77,8 +77,9 @@ export class SlabPool {
   }
 
   /**
-   * Overwrites the slabs that have no holds left, and makes them available to `next`. Views of a released slab stay
-   * valid until this call. So do not call it while code further up the stack may be using a view without a hold.
+   * Overwrites the slabs that have no holds left, and makes them available to `next`, until `#maxFree` slabs are free.
+   * Views of a released slab stay valid until this call. So do not call it while code further up the stack may be using
+   * a view without a hold.
    */
   recycle(): void {
     if (this.#released.size === 0) return

@@ -1,7 +1,7 @@
 /**
  * The hooks through which plugins intercept the store's calls or observe the node. A plugin might use them to refuse a
- * call, to encrypt values, or to learn of each applied write. The hooks are built on the library tapable. As in
- * tapable, "to tap" a hook is to add a function to it, and such a function is called a "tap".
+ * call, to encrypt values, or to learn of each applied write. Except for `read`, the hooks are built on the library
+ * tapable. As in tapable, "to tap" a hook is to add a function to it, and such a function is called a "tap".
  *
  * The plugin host, which starts and stops a node's plugins, uses this file in three steps:
  * - `createHooks` creates the empty hooks. The store calls them through the interface `Hooks`.
@@ -13,8 +13,9 @@
  * were added. The functions of `read` run in reverse. For example, if `write` functions first sign a value and then
  * encrypt it, the `read` functions first decrypt it and then check the signature.
  *
- * If a function of `authorize`, `write` or `read` throws, the call is refused. If a function that only observes throws,
- * the node and the other plugins carry on. The wrappers in taps.ts implement both rules.
+ * If a function of `authorize`, `write`, `read` or `compress` throws, the call is refused. If a function that only
+ * observes throws, the node and the other plugins carry on. The wrappers in taps.ts and compressor.ts implement both
+ * rules.
  */
 import { AsyncSeriesWaterfallHook, SyncBailHook, SyncHook } from 'tapable'
 import { ConcordError } from '../errors.ts'
@@ -146,7 +147,7 @@ export interface PluginHooks {
  */
 export interface Hooks {
   readonly authorize: SyncHook<[request: CallRequest]>
-  /** Called through `callWrite`. */
+  /** Called through `callWrite`. Only `tryWrite` calls the functions directly. */
   readonly write: AsyncSeriesWaterfallHook<[request: WriteRequest]>
   readonly read: ReadTaps
   /**
