@@ -1,18 +1,18 @@
 /**
- * Declares the methods of `db`, the object through which an application uses the store. A node is one running instance
- * of Concord, and the nodes that form a cluster are its members.
+ * Declares the methods that every `db` has. `db` is the object through which an application uses the store. A node is
+ * one running instance of Concord, and the nodes that form a cluster are its members.
  *
  * The interface is the same whether the node runs in this process (`open`) or in another one (`connect`), and for the
  * objects that `db.with` returns. `store/kv.ts` implements it on the node's replicated log, and
  * `runtime/client/remote-store.ts` implements it over a connection to a node.
  *
- * Methods that return promises never throw synchronously. They report every error by rejecting. Only `with`, `plugin`,
- * `on` and the methods of `local` throw, because they return no promise.
+ * Methods that return promises never throw synchronously. They report every error by rejecting. Methods that return no
+ * promise, such as `with`, `plugin`, `on` and the methods of `local`, can throw.
  *
- * Besides the errors that each method names, any call may reject with one of these:
+ * Besides the errors that each method names, these errors are common to many calls:
  *
  * - `INVALID_KEY`, `INVALID_VALUE`, `INVALID_TTL`, `INVALID_OPTION`, `VALUE_TOO_LARGE`, `BATCH_TOO_LARGE`: The
- *   arguments of the call are invalid. Nothing was sent.
+ *   arguments of the call are invalid. Nothing was applied.
  * - `NO_LEADER`, `NOT_READY`, `OVERLOADED`, `STORAGE_FULL`: The store cannot serve the call at the moment. Nothing was
  *   applied, so you can retry.
  * - `MEMORY_FULL`: The write would exceed the memory quota of the cluster member that `details.member` names. Nothing
@@ -409,19 +409,19 @@ export interface Cluster {
   snapshot(options?: CallOptions): Promise<{ readonly index: number; readonly revision: Revision }>
   /**
    * Prepares the cluster for turning a plugin off. Some plugins, such as `coordination`, keep internal state on every
-   * member. Others declare that every member must run them. No node can start without such a plugin until you have
-   * retired it.
+   * member. Others declare that every member must run them. Once such a plugin is in use, no node can start without it
+   * until you have retired it.
    *
    * The call deactivates the plugin's replicated code, and drops its indexes and its cluster-wide settings. All keys
-   * that the plugin wrote stay, including its internal ones. Each member then takes a snapshot, which clears the
-   * plugin's old writes from the member's log.
+   * that the plugin wrote stay, including its internal ones. Each member then takes a snapshot, so that it no longer
+   * has to replay the plugin's old writes from its log.
    *
    * Stop using the plugin before you call this. If the plugin stores new state afterwards, you have to retire it again.
    *
    * The result has these fields:
    *
    * - `retired` is false if the plugin was not active, so that there was nothing to retire.
-   * - `pending` lists the members that did not confirm their snapshot in time, and so still need the plugin. Call
+   * - `pending` lists the members that did not confirm their snapshot in time, and so may still need the plugin. Call
    *   `retire` again until the field is absent. If a member is down, first start it with the plugin still on.
    */
   retire(

@@ -19,7 +19,7 @@
 
 /**
  * Says who published a message, and where it stands in that publisher's sequence. All three fields are 0 for a message
- * that is never sent again, and so needs no check for duplicates.
+ * that belongs to no sequence, such as one that is published over HTTP.
  */
 export interface MessageId {
   /** Random digits that identify the publisher. */

@@ -19,12 +19,13 @@
  * The plan keeps these rules:
  *
  * 1. If the data is at the quota, two snapshots of it still leave the log its allowance.
- * 2. While the data is within the quota, the log is not offered the space that the next snapshot needs. A snapshot
- *    becomes due before the log reaches that space.
- * 3. The ballast grows only into space that the next snapshot does not need, and shrinks as the data nears the quota.
- * 4. If the next snapshot does not fit, small commands are still accepted. If the data is beyond the quota, no space is
- *    held back from any command. Otherwise the deletes, or the end of a restore, that make the snapshot fit could not
- *    be written. This rule does not apply while a snapshot is being written.
+ * 2. The log is not offered the space that the next snapshot needs, unless rule 4 applies or the volume is full
+ *    already. A snapshot becomes due before the log reaches that space.
+ * 3. Beyond a small minimum, the ballast grows only into space that the next snapshot does not need, and shrinks as the
+ *    data nears the quota.
+ * 4. If the next snapshot does not fit, no space is held back from small commands. If the data is well beyond the
+ *    quota, none is held back from any command. Without this rule, the deletes, or the end of a restore, that make the
+ *    snapshot fit could not be written. This rule does not apply while a snapshot is being written.
  */
 import { assert } from './assert.ts'
 
@@ -35,17 +36,18 @@ export const SMALL_SEGMENT_BYTES: number = MiB
 const SEGMENT_SHARE = 32
 const BALLAST_SHARE = 8
 const CHANGE_FILE_SHARE = 128
-/** Where the plan counts on free space that is not allocated yet, it assumes that a quarter will still be free. */
+/** Some limits count on only a quarter of the free space, because that space is not allocated yet. */
 const FREE_SHARE = 4
 /**
- * The headroom is the space that the change log must leave free: 80 MiB, but at most a third of the volume. A follower
- * tells its leader how much it can take, and offers only a quarter of its free space (`FREE_SHARE`). The largest
- * possible value, of 16 MiB, must fit into that quarter.
+ * The headroom is the space that the change log must leave free once it has the size of a segment. It is 80 MiB, or a
+ * third of the volume if that is less. `planVolume` raises it to at least one segment. A follower tells its leader how
+ * much it can take, and offers only a quarter of its free space (`FREE_SHARE`). The largest possible value, of 16 MiB,
+ * must fit into that quarter.
  */
 const HEADROOM = { bytes: (FREE_SHARE + 1) * 16 * MiB, share: 1 / 3 } as const
 /**
- * The log's allowance is 8 MiB plus 1/8 of the space, up to `maxBytes`. Segments are sized so that the log's space
- * holds at least 16 of them.
+ * The log's allowance is 8 MiB plus 1/8 of the space, up to `maxBytes` and up to half of the space. Segments are
+ * normally sized so that the log's space holds at least 16 of them.
  *
  * The manual recommends a volume of 2 × data + 700 MiB. If none of it is reserved for root, `maxBytes` ensures that the
  * quota exceeds that data by at least (700 - 152) / 2 = 274 MiB.
@@ -59,19 +61,23 @@ const SEGMENTS_AHEAD = 2
 /** A batch of commands up to this size, such as a delete, may use one of the segments held back by `SEGMENTS_AHEAD`. */
 const SMALL_BATCH_BYTES = 96 * 1024
 /**
- * There are two limits: one for accepting new commands, and one for writing log entries that were accepted already. The
- * limit for entries is higher by this factor, so that an accepted command can be written. It is at least
- * `MIN_ENTRY_BYTES`, which is enough for the empty entry (no-op) that a new leader appends.
+ * There are two limits: one for accepting new commands, and one for writing log entries that were accepted already.
+ * When space is short, the limit for entries is higher by this factor, so that an accepted command can be written. It
+ * is at least `MIN_ENTRY_BYTES`, which is enough for the empty entry (no-op) that a new leader appends.
  */
 const ENTRY_FACTOR = 1.125
 const MIN_ENTRY_BYTES = 1024
-/** Writes are slowed down once the log is within this many segments of the space that a running snapshot needs. */
+/**
+ * Writes are slowed down once fewer than this many segments remain, beside `SEGMENTS_AHEAD` and the space that a
+ * running snapshot needs.
+ */
 const PACED_SEGMENTS = 6
 /** The ballast shrinks when it is this many times as large as a new one would be. */
 const BALLAST_EXCESS = 2
 /**
- * The pool is the space that other files leave to the store. The plan assumes a pool of at least this size. If other
- * files leave less, the volume is simply full, and writes are limited by the segments that are already allocated.
+ * The pool is the space that other files leave to the store. The plan assumes a pool of at least this size, if the
+ * volume is that large. If other files leave less, the volume is simply full, and writes are limited by the segments
+ * that are already allocated.
  */
 const MIN_POOL_BYTES = 32 * MiB
 
@@ -84,7 +90,7 @@ export interface VolumeUse {
   reservedBytes: number
   /**
    * The size of all files except the store's log, snapshots and change log. Examples are backups, the audit log, and
-   * the files of other programs.
+   * the files of other programs. They are not measured, and count as 0, while the volume has ample free space.
    */
   otherBytes: number
   /** The smallest segment that the file format allows, and the largest that the config allows. */
@@ -114,7 +120,9 @@ export interface VolumePlan {
    */
   readonly quotaBytes: number
   readonly quotaBesideOthersBytes: number
-  /** The size of the largest segment, of a small one, and of the largest that may be allocated in advance now. */
+  /**
+   * The size of the largest segment, of a small one, and the size up to which the next one is normally allocated now.
+   */
   readonly segmentBytes: number
   readonly smallSegmentBytes: number
   readonly spareBytes: number
@@ -145,7 +153,7 @@ export interface VolumePlan {
    * node slows writes down accordingly.
    */
   readonly lag: number
-  /** If space is short, a snapshot is due once the log has grown by this much. Otherwise it is Infinity. */
+  /** If space is short, the plan asks for a snapshot once the log has grown by this much. Otherwise it is Infinity. */
   readonly earlySnapshotBytes: number
   /**
    * The free space for the change log. `firstChangesBytes` applies while the change log is smaller than one segment. It
@@ -153,7 +161,10 @@ export interface VolumePlan {
    */
   readonly firstChangesBytes: number
   readonly moreChangesBytes: number
-  /** The largest size of one file of the change log. It is limited because only whole files can be freed. */
+  /**
+   * A file of the change log is ended once it has reached this size. The size is limited because only whole files can
+   * be freed.
+   */
   readonly changeFileBytes: number
 }
 

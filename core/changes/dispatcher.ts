@@ -8,9 +8,9 @@
  * once, and looks up its keys in a map of prefixes. That takes one lookup per key for each distinct length of prefix.
  * Readers whose prefix does not match are not touched.
  *
- * A matching reader that is waiting is offered the batch directly. Unless a matching reader takes the batch
- * synchronously, the dispatcher notes the revision in the reader's `Notices`, and the reader later fetches that batch
- * from the log.
+ * A matching reader that has no backlog is offered the batch directly, and may take it synchronously. If a matching
+ * reader still needs the batch, the dispatcher notes the revision in the reader's `Notices`, and the reader later
+ * fetches that batch from the log.
  *
  * The dispatcher drops a reader that falls too far behind. A dropped reader loses nothing: it goes on by reading the
  * log itself, and joins again when it has caught up.
@@ -38,8 +38,8 @@ export class Notices {
   #revisions: number[] = []
   #nextAt = 0
   /**
-   * The dispatcher itself, so that its position need not be copied to every reader after each batch. Once the reader is
-   * dropped, this is a fixed copy of the position at that time.
+   * The dispatcher itself, so that its position need not be copied to every reader after each batch. Once the reader
+   * has left or is dropped, this is a fixed copy of the position at that time.
    */
   #position: { readonly position: number }
   /** True until the reader leaves the dispatcher or is dropped. */

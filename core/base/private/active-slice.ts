@@ -16,6 +16,11 @@
  */
 export const IS_SLICE_ACTIVE = Symbol.for('concord.isSliceActive')
 
-/** @param space the `space` of the plugin's context. */
+/**
+ * Returns whether the slice is active and can take this node's commands. So the result is also false if the slice is
+ * active only at a lower version than this node's, or if only its settings have activated it.
+ *
+ * @param space the `space` of the plugin's context.
+ */
 export const isSliceActive = (space: object): boolean =>
   (space as { readonly [IS_SLICE_ACTIVE]?: boolean })[IS_SLICE_ACTIVE] === true

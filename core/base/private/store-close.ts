@@ -15,8 +15,9 @@ export const ON_STORE_CLOSE = Symbol.for('concord.onStoreClose')
 
 export interface StoreCloseSource {
   /**
-   * Registers `fn` to run during `close()`, while the store still accepts calls. `finish` runs first, to end work in
-   * progress. Returns a function that undoes the registration.
+   * Registers `fn` to run during `close()`, while the store still accepts calls. The optional second function,
+   * `finish`, ends work in progress. It is called before `fn`, which waits for it for a limited time. Returns a
+   * function that undoes the registration.
    */
   readonly [ON_STORE_CLOSE]?: (fn: () => unknown, finish?: () => unknown) => () => void
 }

@@ -22,8 +22,8 @@ interface Space {
 }
 
 /**
- * Returns undefined if `space.local` is already as fresh as a `space.get` would be. Otherwise returns a promise that
- * resolves once it is, or rejects with the errors of `space.get`. If the space lacks the hidden method, reading an
+ * Returns undefined if `space.local` is known to be as fresh as a `space.get` would be. Otherwise returns a promise
+ * that resolves once it is, or rejects with the errors of `space.get`. If the space lacks the hidden method, reading an
  * arbitrary key serves as the wait.
  *
  * The hidden method does not remove expired keys. That is not needed, because `space.local` hides the keys that have
