@@ -52,7 +52,7 @@ import { discardPromise } from '../base/guards.ts'
 
 /**
  * What the node provides to its plugins. runtime/open/host-ports.ts implements it. Plugins are set up before the node
- * runs, and until it runs, the calls of a plugin's store and space reject.
+ * runs, and until it runs, the calls of a plugin's store and space fail with `NOT_READY`.
  */
 export interface HostPorts {
   readonly node: NodeOfPlugins
@@ -70,7 +70,7 @@ export interface HostPorts {
   authorize(operation: string, access: readonly Access[], token: string | undefined): Promise<Authorization>
   /**
    * Begins to report a call that does not go through the store, so that it causes events like a store call. Returns
-   * undefined if the call is not traced and its events have no listener.
+   * undefined if the node does not run yet, or if the call is not traced and its events have no listener.
    *
    * @param by who is reported as the caller: `application` for `ctx.asOperation`, `client` for the command line, and
    *   `plugin` for an HTTP route.
@@ -138,7 +138,8 @@ export interface ContextHost {
   readonly unsafe: (() => string | undefined)[]
   readonly urls: Map<string, string>
   /**
-   * The functions from `ctx.holdAnswers`. A call that may write waits for their promises before it returns its result.
+   * The functions from `ctx.holdAnswers`. A store call that may write waits for their promises before it returns its
+   * result.
    */
   readonly holds: Hold[]
   /** The functions from `ctx.reports`, by plugin. Each returns data for the status of this node. */

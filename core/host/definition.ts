@@ -27,7 +27,7 @@ import { PERMISSIONS } from './routes/routes.ts'
 
 type UntypedDefinition = PluginDefinition<string, object, object, unknown, unknown, unknown>
 
-/** The fields of `PluginDefinition` whose types are inferred from a plugin's options, service or commands. */
+/** The fields of `PluginDefinition` that `AnyDefinition` declares again, with types that fit any plugin. */
 type InferredField = 'options' | 'packages' | 'slice' | 'setup' | 'operations' | 'commands' | 'checks'
 
 /**

@@ -12,8 +12,8 @@
  *
  * In steps 2 to 5, every function that the host waits for has a time limit. Its error is wrapped in a `PLUGIN_FAILED`
  * that names the plugin and the step, unless the error already names its cause (see steps.ts). A failure during startup
- * closes the plugins that were set up. A failure during shutdown does not stop the rest. The host has no global state,
- * so two nodes in one process have two hosts.
+ * closes the plugins that were set up. A failure during shutdown does not stop the rest. Two nodes in one process have
+ * two hosts.
  *
  * A slice is a plugin's part of the replicated state machine. An operation is a method that a plugin adds to the store.
  * A verb is a subcommand of the `concord` command line. The ports are the functions that the node provides to plugins.
@@ -109,8 +109,8 @@ export class PluginHost {
   /** URLs of the plugins on this node, by plugin. */
   readonly urls = new Map<string, string>()
   /**
-   * The functions from `ctx.holdAnswers`. A call that may write waits for their promises before it returns its result.
-   * The list is complete after `setup`.
+   * The functions from `ctx.holdAnswers`. A store call that may write waits for their promises before it returns its
+   * result. The list is complete after `setup`.
    */
   readonly holds: Hold[] = []
   /** The functions from `ctx.reports`, by plugin. Each returns data for the status of this node. */
@@ -134,8 +134,8 @@ export class PluginHost {
   /**
    * Sorts the plugins, and collects what their definitions declare. It does not run their `setup` yet.
    *
-   * @throws the errors of `sortPlugins` and `wantedSettingsOf`, and `PLUGIN_INVALID` if the name of a call option or
-   *   of an operation is already taken.
+   * @throws the errors of `sortPlugins` and `wantedSettingsOf`, and `PLUGIN_INVALID` if a name is already taken, such
+   *   as that of a call option, an operation or a method.
    */
   constructor(options: HostOptions) {
     this.#options = options

@@ -2,8 +2,8 @@
  * Applies one committed log entry to the machine, which is the whole replicated state in memory. Every node applies the
  * same entries in the same order, and must arrive at the same state. The main caller is `core/node/apply.ts`.
  *
- * An entry holds a list of commands, such as a put or a transaction. Every command gets a result, whatever it contains.
- * If a command cannot be carried out, its result is a refusal, not an exception (H66). An exception stops this node. It
+ * An entry holds a list of commands, such as a put or a transaction. Every command gets a result. If the state or a
+ * limit does not allow a command, its result is a refusal, not an exception (H66). An exception stops this node. It
  * means that the node does not support a command, setting or slice, that bytes are damaged, that a slice fails where it
  * succeeded before a restart, or that there is a bug. `appliedIndex` is updated last, so an entry that has thrown does
  * not count as applied.
@@ -15,7 +15,7 @@
  * - A space is a separate set of keys. The users' keys are one space, and a plugin can have its own.
  * - A slot is the number under which a space stores a key's record. -1 means that the key is absent.
  * - A slice is a plugin's part of the state machine: code that runs here, on every node, for the plugin's commands.
- * - The revision is a counter for the whole store, which rises with each write.
+ * - The revision is a counter for the whole store, which rises with each write that changes a key.
  * - A key is due when its TTL has ended. It is still stored until it is removed in a separate step.
  * - A `Run` is the working state while one entry is applied.
  * - An effect is a change that a command makes itself. The removal of a due key does not count.
@@ -201,8 +201,8 @@ export function rightsHold(machine: Machine, { space: id, key, revision }: Right
 }
 
 /**
- * Performs a command that has a request id. If a command with that id has already taken effect, returns its stored
- * result instead. An id that was used for a different call is refused.
+ * Performs a command that has a request id. If a command with that id has already taken effect, and the id has not
+ * expired, returns its stored result instead. An id that was used for a different call is refused.
  *
  * The id is looked up before the guard is checked. The guard may have stopped holding since the first attempt, and the
  * retry of an applied command must not be refused for that. Only an attempt that had an effect is stored.

@@ -4,9 +4,9 @@
  * Some decisions, such as counting a call against a rate limit, must read and update state in one atomic step, with the
  * same result on every node. For these, a plugin defines a "slice": deterministic functions that every node runs as it
  * applies the replicated log. A slice keeps its data in the plugin's "space", a set of keys apart from the
- * application's keys (which are also called the users' keys). A slice can do three things:
+ * application's keys (which are also called the users' keys). These are a slice's main tasks:
  * - carry out "commands", which are values that the plugin "proposes" (submits to the log), in `Slice.apply`;
- * - see each change of the application's keys, and refuse it, in `Slice.change` and `Slice.check`;
+ * - see changes of the application's keys, and refuse writes, in `Slice.change` and `Slice.check`;
  * - define indexes over the application's keys, through `SliceIndexes`.
  *
  * A slice is "active" once the replicated state records its name and version. "Cluster time" is a clock for durations

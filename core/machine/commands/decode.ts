@@ -6,10 +6,10 @@
  * of keys, 0 for the users' keys), and the optional fields that the flags announce. The rest is the body, whose layout
  * depends on the kind. command.ts describes each field.
  *
- * Incomplete or hostile bytes cause a `MalformedError`. A kind or version that only a newer node knows causes an
- * `UnknownCommand`, because skipping the command would make this node's state differ (H45 in
- * docs/internals/hazards.md). Either error stops the node. An entry is decoded completely before any of it is applied,
- * so these errors leave no entry half applied.
+ * Bytes that do not fit this layout cause a `MalformedError`. A kind, version or command flag that only a newer node
+ * knows causes an `UnknownCommand`, because skipping the command would make this node's state differ (H45 in
+ * docs/internals/hazards.md). Either error stops the node. `apply` decodes all commands of an entry before it carries
+ * out the first, so an error here leaves no entry half applied.
  */
 import { MalformedError, NewerFormatError, Reader } from '../../codec/bytes.ts'
 import { type Stored, readEncoded, readStored } from '../../codec/index.ts'
@@ -149,7 +149,7 @@ function readNextHeader(reader: Reader, kind: number, flags: number, last?: Last
   return last.header
 }
 
-/** A header is reused only if it has no fields but these. The other fields differ from command to command. */
+/** A header is reused only if it has no fields but these. The others usually differ between commands. */
 const SHARED_FIELDS = FLAG.actor | FLAG.rights | FLAG.guard
 
 /** Whether the next bytes repeat the last header. If so, moves the reader past them. */

@@ -247,9 +247,9 @@ export function encodeHashes(writer: Writer, { index, voters, hashes }: HashTabl
 }
 
 /**
- * Encodes a restore of a backup, whose records have already been written to the space `header.space`. Propose it only
- * if the setting `applyVersion` is at least 2, or at least 3 if the plan has a `revision`. Only then do all nodes
- * support the command.
+ * Encodes a restore of a backup. The backup's records, if any, must already be in the space `header.space`. All nodes
+ * must support the command, so the setting `applyVersion` must first be raised to at least 2. It must be at least 3 if
+ * the plan has a `revision`, and at least 5 if it has `observers`.
  */
 export function encodeRestore(writer: Writer, header: Header, plan: RestorePlan): void {
   writeHeader(writer, KIND.restore, 0, header)
