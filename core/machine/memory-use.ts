@@ -77,7 +77,8 @@ export function memoryUseOfRecord(key: string, valueBytes: number): MemoryUse {
 
 /**
  * Estimates what a command would add to the present state. The result is negative if its operations free more than they
- * add. A single delete counts as 0. A transaction counts as the branch that adds more.
+ * add. A transaction counts as the branch that adds more. Some kinds of command, such as a single delete or a restore,
+ * count as 0. What indexes and observing plugins would add for the changes is left out.
  *
  * A command of the kind `slice` is run by a plugin's code, so what it will store is unknown. It counts as one key with
  * a value of the command's size.

@@ -5,8 +5,8 @@
  *
  * The operations of one command share one new revision, and are applied completely or not at all (H73 in
  * docs/internals/hazards.md). There is no rollback. Instead, everything that could fail in the middle is checked before
- * the first operation runs: sizes, counts, increments of values that are not numbers, and the rules. The rules are the
- * unique indexes, and the plugins that observe changes and may refuse them.
+ * the first operation runs: sizes, counts, impossible increments (of a string, for example), and the rules. The rules
+ * are the unique indexes, and the plugins that observe changes and may refuse them.
  *
  * A key is "due" if its TTL has ended but it is still stored. The due keys among the compares and the chosen operations
  * are removed first, at an earlier revision than the operations, so that no operation finds one.
@@ -42,7 +42,7 @@ import {
   touchKey,
 } from './write.ts'
 
-/** The maximum size of the values in a result that is stored for retries. See `checkResultSize`. */
+/** The maximum size of the values that a batch or transaction with a request id may read. See `checkResultSize`. */
 const REMEMBERED_BYTES = 64 * 1024
 
 export function applyBatch(run: Run, space: Keyspace, ops: readonly DecodedOp[]): BatchDone | Refused {
@@ -104,8 +104,8 @@ export function increment(
 }
 
 /**
- * Refuses a command with a request id if its result could be too large to store. The request table keeps such results
- * in memory, to answer retries.
+ * Refuses a batch or transaction with a request id if the values that it reads could make its result too large to
+ * store. The request table keeps such results in memory, to answer retries.
  *
  * The check runs before the command does, so it assumes the worst case. Each `get` in either branch counts with the
  * key's present value or the command's largest put, whichever is larger. A failed transaction also returns the

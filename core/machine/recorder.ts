@@ -7,13 +7,14 @@
  * The output is a sequence of records, whose first byte gives their type (`RECORD`). A log entry that changes users'
  * keys produces:
  * - an `entry` record, with the entry's times and first revision (the revision is the store's write counter);
- * - a `caller` record, whenever the actor, request id or trace differs from the previous change's;
+ * - a `caller` record, whenever the actor, request id or trace differs from that of the entry's previous change (at
+ *   first, all three count as unknown);
  * - at most one `data` record, with a copy of the entry's data;
  * - a `put`, `touch`, `delete` or `expire` record for each change, with the key's previous value if it had one.
  *
  * The `data` record saves time. The entry already contains the key and the value of a plain put. So the entry's data is
- * copied once, as a whole, and the record of each put only points into that copy. Copying key and value for each change
- * would cost several times as much.
+ * copied once, as a whole, and the record of such a put can usually just point into that copy. Copying key and value
+ * for each change would cost several times as much.
  *
  * A small entry can replace or delete very large values. If its records grow too large, previous values are omitted. If
  * the records still exceed `MAX_ENTRY_BYTES` when another change arrives, the recorder gives up on the entry, and sets
@@ -82,9 +83,10 @@ export function writeRestoreMark(writer: Writer, { after, revision, prefix }: Re
  */
 const MAX_ENTRY_BYTES = 64 * 1024 * 1024
 /**
- * When an entry's records exceed their limit, the previous values above `LARGE_VALUE_BYTES` are omitted. If that is not
- * enough, the values above `SMALL_VALUE_BYTES` are omitted too. Smaller values stay, because the entry may also contain
- * the writes of other callers, which should not lose their previous values.
+ * When an entry's records exceed `Recorder.roomBytes` or `MAX_ENTRY_BYTES`, the previous values above
+ * `LARGE_VALUE_BYTES` are omitted. If that is not enough, the values above `SMALL_VALUE_BYTES` are omitted too. Smaller
+ * values stay, because the entry may also contain the writes of other callers, which should not lose their previous
+ * values.
  */
 const LARGE_VALUE_BYTES = 4096
 const SMALL_VALUE_BYTES = 128
@@ -105,8 +107,8 @@ export class Recorder {
   /** True if the current entry's records have exceeded `MAX_ENTRY_BYTES`, so that later changes were not recorded. */
   isTooLarge = false
   /**
-   * Previous values are omitted once an entry's records exceed this size, or `MAX_ENTRY_BYTES` if that is less. Before
-   * each entry, the change log sets it according to how many more bytes may wait to be written.
+   * Large previous values are omitted once an entry's records exceed this size, or `MAX_ENTRY_BYTES` if that is less.
+   * Before each entry, the change log sets it according to how many more bytes may wait to be written.
    */
   roomBytes = MAX_ENTRY_BYTES
   /** Number of changes recorded so far. */

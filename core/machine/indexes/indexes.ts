@@ -95,7 +95,7 @@ const arePaths = (found: unknown): boolean =>
 
 /**
  * Saves the present state of an index in `undo`, so that it can be put back if the slice's command fails. Call this
- * before an index is created, dropped or built.
+ * before an index is created, dropped, built or rebuilt.
  */
 export function saveIndexForUndo(undo: Undo, machine: Machine, owner: string, name: string): void {
   const id = `${owner}/${name}`

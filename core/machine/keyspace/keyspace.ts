@@ -2,9 +2,10 @@
  * Stores one set of keys with their values in memory. Such a set is called a space. The replicated state consists of
  * several spaces: one for the users' keys, one for each plugin that stores keys, and some for core itself.
  *
- * A record is a key with its value, its revision (the store's write counter at the key's last change) and its deadline.
- * To save memory, records are not objects. Each record has a number, its slot, and its fields are elements of arrays.
- * So a caller first gets the slot with `find`, and then reads fields with functions such as `valueAt`.
+ * A record is a key with its value and further fields, such as its revision (the store's write counter at the key's
+ * last change) and its deadline. To save memory, records are not objects. Each record has a number, its slot, and its
+ * fields are elements of arrays. So a caller first gets the slot with `find`, and then reads fields with functions such
+ * as `valueAt`.
  *
  * A deadline is the time at which a key's TTL ends, or 0 without a TTL. It is in cluster time, the time that the leader
  * writes into log entries. A key whose deadline has passed is "due". This file does not hide due keys, so callers have
@@ -12,7 +13,7 @@
  *
  * A space has several parts, which `Keyspace` lists. The functions in the section "changing" keep them consistent: each
  * key has one row in `columns` and one entry in `table`, counts once in `count` and in the hash, and is in `deadlines`
- * if it has a deadline. Only `order` may lag behind. It is brought up to date before it is read.
+ * if it has a deadline. `order` may lag behind, and is brought up to date before it is read.
  */
 import { type Encoded, openedBytes, type Stored } from '../../codec/index.ts'
 import type { Columns } from './columns.ts'
@@ -143,8 +144,8 @@ export function keysInOrder(space: Keyspace, bound: string, inclusive: boolean, 
 }
 
 /**
- * Counts the keys that start with `prefix`. The order holds the keys in sorted chunks, and the cost grows with the
- * number of chunks, not of keys.
+ * Counts the keys that start with `prefix`. The order holds the keys in sorted arrays called chunks, so this adds up
+ * the lengths of chunks instead of visiting each key.
  */
 export function countKeys(space: Keyspace, prefix: string): number {
   mergeOrder(space)

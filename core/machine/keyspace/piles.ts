@@ -1,10 +1,10 @@
 /**
  * Speeds up the replay of a long log at a node's start, by putting off the sorting of keys.
  *
- * A set of keys keeps its keys in an `Order`, which is a list of sorted arrays called chunks. Normally, added and
- * removed keys are soon merged into the chunks. During a long replay they are instead only put on piles, which takes a
- * fraction of the time. A pile is an unsorted list of the changes in one range of keys. To "sort a pile" means to merge
- * its changes into the chunks, which leaves the pile empty.
+ * To be read in key order, a set of keys has an `Order`, which is a list of sorted arrays called chunks. Normally,
+ * added and removed keys are soon merged into the chunks. During a long replay they are instead only put on piles,
+ * which takes a fraction of the time. A pile is an unsorted list of the changes in one range of keys. To "sort a pile"
+ * means to merge its changes into the chunks, which leaves the pile empty.
  *
  * A reader sorts only the piles that it reaches, so it does not have to wait for all keys. For example, if the piles
  * begin at '', 'g' and 'p', a scan of ten keys from 'h' on sorts the second pile. It sorts the third pile only if it

@@ -1,20 +1,21 @@
 /**
  * Replaces keys with the keys of a backup, at one entry of the log, so that every member ends up with the same state.
  *
- * The machine is the replicated state. Its keys are divided into spaces: one for the users' keys, and others that
- * belong to plugins. A backup may be too large for one entry, so its bytes are first staged: stored in numbered parts,
- * as ordinary keys of a plugin's space. The restore command then carries only a small plan, which names the parts and
- * says what to replace. Together the parts form a snapshot, which is a series of frames with one record for each key.
+ * The machine is the replicated state. Its keys are divided into spaces, such as one for the users' keys and one for
+ * each plugin that stores keys. A backup may be too large for one entry, so its bytes are first staged: stored in
+ * numbered parts, as ordinary keys of a plugin's space. The restore command then carries only a small plan, which names
+ * the parts and says what to replace. Together the parts form a snapshot, which is a series of frames with one record
+ * for each key.
  *
  * A restore takes too long to run without a pause, and a refusal in the middle must leave nothing changed. So it is a
  * generator that works in short steps on a copy of the machine. core/node/apply.ts drives the steps, and switches to
- * the copy when the restore is complete. All changes get one new revision, so watchers and conditional writes see every
- * restored key as a new key.
+ * the copy when the restore is complete. The restored keys are created anew, all at one new revision, so a write that
+ * expects their old revision fails.
  *
- * A slice is a plugin's part of the machine. Some slices are observers: they see each change of the users' keys, and
- * may refuse it or derive keys of their own from it. An observer normally keeps its keys, and sees the restore as
- * deletions and puts. If the plan restores the observer's keys too, these already match the restored users' keys. The
- * observer is then suspended during the restore, so that it does not count the same data twice.
+ * A slice is a plugin's part of the machine. Some slices are observers: they see the changes of all or some of the
+ * users' keys, and may refuse them or derive keys of their own from them. An observer normally keeps its keys, and sees
+ * the restore as deletions and puts. If the plan restores the observer's keys too, these already match the restored
+ * users' keys. The observer is then suspended during the restore, so that it does not count the same data twice.
  */
 import { MalformedError, Reader } from '../../codec/bytes.ts'
 import { openStored, isBytes } from '../../codec/index.ts'
@@ -54,7 +55,10 @@ type RestoreCommand = Command & { readonly kind: 'restore' }
 export interface Restored {
   readonly machine: Machine
   readonly result: RestoreDone | Refused
-  /** The users' keys that start with this prefix were replaced. Undefined if no user's key has changed. */
+  /**
+   * The users' keys that start with this prefix were replaced. Undefined after a refusal, and if the plan leaves the
+   * users' keys alone.
+   */
   readonly prefix?: string | undefined
   /** Whether the plan had no keys to restore, so that the restore could only move the revision forward. */
   readonly isSkip?: boolean
@@ -91,7 +95,10 @@ export function canFreeParts(machine: Machine, entry: Entry): boolean {
   return staging !== undefined && isPlan(plan) && shouldTakeParts(machine, staging, plan)
 }
 
-/** Returns the steps of the restore in an entry. Returns undefined if there is none, so the entry needs no steps. */
+/**
+ * Returns the steps of the restore in an entry. Returns undefined if there is none, or if `applyVersion` is too low for
+ * restores.
+ */
 export function restoringIn(
   machine: Machine,
   entry: Entry,
@@ -104,8 +111,8 @@ export function restoringIn(
 }
 
 /**
- * Copies the machine and restores into the copy, in steps of at most a few milliseconds. Between the steps the original
- * machine can be read, but no entry may be applied to it.
+ * Copies the machine and restores into the copy, in short steps. Between the steps the original machine can be read,
+ * but no entry may be applied to it.
  */
 export function* restoring(
   machine: Machine,
@@ -143,7 +150,7 @@ export function* restoring(
 
 /**
  * Copies the machine in steps, by writing a snapshot of it and loading that snapshot at the same time. To save memory,
- * a space that the restore would only empty is left empty in the copy.
+ * a space that the restore would only empty is left empty in the copy, unless it belongs to an observer.
  *
  * @param replaced `RestorePlan.spaces`, in which a negative id means "empty this space".
  */
@@ -210,7 +217,7 @@ class Restore {
   readonly #run: Run
   readonly #plan: RestorePlan
   readonly #staging: Keyspace
-  /** The revision that all changes of this restore get. */
+  /** The revision at which this restore removes the old keys and adds those of the backup. */
   readonly revision: number
   readonly #indexes: RestoredIndexes
   /** The spaces to restore, by the id that each has in the backup. Only keys that start with `prefix` are replaced. */
@@ -269,7 +276,10 @@ class Restore {
     }
   }
 
-  /** Adds the keys of the backup, and creates those of its indexes that this cluster lacks and can use. */
+  /**
+   * Adds the keys of the backup. A restore of all users' keys also creates those of the backup's indexes that this
+   * cluster lacks and can use.
+   */
   *add(readPart: PartReader): Generator<void> {
     for (const frame of this.#frames(readPart)) yield* this.#addFrame(frame)
     this.#indexes.finish()
@@ -307,7 +317,7 @@ class Restore {
       if (active?.settings === undefined) continue
       runConfigure(this.#run, space, active)
       this.#stopIfFailed()
-      // Undo any advance of the revision. All changes of a restore share one, which the machine takes at the end.
+      // Undo any advance of the revision. The machine takes the restore's revision at the end.
       machine.revision = revision
     }
   }
@@ -385,7 +395,7 @@ class Restore {
     this.#stopIfFailed()
   }
 
-  /** Deletes the staged parts, so that a second command with the same plan is refused. */
+  /** Deletes the staged parts, so that a second command cannot restore them again. */
   removeParts(): void {
     const { staged, parts } = this.#plan
     for (let part = 0; part < parts; part++) {
