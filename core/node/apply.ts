@@ -1,15 +1,16 @@
 /**
  * Applies committed log entries to the machine, the node's copy of the replicated state, in the order of the log.
- * Nothing else changes the machine. After each entry, the callers of its commands get their results, and watchers get
- * the changes. The node's loop, under Raft or on PostgreSQL, passes each committed entry to `add`.
+ * After each entry, the callers of its commands get their results, and watchers get the changes. The node's loop, under
+ * Raft or on PostgreSQL, passes each committed entry to `add`. If it receives a snapshot instead of the entries, it
+ * replaces the machine with `install`.
  *
  * An entry is normally applied at once. Two kinds of work would block the event loop for too long, so they run in time
  * slices of a few milliseconds, while later entries wait in a backlog:
  *
- * - The restore of a backup, which takes seconds for a million keys. Until it is done, reads get the state from before
- *   it.
+ * - The restore of a backup, which takes seconds for a million keys. A read that does not wait for the restore gets the
+ *   state from before it.
  * - A long replay. The replay is the part of the log that the node found at its start, and now applies again. To serve
- *   calls sooner, the node sorts the replayed keys and takes a snapshot only after a long replay has ended.
+ *   calls sooner, the node puts off the sorting of the replayed keys, and any due snapshot, until a long replay ends.
  *
  * A "slice" without "time" is something else: a plugin's part of the machine. The change log is the history of changes
  * that watches read.
@@ -184,7 +185,8 @@ export class Applier {
   }
 
   /**
-   * Puts off snapshots and the sorting of keys until the replay is over. The first call after a start needs neither.
+   * Puts off due snapshots and the sorting of keys until the replay is over, so that calls are served sooner. A read
+   * that needs keys in order meanwhile sorts those that it reaches.
    */
   #deferWork(): void {
     this.#node.snapshots.awaitsReplay = true

@@ -19,8 +19,8 @@ import type { EntryId, Index } from '../raft/index.ts'
 /** Limits the size of slabs. An entry that does not fit into a slab gets memory of its own. */
 const MAX_ENTRY_BYTES = 1024 * 1024
 /**
- * A slab is larger than an entry by this factor. A command is first encoded behind the earlier commands of an entry,
- * and only then moved to the next entry if it does not fit.
+ * A slab is larger than a full entry by this factor. A command is first encoded behind the earlier commands of an
+ * entry, and only then moved to the next entry if it does not fit.
  */
 const SLAB_FACTOR = 1.125
 const MAX_FREE_SLABS = 8
@@ -54,7 +54,7 @@ export class CommandSlabs {
 
   /**
    * Releases the holds for the entries up to `index`, whose data neither Raft nor the applier may still need. Then lets
-   * the pool reuse the free slabs. Called at the end of each pass of the node's loop.
+   * the pool reuse the free slabs. Called in each pass of the node's loop.
    */
   recycle(index: Index): void {
     while (this.#appended.length > 0 && this.#appended[0]!.index <= index) this.#appended.shift()!.release()

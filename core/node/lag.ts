@@ -8,13 +8,16 @@
  * however far the log has grown meanwhile. The node begins to lag when a round has lasted more than 5 s. It stops
  * lagging when a round ends within 2 s, or when it lacks nothing.
  *
- * Members measure themselves against what is committed. A quorum has always stored that, so neither a burst of writes
- * nor a slow disk that all members share can make all of them lag. Entries that are stored, but wait to be applied
- * behind the restore of a backup, do not count as missing. A restore delays every member, so all of them would lag.
+ * Under Raft, members measure themselves against what is committed. A quorum has always stored that, so neither a burst
+ * of writes nor a slow disk that all members share can make all of them lag. A node that is the only voter measures
+ * itself against its whole log instead, because nothing is committed without its disk.
+ *
+ * Entries that are stored, but wait to be applied behind the restore of a backup, do not count as missing. A restore
+ * delays every member, so all of them would lag.
  */
 import type { Ticker } from './ticker.ts'
 
-/** Equals the default deadline of a call. If the node is further behind, its calls time out. */
+/** Equals the default deadline of a call. If the node is further behind, calls that wait for its log time out. */
 const LAGGING_MS = 5000
 /** Well below `LAGGING_MS`, so that a slow node does not enter and leave its load balancer all the time. */
 const RECOVERED_MS = 2000

@@ -4,9 +4,9 @@
  * two quotas: `quotaBytes` for all data, which memory or the volume sets, and `heapQuotaBytes` for the part on the
  * JavaScript heap.
  *
- * Each node checks the commands of its own callers before it proposes them (proposals.ts), and refuses a command that
- * would exceed a quota. Nothing is refused when the log is applied, so a member with too much data still starts, reads
- * and deletes. Plugins may exceed the quota by a small allowance, called a reserve (plugin-reserves.ts).
+ * Each node checks the commands of its own callers before it proposes them (proposals.ts), and normally refuses a
+ * command that would exceed a quota. The quotas are not checked when the log is applied, so a member with too much data
+ * still starts, reads and deletes. Plugins may exceed a quota by a small allowance, a "reserve" (plugin-reserves.ts).
  *
  * The functions at the end of the file check larger changes, such as the restore of a backup. A backup is first staged,
  * which means that its bytes are stored as temporary keys of a plugin.
@@ -305,8 +305,8 @@ export function withReserves(status: MemoryStatus, ofPlugins: Iterable<MemoryUse
 
 /**
  * Like `withReserves`, for a backup that becomes the first state of a new cluster. A cluster has held that data before,
- * so a configured quota does not apply, just as it does not when a node starts. The limits are what a store can grow to
- * under the default quotas, which depend on the memory of the members.
+ * so a low configured quota does not refuse it, just as it does not keep a node from starting. The limits are based on
+ * `capacityBytes`: a member's default quota, which depends on its memory, or its configured quota if that is higher.
  */
 export function withLimitsOfHost(status: MemoryStatus, ofPlugins: Iterable<MemoryUse>): MemoryStatus {
   const limits = withReserves(

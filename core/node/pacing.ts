@@ -74,7 +74,7 @@ export class Pacing {
   }
 
   /**
-   * Takes the promised answer to a command of `bytes` that has just been queued, and delays it if there is a lag.
+   * Takes the promised answer to a command of `bytes` that has just been queued, and delays it if the lag requires.
    * Errors are not delayed.
    */
   pace<R>(answer: Promise<R>, bytes: number, deadline: Deadline): Promise<R> {

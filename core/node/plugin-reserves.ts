@@ -6,11 +6,14 @@
  * so that a flood of writes to one leaves room in the other:
  *
  * - One is for its space, the separate keyspace that belongs to the plugin. In a full store, the plugin can add to
- *   its space as long as the whole space fits into the reserve. With a quota of 64 MiB, that is 2 MiB. The part on the
- *   JavaScript heap has a quota of its own, and must also fit into the reserve of that quota.
+ *   its space as long as the whole space fits into the reserve. With a quota of 64 MiB, that is 2 MiB.
  * - One is for its records: keys that the plugin keeps among the users' keys, such as the entries of a lock's queue.
  *
- * The quota can also come from the size of a volume, the disk that holds a member's log and snapshots.
+ * A store has a second quota for the part of its data that is on the JavaScript heap. So a reserve also has two sizes:
+ * one for all bytes, and one for the bytes on the heap.
+ *
+ * The data must also fit on each member's volume, the disk that holds its log and snapshots. A small volume therefore
+ * lowers the quota for all bytes.
  */
 import type { MemoryLimits } from '../api/types.ts'
 import { openEncoded } from '../codec/decode-value.ts'
@@ -32,16 +35,19 @@ import type { NodeState } from './node-state.ts'
 const RESERVE_SHARE = 1 / 32
 const MIN_RESERVE_BYTES = 1024 * 1024
 /**
- * Caps how far a reserve may exceed the quota of a volume. The excess takes disk space that is meant for the log, and
- * that space does not grow with the volume.
+ * One reserve lets a store exceed the quota of its volume by at most this much. The excess takes disk space that is
+ * meant for the log, and that space does not grow with the volume.
  */
 const MAX_VOLUME_RESERVE_BYTES = 8 * MIN_RESERVE_BYTES
 
-/** How far one reserve may take a store beyond this quota of its volume. */
+/** The size of one reserve if the store is limited by its volume. `quotaBytes` is the quota of that volume. */
 export const volumeReserveOf = (quotaBytes: number): number =>
   Math.max(MIN_RESERVE_BYTES, Math.min(quotaBytes * RESERVE_SHARE, MAX_VOLUME_RESERVE_BYTES))
 
-/** The size of one reserve. */
+/**
+ * The size of one reserve. It is cut so that the quota plus the reserve is at most `MAX_VOLUME_RESERVE_BYTES` above the
+ * quota of the volume.
+ */
 const reserveOf = ({ quotaBytes, heapQuotaBytes, volumeQuotaBytes = Infinity }: MemoryLimits): MemoryUse => ({
   bytes: Math.max(
     MIN_RESERVE_BYTES,
@@ -53,7 +59,11 @@ const reserveOf = ({ quotaBytes, heapQuotaBytes, volumeQuotaBytes = Infinity }: 
 const fits = (use: MemoryUse, room: MemoryUse): boolean =>
   use.bytes <= room.bytes && use.heapBytes <= room.heapBytes
 
-/** Returns how far plugins may have taken a store beyond its quota: the sum of `uses`, each capped at one reserve. */
+/**
+ * Returns how much of the plugins' data can lie beyond the quota: the sum of `uses`, each capped at one reserve.
+ *
+ * @param uses the size of each part of the data that has a reserve of its own, such as a plugin's space.
+ */
 export function coveredByReserves(uses: Iterable<MemoryUse>, limits: MemoryLimits): MemoryUse {
   const reserve = reserveOf(limits)
   const covered = noUse()
@@ -121,8 +131,8 @@ export class PluginReserves {
     for (const [id, use] of spaces) addUse(use, this.pendingIn(id))
     const room = reserveOf(limits)
     if (typeof reserve === 'number') return fits(addUse(spaces.get(reserve) ?? noUse(), growth), room)
-    // No counter tracks the size of a plugin's records, so judge by the whole store. The records may take it one
-    // reserve beyond the quota plus what the spaces of plugins have taken from their reserves.
+    // No counter tracks the size of a plugin's records, so judge by the size of the whole store. Allow it the quota,
+    // one reserve for the records, and as much of the plugins' spaces as their own reserves cover.
     addUse(room, { bytes: limits.quotaBytes, heapBytes: limits.heapQuotaBytes })
     if (fits(after, addUse(room, coveredByReserves(spaces.values(), limits)))) return true
     // The store is even larger than that, perhaps because its quota was lowered. Measure the records by a scan after

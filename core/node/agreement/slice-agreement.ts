@@ -95,7 +95,7 @@ export class SliceAgreement {
     this.#asking = true
     this.#askedAtMs = node.nowMs()
     void this.agree({ deadlineMs: node.nowMs() + ROUND_MS })
-      // Either `agree` has reported the error already, or the leadership has changed.
+      // Either `agree` has reported the error already, or the node could not catch up. A later tick tries again.
       .catch(() => undefined)
       .finally(() => (this.#asking = false))
   }
@@ -281,8 +281,9 @@ export class SliceAgreement {
   }
 
   /**
-   * Returns the requested settings. If the slice's code runs only for its commands, and the machine cannot tell so
-   * already, `ONLY_COMMANDS_MARK` is appended. Members compare their settings without that mark.
+   * Returns the requested settings, with `ONLY_COMMANDS_MARK` if the slice's code runs only for its commands. The mark
+   * is left out if the machine can tell so already, or if every member must run the plugin. Members compare their
+   * settings without that mark.
    */
   #marked(name: string): string {
     const slice = this.#node.machine.slices.get(name)!
@@ -295,8 +296,8 @@ export class SliceAgreement {
   }
 
   /**
-   * The slices for which this node's config requests other settings, or a newer version, than the state has. Leaves out
-   * the retired slices and those in `#failed`.
+   * The slices for which this node's config requests other settings, or a newer base version, than the state has.
+   * Leaves out the retired slices and those in `#failed`.
    */
   #pending(): string[] {
     const { machine } = this.#node
@@ -323,7 +324,7 @@ export class SliceAgreement {
   }
 
   /**
-   * Once the node is ready, reports each active slice for which its config requests something other than the state has.
+   * Once the node is ready, reports each active slice in `pending` that it has not reported yet.
    */
   #reportAsFollower(pending: readonly string[]): void {
     const node = this.#node

@@ -9,7 +9,8 @@
  * `applyVersion` is the version of the rules by which all members apply the log.
  *
  * This file sends nothing. agreement.ts, slice-agreement.ts and member-queries.ts ask the questions through
- * `OtherMembers`, and the member that is asked computes its answer with `objectionTo`.
+ * `OtherMembers`. `objectionTo` computes the answer to a `SupportQuestion`. Under Raft it runs on the member that is
+ * asked. On PostgreSQL, the process that asks runs it on the report of each other process.
  */
 import type { MemberState, MemberStatus } from '../../api/types.ts'
 import { ConcordError } from '../../errors.ts'
@@ -20,7 +21,7 @@ import type { CallDeadline } from '../replicated-log.ts'
 import type { SettingValues } from './member-data.ts'
 
 export type SupportQuestion =
-  /** Whether the member supports these settings, and has them in its config. */
+  /** Whether the member supports these settings, and has them in its config (except `applyVersion`). */
   | { readonly kind: 'settings'; readonly values: SettingValues }
   /**
    * Whether the member has this slice, at this version or above. `isFirstUse` is set before the first command of a
