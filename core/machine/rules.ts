@@ -186,7 +186,7 @@ function notUnique(
  * A restore is an exception, because it has chosen its revision beforehand. If it restores a prefix at revision 100 and
  * removes a due key outside that prefix, the removal gets 100 too. The observers then write at 101, while the store
  * stays at 100. That must not be corrected here, because existing logs must replay to the same state. Instead,
- * core/host/restore/whole-state.ts proposes a further command that takes revision 101.
+ * core/machine/snapshot/loader.ts accepts such keys.
  */
 function expireAll(run: Run, slots: ReadonlySet<number>): void {
   const { machine } = run

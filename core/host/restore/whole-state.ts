@@ -37,7 +37,6 @@ import {
   Trial,
   USERS,
   encodeRestore,
-  encodeSettings,
   snapshotSource,
   MAX_REVISION,
 } from '../../machine/index.ts'
@@ -383,16 +382,7 @@ export class StateOfCluster implements WholeState {
       const space = log.machine.spaceIds.get(this.#plugin) ?? USERS
       const header = { space, actor: actor ?? admitted?.request.actor, rights: fence ?? admitted?.rights }
       try {
-        const done = log.propose<RestoreDone>((writer) => encodeRestore(writer, header, plan), deadline)
-        // The restore of a prefix can leave the keys of an observing slice one revision ahead of the store (see
-        // `expireAll` in core/machine/rules.ts). A snapshot of that state could not be loaded. So a second command
-        // follows, which changes no setting and only takes the next revision. It is proposed without an `await` in
-        // between, so that both commands share an entry, unless that entry is full.
-        if (plan.prefix && log.machine.rules?.observers.length)
-          log
-            .propose((writer) => encodeSettings(writer, { space: USERS }, {}), deadline)
-            .catch(() => undefined)
-        return await done
+        return await log.propose<RestoreDone>((writer) => encodeRestore(writer, header, plan), deadline)
       } catch (error) {
         throw isUnknown(error) ? new UnknownOutcome(error) : error
       }

@@ -86,8 +86,10 @@ export class SnapshotLoader {
     const records: SavedRecord[] = []
     while (records.length < GROUP && reader.remaining > 0) records.push(readRecord(reader))
     preloadPlaces(space, records)
+    // The restore of a prefix can leave a plugin's keys one revision ahead of the store (see `expireAll` in rules.ts).
+    const newest = this.#machine.revision + (space.id >= FIRST_PLUGIN_SPACE ? 1 : 0)
     for (const { key, value, revision, createRevision, version, deadline } of records) {
-      if (revision > this.#machine.revision || (space.count > 0 && !isBefore(space.order, this.#last, key))) {
+      if (revision > newest || (space.count > 0 && !isBefore(space.order, this.#last, key))) {
         throw new MalformedError('expected keys in order, none newer than the store', reader.offset)
       }
       restore(space, key, value, revision, createRevision, version, deadline)

@@ -209,9 +209,14 @@ test('a node starts from a snapshot that follows the restore of a prefix in whic
   clock.nowMs += 1500
   await db.backup.restore({ name, prefix: 'users/members/' })
   await db.cluster.snapshot()
+  const later = await db.backup.create()
   await db.close()
 
   const restarted = await fileNode(t, dir, config)
   assert.deepEqual(await restarted.get('users/members/ada'), { mail: 'ada@example.org' })
+  assert.equal(await restarted.plugin(counter).count(), 1)
+  await restarted.put('users/members/bob', { mail: 'bob@example.org' })
+  assert.equal(await restarted.plugin(counter).count(), 2)
+  await restarted.backup.restore({ name: later.name })
   assert.equal(await restarted.plugin(counter).count(), 1)
 })
