@@ -22,7 +22,7 @@ import {
 import { inOwnSpelling } from './original-spellings.ts'
 import type { PluginVerb, VerbSource } from './plugin-verbs.ts'
 import type { Parsed } from './watch/watch.ts'
-import { type Program, createProgram } from './program.ts'
+import { type Program, createProgram, withoutGlobalFlags } from './program.ts'
 import { hasColor, red } from './text.ts'
 
 /** Runs the command as the only work of this process, and returns its exit code. */
@@ -199,15 +199,8 @@ const beforeDashes = (argv: readonly string[]): readonly string[] =>
   argv.includes('--') ? argv.slice(0, argv.indexOf('--')) : argv
 
 /** Words that may be verbs: neither global flags nor their values. None when a flag is invalid; parsing reports that. */
-function wordsOf(argv: readonly string[]): string[] {
-  try {
-    const { operands, unknown } = createProgram().command.parseOptions([...argv])
-    return [...operands, ...unknown].filter((word) => word !== 'help' && !word.startsWith('-'))
-  } catch (error) {
-    if (error instanceof CommanderError) return []
-    throw error
-  }
-}
+const wordsOf = (argv: readonly string[]): string[] =>
+  withoutGlobalFlags(argv).filter((word) => word !== 'help' && !word.startsWith('-'))
 
 /** commander's own sentence, without its prefix and its line of suggestions. */
 function usage(program: Program, error: CommanderError): CliError {

@@ -1,6 +1,5 @@
 /** Command lines of the Elixir original, `mix concord.cluster …`, as those of this command. */
-import { CommanderError } from 'commander'
-import { createProgram } from './program.ts'
+import { withoutGlobalFlags } from './program.ts'
 
 const CLUSTER_VERBS: readonly string[] = ['status', 'members', 'token']
 /** The original's tokens have no name, and may read and write all keys. */
@@ -17,20 +16,4 @@ export function inOwnSpelling(argv: readonly string[]): readonly string[] {
     .find((shorter) => withoutGlobalFlags(shorter).join(' ') === [verb, ...rest].join(' '))
   if (line === undefined) return argv
   return verb === 'token' && rest.join(' ') === 'create' ? [...line, ...DEFAULT_TOKEN] : line
-}
-
-/** `--version` prints as soon as it is parsed. */
-const SILENT = { writeOut: (): void => undefined }
-
-/** Nothing when a flag is invalid; parsing reports that. */
-function withoutGlobalFlags(argv: readonly string[]): string[] {
-  try {
-    const { operands, unknown } = createProgram()
-      .command.configureOutput(SILENT)
-      .parseOptions([...argv])
-    return [...operands, ...unknown]
-  } catch (error) {
-    if (error instanceof CommanderError) return []
-    throw error
-  }
 }

@@ -1,5 +1,5 @@
 /** The `concord` command: its verbs, the options of every verb, and its help. Runs the verb of a command line. */
-import { Command, Option } from 'commander'
+import { Command, CommanderError, Option } from 'commander'
 import { VERSION } from '../../core/base/version.ts'
 import { type Action, type Outcome, addBuiltinVerbs } from './builtin-verbs.ts'
 import { Cli, type GlobalFlags } from './cli.ts'
@@ -141,3 +141,19 @@ function globals(): Option[] {
 
 /** Collects the values of an option that may be repeated. */
 const gathered = (text: string, before: readonly string[] | undefined): string[] => [...(before ?? []), text]
+
+/**
+ * Returns the command line without the global flags and their values. If a flag is invalid, the result is empty, and
+ * the real parse reports that flag later.
+ */
+export function withoutGlobalFlags(argv: readonly string[]): string[] {
+  // commander prints the version as soon as it parses `--version`, so this trial must have no output.
+  const trial = createProgram().command.configureOutput({ writeOut: () => undefined })
+  try {
+    const { operands, unknown } = trial.parseOptions([...argv])
+    return [...operands, ...unknown]
+  } catch (error) {
+    if (error instanceof CommanderError) return []
+    throw error
+  }
+}

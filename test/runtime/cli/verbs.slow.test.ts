@@ -561,6 +561,7 @@ test('help, version, colours', async () => {
   const took = (await json(['txn'], 0, { input: example })) as { succeeded: boolean }
   assert.equal(took.succeeded, true)
   assert.equal((await run(['--version'])).stdout, `${VERSION}\n`)
+  assert.equal((await run(['--version', '--', 'x'])).stdout, `${VERSION}\n`)
   const version = (await json(['version'])) as Record<string, string>
   assert.deepEqual(
     [version['schema'], version['version'], version['node']],
