@@ -27,11 +27,7 @@ export interface LimitsRequest {
  * Returns the default timeout and signal of the store's calls.
  *
  * A lazy client (one that is handed out before it has connected) learns its default timeout from its first node. Until
- * the client has reached a node, the result has a `timeoutMs` of 0 and no signal. The result is the same while the
- * client's calls wait for the code of a method that was called before the client connected.
- *
- * A timeout of 0 also suits a caller that wants to retry: if a lazy client's call has failed for lack of a first node,
- * that call has already waited for its whole timeout.
+ * then, its default is the time for which a call waits for the first connection.
  */
 export function limitsOf(store: { with(defaults: object): unknown }): CallLimits {
   let limits: CallLimits = { timeoutMs: 0, signal: undefined }
