@@ -6,7 +6,7 @@
  * Commands are grouped into batches, and each batch becomes one log entry. A batch passes through four stages:
  *
  * 1. Open: new commands are appended to it.
- * 2. Sealed: it is complete, and waits for the next turn (one pass of the node's loop).
+ * 2. Sealed: it is complete, and waits until the node's loop can pass it on, which needs a leader or the database.
  * 3. Taken: the loop is appending it to the log, or forwarding it to the leader. From here on it may take effect.
  * 4. Placed: the index and term of its entry are known. When this node applies that entry, the waiters get their
  *    results.
@@ -221,7 +221,7 @@ const MAX_COMMANDS = 4096
 export interface ProposalLimits {
   /** A batch is sealed when it has grown to this size. A larger command becomes an entry of its own. */
   readonly entryBytes: number
-  /** New commands are refused while the commands that are encoded but not yet applied take this many bytes. */
+  /** Callers' commands are refused while the commands that are encoded but not yet applied take this many bytes. */
   readonly queueBytes: number
 }
 
@@ -269,7 +269,10 @@ export class Proposals {
     return this.#gathering.length > 0 || this.#sealed.length > 0
   }
 
-  /** Whether no caller waits. An entry may still be committed after all its callers have been answered. */
+  /**
+   * Whether no batch is open or sealed, and no caller waits for a taken or placed one. An entry may still be committed
+   * after all its callers have been answered.
+   */
   get isIdle(): boolean {
     if (this.hasUnplaced) return false
     for (let at = this.#head; at < this.#placed.length; at++) if (isAwaited(this.#placed[at]!)) return false

@@ -1,7 +1,6 @@
 /**
  * Keeps the reads that cannot be answered yet, and ends each when its condition holds, its deadline passes or its
- * signal aborts. A read that need not wait is never added here. core/raft-node/read.ts and runtime/postgres/reader.ts
- * use this.
+ * signal aborts. core/raft-node/read.ts and runtime/postgres/reader.ts use this.
  *
  * A linearizable read must see every write that was committed before it began. So it first needs a read point: a log
  * index that is confirmed to include all these writes. Under Raft, the leader confirms the point, if necessary by a
@@ -10,7 +9,7 @@
  *
  * There are three ways to wait:
  *
- * - `start` waits for `confirm` to supply a point, and then for `advance` to reach it.
+ * - `start` waits for `confirm` to supply a point, and then, if the read is this node's own, for `advance` to reach it.
  * - `until` already has a point, and waits for `advance` to reach it and a minimum revision.
  * - `during` waits for work that several reads may share, such as the deletion of expired keys.
  */
@@ -19,11 +18,11 @@ import { AbortError, ConcordError } from '../errors.ts'
 import type { CallDeadline } from './replicated-log.ts'
 import { addAbortListener, removeAbortListener } from '../base/abort-listeners.ts'
 
-/** The moment at which a linearizable read holds. */
+/** How recent the state must be for a read, and the time by which that read judges TTLs. */
 export interface ReadPoint {
   /** The log must be applied up to this index before the state is read. */
   readonly index: number
-  /** The time on the leader's clock for TTLs. A key whose TTL has ended by then must not be visible. */
+  /** The cluster time, which is the clock for TTLs. A key whose TTL has ended by then must not be visible. */
   readonly clusterTime: number
 }
 

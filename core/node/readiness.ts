@@ -5,7 +5,7 @@
  * the metrics, and the state that a member reports to the other members. They must not contradict each other, so they
  * all derive from one value, `Readiness.state`.
  *
- * That value is not stored. Each read computes it from the node's present condition, and gets the first obstacle that
+ * That value is not stored. A getter computes it from the node's present condition, and returns the first obstacle that
  * applies. For example, a restarted member is `no-leader` until it knows a leader, then `catching-up` until it has
  * applied the writes that were committed before its start, and then `ready`. It becomes `lagging` if it later falls
  * behind for too long.
@@ -49,8 +49,8 @@ interface ReadyingNode {
 /** Implemented by the code that opens the node. That code can delay readiness, and learns when it is first reached. */
 export interface ReadinessOwner {
   /**
-   * Returns a text for `waitsFor` if calls must be refused because something is still missing from the replicated
-   * state. Returns undefined if nothing is missing.
+   * Returns a text for `waitsFor` if the replicated state still lacks something that the node needs to be ready, such
+   * as the first token. Returns undefined if nothing is missing.
    */
   awaitedState(): string | undefined
   /** Called once, when the node is ready for the first time. */
@@ -104,7 +104,7 @@ export class Readiness {
 
   /**
    * Tells the owner if the node is ready for the first time, and wakes the callers of `wait` if their wait is over. The
-   * node calls this after each round of its main loop, and whenever else the state may have changed.
+   * node calls this after each round of its main loop, and at some other moments, such as when it stops.
    */
   update(): void {
     if (this.#wasReady && this.#waiting.size === 0) return

@@ -108,8 +108,8 @@ export class RecoveryCost {
    * `replayUs`. Also works out how many of the covered entries are worth keeping for members that are behind.
    *
    * @param keptUs how long the kept entries may take to replay.
-   * @returns the index after which to keep entries. The entries from there to `index` take about `keptUs` to replay.
-   *   The result is 0 if the whole log takes less.
+   * @returns the index after which to keep entries. The entries from there to `index` take about `keptUs` to replay,
+   *   or longer if some of them were never counted. The result is 0 if the whole log takes less.
    */
   coverThrough(index: number, keptUs: number): number {
     const { bytes, us } =

@@ -33,7 +33,7 @@ export interface RecoveryPorts extends Pick<NodePorts, 'clock' | 'log' | 'snapsh
 
 export interface Recovery extends RecoveredLog {
   readonly machine: Machine
-  /** The position in the log to which `machine` corresponds. The log continues from there with `entries`. */
+  /** The position in the log to which `machine` corresponds. `entries` has the log after it, and may begin earlier. */
   readonly snapshot: SnapshotMeta
   /** Figures about the snapshot that was loaded. Undefined if there was none, and the machine began empty. */
   readonly loaded:

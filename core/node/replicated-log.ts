@@ -1,13 +1,13 @@
 /**
  * The interface between the store, which offers calls such as `put` and `get`, and the node that replicates them.
  *
- * The store needs three things: to propose a command, to know when it may read the local state, and the status.
+ * The store mainly needs three things: to propose a command, to know when it may read the local state, and the status.
  * `ReplicatedLog` offers these. `ManagedLog` adds starting and stopping, for the code that opens a node. Neither
  * depends on how the log is kept, so there is one implementation with Raft (core/raft-node/node.ts) and one with
  * PostgreSQL (runtime/postgres/node.ts).
  *
  * Terms used below:
- * - A command is one encoded write. Several commands share an entry of the log.
+ * - A command is one encoded write. Several commands can share an entry of the log.
  * - The machine is the state that results from applying the entries. Each node has its own copy.
  * - A revision numbers a change of that state.
  * - A slice is a plugin's part of the machine. It is "active" once it is part of the replicated state, and "retired"
@@ -32,7 +32,7 @@ import type { Observer } from './waiters.ts'
 export interface CallDeadline extends Deadline {
   /** If set, a retry is safe, even when the outcome is unknown. */
   readonly requestId?: string | undefined
-  /** The call's command frees memory, so it is accepted even when the memory quota is reached. */
+  /** The call's command needs no additional memory, so it is accepted even when the memory quota is reached. */
   readonly freesMemory?: boolean | undefined
 }
 
@@ -52,8 +52,10 @@ export interface ReplicatedLog {
   /** Why the node has stopped. */
   readonly stopCause?: Error | undefined
   /**
-   * Present if the log skips revisions after a failure of its storage, as the log in PostgreSQL does. It bounds these
-   * skips: counted from this time (ms since 1970 UTC), the log skips at most 1000 revisions for each ms that passes.
+   * When the store was created, in ms since 1970 UTC. Only the log in PostgreSQL has this. A crash of the database may
+   * lose entries, so that log then jumps to a higher revision, in order not to use their revisions again. Together,
+   * these jumps are at most 1000 revisions for each ms of the store's age. A restore into another store uses that bound
+   * to continue above every revision that this store may have reached.
    */
   readonly skipsSinceMs?: number | undefined
   /**
@@ -62,8 +64,8 @@ export interface ReplicatedLog {
    */
   readonly replay?: ReplayProgress | undefined
   /**
-   * The change log, which is the history that watches read. No user's key has changed after the revision `lastChange`.
-   * Absent when no plugin reads the change log.
+   * The change log, which is the history that watches read. `lastChange` is the last revision that may have changed a
+   * user's key. Absent when no plugin reads the change log.
    */
   readonly changeLog?: { readonly lastChange: number } | undefined
   nowMs(): number
@@ -88,14 +90,14 @@ export interface ReplicatedLog {
    * that follows at once. If it is false, await `readPoint`.
    */
   canReadNow(consistency: Consistency): boolean
-  /** The cluster time in ms, as far as this node knows it. A read must not return keys that are due by this time. */
+  /** The cluster time in ms, as far as this node knows it. Reads use it to tell which keys are due. */
   clusterTimeNow(): number
   /** Waits until `machine` may be read at this consistency, and has reached at least `minRevision`. */
   readPoint(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint>
   /**
-   * True while the log confirms reads, but accepts no entries. A read then cannot expire a due key, and only hides it.
-   * That is safe because the read gets its cluster time from the log itself. No later entry has an earlier time, so the
-   * key stays due.
+   * True while the log confirms reads, but accepts no entries. A read that finds a due key then cannot have it deleted
+   * (`expireDue`), and only leaves it out of the result. The key cannot come back, because the read gets its cluster
+   * time from the log itself, and no later entry has an earlier time.
    */
   readonly isReadOnly?: boolean | undefined
   /**
@@ -120,8 +122,10 @@ export interface ReplicatedLog {
   memberStates(deadline: CallDeadline): Promise<MemberStatus[]>
   /**
    * Resolves when every member has confirmed that it has this slice, at this version or above. Only then may the slice
-   * become active, because a member without its code could not go on applying the log. If the slice has settings, this
-   * call also activates it. For a member that is down, what it confirmed since its last known start still counts.
+   * become active, because a member without its code could not go on applying the log. An earlier confirmation can
+   * count, so a member that is down does not always make the call fail.
+   *
+   * If the slice has settings and `version` is above 0, the call then also activates the slice.
    *
    * @throws `SLICE_MISSING`, `NOT_READY` - a member lacks the slice, has other settings, or could not be asked.
    */
@@ -139,11 +143,11 @@ export interface ReplicatedLog {
    */
   raiseApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void>
   /**
-   * Waits until the members could restart without the code of the retired slices. Resolves before the deadline, with
-   * the names of the members that have not confirmed this.
+   * Asks the members whether they could restart without the code of the retired slices. While one answers "not yet",
+   * it asks again, but gives up before the deadline. Resolves with the names of the members that have not confirmed.
    */
   confirmRetirement(deadline: CallDeadline): Promise<string[]>
-  /** Takes a snapshot of the machine, and drops the log behind it. */
+  /** Takes a snapshot of the machine, so that the entries which it covers can be dropped from the log. */
   snapshot(): Promise<{ readonly index: number; readonly revision: number }>
 }
 
@@ -153,15 +157,15 @@ export interface ManagedLog extends ReplicatedLog {
   readonly readiness: Readiness
   /**
    * Puts the settings of slices from this node's config into effect, if they are not in effect yet, and activates these
-   * slices.
+   * slices. Leaves out a slice that this node has seen retired, or whose `configure` has failed before.
    *
    * @throws like `confirmSlice`. `PLUGIN_FAILED` - the `configure` of a slice has failed.
    */
   configureSlices(deadline: CallDeadline): Promise<void>
   /**
-   * Finds out whether a plugin that every member must run is active, and activates it if possible. It first waits until
-   * this node's state is current. Resolves with false if a member has answered that it lacks the plugin, or if the
-   * plugin was retired.
+   * For a plugin that every member must run: waits until this node's state is current, and tries to activate the
+   * plugin's slice if necessary. Resolves with true if the slice is then active. Resolves with false if it was retired,
+   * or if a member has objected, for example because it lacks the plugin.
    *
    * @throws `NOT_READY` - the answer is not known, because a member does not respond. The errors of `readPoint`.
    */
@@ -182,7 +186,7 @@ export interface ManagedLog extends ReplicatedLog {
   silenceMs(): number
   /** For metrics. */
   figures(): LogFigures
-  /** True while the log's volume is full, or too many files are open. New commands are refused meanwhile. */
+  /** True while the log's volume is full, or too many files are open. Callers' commands are refused meanwhile. */
   readonly isFull: boolean
   /**
    * True if a power failure may have cut acknowledged writes off the end of this node's log, and no leader has sent

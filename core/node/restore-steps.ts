@@ -1,5 +1,5 @@
 /**
- * Lets a node restore a backup into an empty store without holding the data in memory twice.
+ * Lets a node restore a large backup into an empty store without holding the data in memory twice.
  *
  * A backup is first written into the machine (the replicated state) in pieces, the "staged parts". One log entry then
  * orders the restore, which builds the keys from these parts. That takes long, so the restore is a generator, and
