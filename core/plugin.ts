@@ -1,9 +1,9 @@
 /**
- * The module `concord-kv/plugin`, which has everything of Concord that a plugin may import. The file begins with
- * `optionsSchema` and `definePlugin`. Then it exports the contract, which is the types and functions through which a
- * plugin and its node work together. Last come helpers, which a plugin may use or ignore.
+ * The module `concord-kv/plugin`, which has everything of Concord that a third-party plugin may import. The file begins
+ * with `optionsSchema` and `definePlugin`. Then it exports the contract, which is the types and functions through which
+ * a plugin and its node work together. Last come helpers, which a plugin may use or ignore.
  *
- * A plugin can extend a node in four places, and its definition shows which of them it uses:
+ * These are the four main places in which a plugin can extend a node:
  * - Before a call, with hook functions that it registers in `setup`. They can check or change the call.
  * - After a change, also with hook functions. They observe what has been applied.
  * - In the replicated state machine, with its `slice`: code that applies the plugin's own writes on every member.
@@ -41,9 +41,8 @@ export function optionsSchema(json: JsonSchema): OptionsSchema<never, never> | O
 /**
  * Makes a plugin: checks the definition and freezes it. Call it without type arguments.
  *
- * @throws `PLUGIN_INVALID` - the definition has an unknown field, a bad name or version, or an
- *   `apiVersion` that this copy of Concord does not support. Names the field, what was found, what was
- *   expected.
+ * @throws `PLUGIN_INVALID` - the definition is invalid. For example, it has an unknown field, a bad name or version, or
+ *   an `apiVersion` that this copy of Concord does not support. Names the field, what was found, what was expected.
  */
 export function definePlugin<
   const N extends string,

@@ -1,6 +1,6 @@
 /**
- * Gives a node its regular timer, the "tick", on which the node checks the timeouts of Raft and the deadlines of calls.
- * A tick comes every 50 ms, or sooner if the owner (the node) has an earlier deadline.
+ * Gives a node its regular timer, the "tick", on which the node checks its timeouts, such as those of Raft and of
+ * calls. A tick normally comes every 50 ms, or sooner if the owner (the node) has an earlier deadline.
  *
  * The ticks also reveal stalls, which are periods in which the event loop was blocked. A tick that comes more than 200
  * ms late counts as a stall, whatever caused it: a long synchronous task, the garbage collector, or a debugger. The
@@ -10,8 +10,8 @@
  * owner names, but at most for about 200 ms, so that it still notices stalls.
  *
  * The timer keeps the process alive if a caller is waiting for the node, because the next tick may produce the answer.
- * It goes on doing so until it has fired, even if the caller was answered earlier, because another call may follow at
- * once.
+ * It goes on doing so until it has fired or is set again, even if the caller was answered earlier, because another call
+ * may follow at once.
  */
 import { untilBeat } from '../base/time.ts'
 import type { Clock, Timer } from '../ports.ts'
@@ -111,7 +111,7 @@ export class Ticker {
     return stall?.fromMs ?? readMs
   }
 
-  /** The recorded gaps, plus the present one if the next tick is overdue. */
+  /** The recorded gaps, plus the present one if the next tick is more than `TICK_MS` overdue. */
   get #gapsUntilNow(): readonly Gap[] {
     const nowMs = this.#clock.monotonicMs()
     const isOverdue = this.#running && nowMs - this.#dueMs > TICK_MS

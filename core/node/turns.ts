@@ -12,8 +12,8 @@
  * of a caller that never has to wait for a disk.
  *
  * For example, suppose that three callbacks each make a put in one pass, and that the load was light before. The first
- * put gets an early turn. The other two share the turn at the end of the pass, unless an event from the disk or from a
- * peer causes an earlier one.
+ * put gets an early turn. The other two share the turn at the end of the pass, unless something else, such as an event
+ * from the disk, causes an earlier one.
  */
 import type { Clock } from '../ports.ts'
 
@@ -70,8 +70,8 @@ export class Turns {
   }
 
   /**
-   * Runs the turn for an event at once if this pass has an early turn left, and otherwise requests one for the end of
-   * the pass. Must not be called during a turn.
+   * Runs the turn for an event at once if an early turn is left and turns are not paused. Otherwise requests a turn for
+   * the end of the pass. Must not be called during a turn.
    */
   runOrRequest(): void {
     if (!this.#isPaused && this.#takeEarlyTurn('event')) this.run()
@@ -89,7 +89,8 @@ export class Turns {
   }
 
   /**
-   * Holds back requested turns for `forMs`, so that background I/O gets the event loop. `run` still works meanwhile.
+   * Holds back requested turns for `forMs`, so that background I/O gets the event loop. `run` still works meanwhile. A
+   * pause that has already begun is not extended.
    */
   pause(forMs: number): void {
     if (this.#isPaused) return

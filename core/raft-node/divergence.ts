@@ -4,7 +4,7 @@
  *
  * At every `COMPARE_EVERY`th index of the log, each voter hashes its state and reports the hash to the leader. The
  * leader collects the hashes in a table, and appends the table to the log. Each node that applies the table compares it
- * with the hash that it had itself at that index.
+ * with the hash that it had itself at that index, if it remembers one.
  *
  * A node stops if more than half of all voters agree on another hash. If three voters report A, A and B, the third
  * stops. If they report A, B and C, nobody can tell which state is right. The nodes then keep running and report the
@@ -93,8 +93,8 @@ export class Divergence implements DivergenceCheck {
   }
 
   /**
-   * Ends the collection, and proposes its hashes as a table for the log. A single hash is dropped, because there is
-   * nothing to compare it with.
+   * Ends the collection. If this node leads, proposes the hashes as a table for the log. A single hash is dropped,
+   * because there is nothing to compare it with.
    */
   #flush(): void {
     const reports = this.#reports

@@ -4,7 +4,7 @@
  *
  * `run` works in rounds. In each round, the node asks all addresses that it knows who is there (node-search.ts), and
  * then takes the next step. Requests of other nodes arrive through core/raft-node/peers/peering.ts, which passes them
- * to `accept`, `founded` and `admitted`.
+ * to methods such as `accept` and `founded`.
  *
  * The "founders" are the first voters of a new cluster, and a "founding" is one attempt to found it: an id and a list
  * of founders. The founder whose name sorts first is the "coordinator". For example, with the founders n1, n2 and n3,
@@ -14,14 +14,16 @@
  *
  * Two foundings that share a node cannot both succeed. A founding needs every founder, and a node holds only one
  * acceptance at a time. It stores the acceptance in its "identity", the durable record of who it is and where it
- * belongs. It withdraws the acceptance only when the coordinator has durably given up, or is known to be gone. A node
- * is identified by its name and its "incarnation", an id that is generated with its data directory.
+ * belongs. As long as it finds no cluster, it withdraws the acceptance only when the coordinator has durably given up,
+ * or is known to be gone. A node is identified by its name and its "incarnation", an id that is generated with its data
+ * directory.
  *
  * With `lookUp`, DNS lists all running instances, and any number of them end up in one cluster. The coordinator then
  * needs a list that includes itself, and an acceptance from every instance on it. The instances that are not founders
- * are "witnesses", and join afterwards. If there are two coordinators, the one with the newer list finds the other on
- * it and needs its acceptance, so they cannot both succeed. The list can also show that a coordinator is gone. Both
- * decisions need a list that is complete, and newer than every node on it. `NodeSearch.doubt` checks that.
+ * are "witnesses", and join afterwards. (A witness needs `lookUp` too. `#founders` handles instances without it.) If
+ * there are two coordinators, the one with the newer list finds the other on it and needs its acceptance, so they
+ * cannot both succeed. The list can also show that a coordinator is gone. Both decisions need a list that is complete,
+ * and newer than every node on it. `NodeSearch.doubt` checks that.
  */
 import { ConcordError } from '../../errors.ts'
 import { descriptorOf } from '../../node/initial-state.ts'
@@ -84,7 +86,7 @@ export interface FoundingRule {
   readonly awaitsState?: true | undefined
   /**
    * Returns why this node must not take part in a founding now, in words that complete "waits for". Returns undefined
-   * if it may. Called in a round that finds no cluster to join, and before this node accepts a founding.
+   * if it may. Called before this node tries to found a cluster, and before it accepts a founding.
    */
   obstacle(): string | undefined
   /** The only cluster that this node may join. */
@@ -106,7 +108,9 @@ export class ClusterBootstrap {
    * request cannot interleave with the decision of a round.
    */
   #changing: Promise<unknown> = Promise.resolve()
-  /** Why this node belongs to no cluster yet, in words that complete "waits for"; undefined before the first round. */
+  /**
+   * Why this node belongs to no cluster yet, in words that complete "waits for"; undefined until a round reports it.
+   */
   problem: string | undefined
   /**
    * A member of some cluster has answered in the last round. Set only with `lookUp`. This node then accepts no
@@ -280,7 +284,7 @@ export class ClusterBootstrap {
     const { identity, self, lookUp } = this.#parts
     const previous = identity.founding
     const isListed = lookUp !== undefined
-    // Also ask the founders of the founding that this node holds, because DNS may not list them yet.
+    // With `lookUp`, also ask the founders of the founding that this node holds, because DNS may not list them yet.
     const founders = isListed ? (previous?.members.map(({ address }) => address) ?? []) : []
     const search = await this.#search.run(
       founders,
@@ -426,7 +430,7 @@ export class ClusterBootstrap {
       .catch((error: Error) => `${name} at ${address}: ${error.message}`)
   }
 
-  /** Sends a message, and ignores a failure. A node that misses the message learns the same in its next round. */
+  /** Sends a message, and ignores a failure. A node that misses the message learns the same in a later round. */
   async #notify(address: string, request: JoinRequest): Promise<void> {
     await this.#ask(address, encodeJoinRequest(request)).catch(() => undefined)
   }
@@ -478,8 +482,8 @@ export class ClusterBootstrap {
   }
 
   /**
-   * Asks one member to admit this node, and enters the cluster if it does. Resolves with the reason if the request has
-   * failed but is worth repeating. Resolves with undefined if this node has entered, or if its name is taken.
+   * Asks one member to admit this node, and enters the cluster if it does. Resolves with undefined if this node has
+   * entered, or if its name is taken. After any other failure of the request, resolves with the reason.
    */
   async #requestAdmission({ name, address, founding }: NodeInfo): Promise<string | undefined> {
     const { self, rejoins } = this.#parts
