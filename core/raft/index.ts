@@ -105,7 +105,7 @@ const inside = (raft: Raft) => raft as unknown as RaftState
  *
  * @param time the current time, or an earlier moment of this start. Before the restart, the node may have confirmed a
  *   leader's lease, so it grants no vote for at least the length of a lease from `time` on. That does not apply to a
- *   node without any history, or to a leader's handover.
+ *   node that is new or has always been the only member, or to a leader's handover.
  */
 export function* recoverRaft(config: RaftConfig, recovered: Recovered, time: Time): Generator<void, Raft> {
   return (yield* recover(config, recovered, time)) as unknown as Raft
@@ -177,7 +177,8 @@ const CHANGE_TIMEOUTS = 3
 /**
  * Whether a closing node, which has waited `waitedMs` so far, should stay because a membership change needs it. That is
  * so if the node votes in a joint membership. It is also so if the node leads and the entry that ends a change is not
- * committed yet, because other voters may still lack that entry.
+ * committed yet, because other voters may still lack that entry. Once `CHANGE_TIMEOUTS` election
+ * timeouts have passed, the answer is always false.
  */
 export function staysForChange(raft: Raft, waitedMs: number): boolean {
   const { config, role, commitIndex } = inside(raft)
@@ -188,8 +189,8 @@ export function staysForChange(raft: Raft, waitedMs: number): boolean {
 }
 
 /**
- * Returns the learners that `proposeMembership` would accept as voters, because they are less than an election timeout
- * behind the leader. Empty on a node that does not lead.
+ * Returns the learners that keep up well enough to become voters: they respond, and are less than an election timeout
+ * behind the committed log. Empty on a node that does not lead.
  */
 export function promotable(raft: Raft): readonly NodeId[] {
   return promotableIn(inside(raft))
@@ -197,12 +198,12 @@ export function promotable(raft: Raft): readonly NodeId[] {
 
 /**
  * Returns the next membership change that is needed to have `voters` voters (the option `cluster.voters`), or undefined
- * if none is due. The leader calls this after each turn or with each heartbeat, and passes the result to
- * `proposeMembership`.
+ * if none is due. The leader's driver passes the result to `proposeMembership`.
  *
  * A node that has lost its data returns under the same name with a new id, as a new "incarnation". Once that node has
  * caught up, it replaces its old incarnation, if the old one does not respond. Otherwise, learners that have caught up
- * become voters. An even number of voters below `voters` is skipped, so one voter becomes three in a single change.
+ * may become voters (next-membership.ts has the rules). An even number of voters below `voters` is skipped, so one
+ * voter becomes three in a single change.
  */
 export function membershipDue(raft: Raft, voters: number): MembershipChange | undefined {
   return membershipDueIn(inside(raft), voters)
@@ -228,7 +229,7 @@ export function setRoom(raft: Raft, room: Room): void {
 /**
  * Returns how many bytes of new commands would fit on the disks of a quorum, once those disks hold this leader's whole
  * log. The driver limits its proposals by that. Followers report their space at least once per heartbeat. This node's
- * own disk is left out, because its log store knows better. Infinity on a node that does not lead.
+ * own disk counts as unlimited, because its log store knows better. Infinity on a node that does not lead.
  */
 export function quorumRoomBytes(raft: Raft): number {
   return quorumRoomBytesOf(inside(raft))
@@ -251,7 +252,7 @@ export function successorWithFasterDisk(raft: Raft, bytes: number): NodeId | und
   return successorWithFasterDiskOf(inside(raft), bytes)
 }
 
-/** Whether `takeReady` has anything to return. */
+/** Whether `takeReady` may have anything to return. */
 export function hasReady(raft: Raft): boolean {
   return hasReadyIn(inside(raft))
 }
@@ -270,7 +271,7 @@ export { UNUSED_MS } from './quiet.ts'
 
 /**
  * On a quiet leader: the time until which the driver may put off the next `tick` input, even past `nextDeadline`.
- * -Infinity on any other node.
+ * -Infinity on any other node, and during a handover.
  */
 export function quietUntilMs(raft: Raft): number {
   return quietUntilMsOf(inside(raft))
@@ -293,7 +294,8 @@ export function noteUse(raft: Raft): void {
 /**
  * If this node holds a lease at `time`, returns the index that the machine must have applied for a linearizable read.
  * This relies on bounded clock drift. Call it again just before the answer is sent. Without a lease it returns
- * undefined, and the driver has to pass a `read` input to `step` instead.
+ * undefined, and the driver has to pass a `read` input to `step` instead. A leader that is the only voter needs no
+ * lease.
  */
 export function leaseRead(raft: Raft, time: Time): Index | undefined {
   return leaseReadIn(inside(raft), time)
@@ -323,8 +325,8 @@ export function snapshotMeta(raft: Raft, index: Index): SnapshotMeta {
 }
 
 /**
- * Returns the index up to which the core has let go of the data of entries. No later `Ready` contains that data, so the
- * driver may reuse its memory.
+ * Returns the index up to which the core has let go of the data of entries. No later `Ready` refers to the memory that
+ * held this data, so the driver may reuse it.
  */
 export function releasedIndex(raft: Raft): Index {
   return inside(raft).log.releasedIndex
@@ -343,7 +345,8 @@ export function durableEnd(raft: Raft): EntryId {
 
 /**
  * Returns the last committed entry that each node, including this one, is known to have on disk. This is based on the
- * acknowledgements in this leader's term. A node must never lack that entry later. Empty on a node that does not lead.
+ * acknowledgements in this leader's term. A node must never lack that entry later. A node is left out if there is no
+ * such entry, or if this log no longer knows its term. Empty on a node that does not lead.
  */
 export function committedOn(raft: Raft): ReadonlyMap<NodeId, EntryId> {
   return committedOnIn(inside(raft))

@@ -54,7 +54,7 @@ export interface Log {
    */
   truncateFrom: Index | null
   readonly memberships: MembershipRecord[]
-  /** The first entry of each term, oldest first. Nodes compare these to detect that their histories differ. */
+  /** The first entry of each term (invariant 6), oldest first. Nodes compare these to detect differing histories. */
   termStarts: TermStart[]
 }
 
@@ -214,8 +214,8 @@ export function truncate(log: Log, from: Index): void {
 
 /**
  * Takes the starts of the terms up to the base from `starts`, since the log no longer has those entries. The list must
- * describe the same history: it comes from the leader, or was saved before this node restarted. It is ignored if it
- * does not include the term of the base.
+ * describe the same history, like one that comes from the leader or was saved before this node restarted. It is ignored
+ * if it does not include the term of the base.
  */
 export function adoptTermStarts(log: Log, starts: readonly TermStart[]): void {
   const { index, term } = log.base
@@ -274,7 +274,7 @@ export function lastAtOrBefore(log: Log, index: Index, term: Term): EntryId {
 
 /** Returns the newest membership in the log. It is in effect even before it is committed. */
 export function effectiveMembership(log: Log): MembershipRecord {
-  // Every read gets here, so avoid `.at(-1)`, which calls into V8's runtime.
+  // Every read under a lease gets here, so avoid `.at(-1)`, which calls into V8's runtime.
   return log.memberships[log.memberships.length - 1]!
 }
 

@@ -1,5 +1,5 @@
 /**
- * Defines all the state that one node needs for Raft, and builds it from the data on disk when the node starts. The
+ * Defines all the state that one node needs for Raft, and builds it from the data on disk when the node starts. Most
  * other files of this folder are functions over this state. Code outside the folder does not see its fields.
  *
  * This folder does no I/O and reads no clock. The code around it, the driver, works in turns. In each turn it passes in
@@ -57,7 +57,7 @@ export interface Install {
   /** The node that sends it. */
   readonly from: NodeId
   readonly meta: SnapshotMeta
-  /** The first entry of each term in the sender's log (term-starts.ts). Empty if the sender has sent none. */
+  /** The first entries of the sender's latest terms (term-starts.ts). Empty if the sender has sent none. */
   readonly termStarts: readonly TermStart[]
   /** How many bytes have been accepted. */
   offset: number
@@ -85,7 +85,10 @@ export interface Persisting {
 export interface Room {
   /** The space that new commands may use. */
   readonly commandBytes: number
-  /** The space for entries that must be written. It includes a reserve, but not the space kept for the hard state. */
+  /**
+   * The space for entries that must be written. It includes a reserve, but not the space kept for the hard state.
+   * Infinity while space is not short.
+   */
   readonly entryBytes: number
 }
 
@@ -120,16 +123,16 @@ export interface RaftState {
    */
   wallEstimate: Anchor | null
   /**
-   * The offset between this node's wall clock and cluster time, as learned from a leader. It is written to disk
-   * together with that leader's entries.
+   * The offset between this node's wall clock and cluster time (see `updateWallMark` in clock.ts). It is saved as part
+   * of the hard state.
    */
   wallMark: WallMark | undefined
   /** State of the generator that draws election timeouts. */
   random: number
   electionDeadlineMs: number
   /**
-   * When this node last accepted a message from a leader. It refuses votes for a while after that, which protects a
-   * working leader and its lease (4.2.3).
+   * When this node last accepted a message from a leader. It refuses votes for a while after that, except in a
+   * handover. This protects a working leader and its lease (4.2.3).
    */
   leaderHeardAtMs: number
   /** How recently this node's applied state was up to date with a leader. */

@@ -6,7 +6,7 @@
  *
  * The first way is ReadIndex (6.4). The leader notes its commit index when a read arrives (H27), and then sends a round
  * of heartbeats, one to each follower. The round is confirmed when a quorum has responded. The read may then be
- * answered once the noted index is applied. All reads that arrive in one turn (one batch of inputs) share a round.
+ * answered once the noted index is applied. The reads of one turn (one batch of inputs) normally share a round.
  *
  * Each leader numbers its rounds from 1, and a response counts only if its term matches exactly. A response to round 7
  * confirms round 7 and all earlier rounds, but never round 8 (H26).
@@ -48,7 +48,10 @@ export function read(raft: RaftState, id: number): void {
   raft.role.reads.push({ id, index, clusterTime: clusterTimeNow(raft, raft.time), round: null })
 }
 
-/** Starts one round for all reads that have none yet, if the leader is established. Called once a turn. */
+/**
+ * Starts one round for all reads that have none yet, if the leader is established and fewer than `ROUNDS_MAX` rounds
+ * are unconfirmed. Called once a turn.
+ */
 export function confirmReads(raft: RaftState, leader: Leader): void {
   if (!isEstablished(raft)) return
   const waiting = leader.reads.at(-1)
@@ -57,7 +60,8 @@ export function confirmReads(raft: RaftState, leader: Leader): void {
 }
 
 /**
- * Sends a heartbeat to all peers. Their responses confirm all reads that had arrived before the round began.
+ * Sends a heartbeat to all peers. If the leader is established, their responses confirm all reads that had arrived
+ * before the round began.
  */
 export function beginRound(raft: RaftState, leader: Leader): void {
   const { time, config } = raft
@@ -81,8 +85,8 @@ function joinRound(raft: RaftState, leader: Leader): void {
 
 /**
  * Sends an AppendEntries without entries. If the leader is still probing (searching for the point where the two logs
- * agree), the heartbeat repeats the probe's question. If entries are in flight, `mark` records how far they go, so that
- * the response reveals whether they were lost.
+ * agree), the heartbeat repeats the probe's question. Otherwise, if entries are in flight, `mark` records how far they
+ * go, so that the response reveals whether they were lost.
  */
 function sendHeartbeat(raft: RaftState, leader: Leader, peer: Peer): void {
   const { progress } = peer
@@ -122,7 +126,7 @@ export function sendAppend(
 
 /**
  * Returns the index and term of the entry before `nextIndex`, for a message's `prevIndex` and `prevTerm`. Both are 0 if
- * that entry has been compacted away.
+ * compaction has left the log without that entry's term.
  */
 export function entryBefore(raft: RaftState, nextIndex: Index): EntryId {
   const term = termAt(raft.log, nextIndex - 1)
@@ -131,7 +135,7 @@ export function entryBefore(raft: RaftState, nextIndex: Index): EntryId {
 
 /**
  * Returns the last entry that the follower is known to have. A message that names it as the preceding entry lets the
- * follower advance its commit index as far as that entry.
+ * follower advance its commit index as far as that entry. Returns index 0 if the log no longer knows the entry's term.
  */
 export function provenEntry(raft: RaftState, peer: Peer): EntryId {
   return entryBefore(raft, peer.matchIndex + 1)
@@ -199,8 +203,8 @@ export function voidLease(raft: RaftState, leader: Leader): void {
 
 /**
  * Returns the index at which a read is linearizable at `time`, provided that clock drift is bounded. Returns undefined
- * if this node holds no lease. The only voter of a cluster needs none. Call this again just before the answer is sent,
- * because the lease may have ended meanwhile.
+ * unless this node is an established leader that holds a lease. The only voter of a cluster needs no lease. Call this
+ * again just before the answer is sent, because the lease may have ended meanwhile.
  */
 export function leaseRead(raft: RaftState, time: Time): Index | undefined {
   const { role, config } = raft

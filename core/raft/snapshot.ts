@@ -5,14 +5,14 @@
  * compaction, the leader's side of such a transfer, and the follower's side.
  *
  * This folder does no I/O itself. It asks for reads and writes through `raft.out`, which the surrounding code takes
- * after each turn (one batch of inputs). The results come back as inputs, such as `onChunkRead` and `onChunkWritten`.
+ * after each turn (one batch of inputs). The results come back as inputs, to handlers such as `onChunkRead`.
  *
  * A snapshot travels in chunks. The leader sends a limited number of bytes ahead (the window), and the follower reports
- * the offset up to which it has written. Lost chunks are sent again from the follower's offset. So a transfer resumes
+ * the offset up to which it has written. Lost chunks are sent again from the follower's offset. A transfer can resume
  * where it stopped, even if its sender loses the leadership and sends the same snapshot again in a later term. A
  * different leader has to start from the beginning, because two nodes' snapshots of the same index hold the same state
- * but not the same bytes. A snapshot is stored as a series of blocks ("frames"), whose boundaries depend on the writes
- * that were applied while it was being taken.
+ * but may differ in their bytes. A snapshot is stored as a series of blocks ("frames"), whose boundaries depend on the
+ * writes that were applied while it was being taken.
  *
  * See chapter 5 and Figure 5.3 of the Raft thesis. Marks such as H10 refer to docs/internals/hazards.md.
  */
@@ -56,7 +56,10 @@ export function snapshotMeta(raft: RaftState, index: Index): SnapshotMeta {
   return { index, term, clusterTime, wallTime, membership: membershipAt(log, index) }
 }
 
-/** Records that a snapshot is durable, and compacts the log. See `compactLog` for `dropThrough` and `keepAfter`. */
+/**
+ * Records that a snapshot is durable, and compacts the log. Does nothing unless the snapshot is newer than the current
+ * one. See `compactLog` for `dropThrough` and `keepAfter`. Here, `dropThrough` is limited by `oldestTransfer`.
+ */
 export function onSnapshotTaken(
   raft: RaftState,
   meta: SnapshotMeta,
@@ -222,8 +225,8 @@ export function onInstallSnapshotResult(
 }
 
 function moveOffset(progress: Snapshot, { offset, gap }: InstallSnapshotResult, nowMs: number): void {
-  // Continue from the follower's offset if it has missed a chunk. Do the same if it has more than was sent in this
-  // term, which happens if this node began the transfer in an earlier term.
+  // Continue from the follower's offset if it has missed a chunk. Do the same if it has more than `sentOffset`, for
+  // example because this node began the transfer in an earlier term.
   if (gap || offset > progress.sentOffset) continueFrom(progress, offset, nowMs)
   if (offset <= progress.ackedOffset) return
   progress.ackedOffset = offset
@@ -233,8 +236,9 @@ function moveOffset(progress: Snapshot, { offset, gap }: InstallSnapshotResult, 
 // ------------------------------------------------------------------------------- the follower's side
 
 /**
- * Handles one chunk from the leader. A chunk at the expected offset is passed on to be written. If it is out of order,
- * the leader is told this node's offset, and whether chunks are missing (`gap`).
+ * Handles one chunk from the leader. If this node needs the snapshot, a chunk at the expected offset is passed on to be
+ * written. If it is out of order, the leader is told this node's offset, and whether chunks are missing (`gap`). No
+ * chunk is taken while a complete snapshot is still being stored.
  */
 export function onInstallSnapshot(raft: RaftState, from: NodeId, message: InstallSnapshot): void {
   const role = followLeader(raft, from, message)
@@ -263,9 +267,9 @@ const isWhole = (meta: SnapshotMeta | EntryId): meta is SnapshotMeta => Object.h
 const isSame = (a: EntryId, b: EntryId) => a.index === b.index && a.term === b.term
 
 /**
- * Answers a snapshot that ends at or below this node's commit index. Such a snapshot is never installed, but the leader
- * must learn that it can stop sending (H48). Everything committed here is also in the leader's log, so the answer may
- * report that the logs match up to the commit index, as far as that is durable.
+ * Answers a snapshot that ends at or below this node's commit index. This node does not need it, and the leader must
+ * learn that it can stop sending (H48). Everything committed here is also in the leader's log, so the answer may report
+ * that the logs match up to the commit index, as far as that is durable.
  */
 function reportNotNeeded(raft: RaftState, role: Follower, index: Index): void {
   role.receivedIndex = Math.max(role.receivedIndex, raft.commitIndex)
@@ -300,8 +304,8 @@ export function onSnapshotRejected(raft: RaftState, index: Index): void {
 }
 
 /**
- * Installs a received snapshot that is now complete and durable. A snapshot holds only committed state, so this does
- * not depend on whether its sender is still the leader.
+ * Handles a received snapshot that is now complete and durable, and installs it if it is ahead of what is applied. A
+ * snapshot holds only committed state, so this does not depend on whether its sender is still the leader.
  */
 export function onSnapshotReceived(raft: RaftState, index: Index): void {
   const { install } = raft
