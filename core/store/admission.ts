@@ -5,13 +5,13 @@
  * plugins come through here. Fast paths skip the taps when `hasNoWriteTaps` or `hasNoReadTaps` is set.
  *
  * The difficulty is that a tap decides by this node's state (its state machine, or "machine"), which may lag behind the
- * cluster. So an `authorize` tap names, in `decidedBy`, the key on which it based its decision, such as the record of a
- * token. That key is in the plugin's space, a set of keys that is separate from the users' keys. The key together with
- * its current revision is the call's "rights revision".
+ * cluster. So an `authorize` tap names, in `decidedBy`, the key on which it based its decision. The plugin `auth` names
+ * one key that changes whenever any token loses a permission. Such a key is in the plugin's space, a set of keys that
+ * is separate from the users' keys. The key together with its current revision is the call's "rights revision".
  *
- * - The state may allow too much. So a write carries its rights revision in the header of its command. If the token's
- *   record had revision 7 at the admission and has 9 when the command is applied, the write is refused and authorized
- *   again. A linearizable read calls `recheck` once the state is known to be current.
+ * - The state may allow too much. So a write carries its rights revision in the header of its command. If the key had
+ *   revision 7 at the admission and has 9 when the command is applied, the write is refused and authorized again. A
+ *   linearizable read calls `recheck` once the state is known to be current.
  * - The state may allow too little, for example if the token was just created on another node. `admitOrRefresh` then
  *   waits for a current state, and tries again.
  *
@@ -410,8 +410,8 @@ export class Admission {
 }
 
 /**
- * Admits a call, and checks it again on a current state if a stored record decided it. This is for calls whose effect
- * cannot be refused later, as a write can when it is applied.
+ * Admits a call, and checks it again on a current state if a tap has decided by a stored key. This is for calls whose
+ * effect cannot be refused later, as a write can when it is applied.
  */
 export function admitLinearizably(
   log: Pick<ReplicatedLog, 'readPoint'>,

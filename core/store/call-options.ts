@@ -93,11 +93,11 @@ export interface Call {
   readonly fingerprint?: string | undefined
   /** The options of the caller, merged over the store's defaults. */
   readonly options: CopiedOptions
-  /** Collects what events such as `call.finished` report about the call. Undefined while they have no listeners. */
+  /** Collects what events such as `call.finished` report about the call. May be undefined if nobody listens. */
   readonly record?: CallRecord | undefined
   /** The call will change nothing. The `authorize` hooks are told so in `CallRequest`. */
   readonly isDryRun?: boolean | undefined
-  /** Set for a call that reads before it commits, if it has earlier calls to wait for. */
+  /** Set if a call that reads before it commits may have to wait for earlier calls while it runs. */
   readonly order?: OptimisticOrder | undefined
 }
 
@@ -183,8 +183,8 @@ function checkGiven(
 ): Call {
   for (const name of Object.keys(given)) {
     if (rules.pluginOptions.has(name)) {
-      // Copy a plugin's option deeply, so that the caller cannot change it later. The built-in options need no copy
-      // here: they are primitives, or are copied where they are checked.
+      // Copy a plugin's option deeply, so that the caller cannot change it later. The built-in options that hold
+      // objects with data, `guard` and `expected`, are copied elsewhere.
       if (typeof given[name] === 'object')
         (given as Record<string, unknown>)[name] = copyArgument(given[name])
       continue
@@ -330,7 +330,7 @@ export const invalidOption = (option: string, found: unknown, expected: string):
   invalidArgument(option, found, expected, { code: 'INVALID_OPTION' })
 
 /**
- * Pass this to `invalidArgument` or `checkFields` to get an error without `details`, as for the store's own arguments.
+ * Pass this to `invalidArgument` or `checkFields` to get an error without `details`.
  */
 export const NO_DETAILS = { details: null } as const
 

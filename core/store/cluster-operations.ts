@@ -6,10 +6,11 @@
  * This file checks the arguments, and has each call authorized ("admitted"). Most of the real work is done by `log`,
  * the node's replicated log. Calls that only report need the permission `read`, and the others need `admin`.
  *
- * This node may not have learned yet that a token was revoked. So if a stored record, such as a token's, has allowed an
- * `admin` call, the call is checked again on a state that is confirmed to be current (`log.readPoint` waits for that).
- * The calls that go through `operate`, and `cluster.retire`, also carry `rights`, the revision of that record. If the
- * leader or the state machine finds that the record has changed since, the call is authorized again.
+ * This node may not have learned yet that a token was revoked. So if a hook has allowed an `admin` call on the basis of
+ * a stored key, the call is checked again on a state that is confirmed to be current (`log.readPoint` waits for that).
+ * The calls that go through `operate`, and `cluster.retire`, also carry `rights`, the revision of that key. If the
+ * leader or the state machine finds that the key has changed before the call has had any effect, the call is authorized
+ * again.
  */
 import { type Call, NO_DETAILS, OPTIONS, throwIfAborted, withGrace } from './call-options.ts'
 import type { Status } from '../api/types.ts'
@@ -62,8 +63,9 @@ const ofMember = (name: string, kind: 'remove' | 'promote' | 'demote'): StoreOpe
   })
 
 /**
- * Returns the status, restricted to the keys that the caller may read. It is a copy, because parts of the original
- * belong to the node and its plugins, and the caller must not be able to change them.
+ * Returns the status. If the caller may read only some keys, it counts only those, and hides the hash of the state. It
+ * is a copy, because parts of the original belong to the node and its plugins, and the caller must not be able to
+ * change them.
  */
 function statusFor({ log, status }: Backend, { request: { visiblePrefixes } }: Admitted): Status {
   if (visiblePrefixes === undefined) return copyArgument(status({ mayReadAllKeys: true }))
@@ -191,9 +193,9 @@ export const clusterOperations: readonly StoreOperation[] = [
 ]
 
 /**
- * Runs `attempt`, and repeats it whenever it fails because the caller's rights have changed since the authorization.
- * The leader or the state machine detects that. Before each repeat, the call is authorized again on a current state,
- * which throws if it is no longer allowed.
+ * Runs `attempt`, and repeats it whenever it fails without effect because the caller's rights have changed since the
+ * authorization. The leader or the state machine detects that. Before each repeat, the call is authorized again on a
+ * current state, which throws if it is no longer allowed.
  */
 async function withCurrentRights<R>(
   { log, admission }: Backend,
@@ -215,7 +217,7 @@ async function withCurrentRights<R>(
 
 /**
  * Starts `work`, and waits for it until the call times out or is aborted. The work may continue after that, so the
- * error has the outcome `unknown`. A retry is safe, because it finds the work done or joins it.
+ * error has the outcome `unknown`. A timeout is retryable, although a retry may find the work done already.
  */
 async function continueInBackground<R>(
   log: ReplicatedLog,

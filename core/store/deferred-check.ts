@@ -9,9 +9,9 @@
  * in one of three ways:
  * - A write is refused when it is applied if the caller's permissions have changed. So a write that succeeds proves
  *   them.
- * - A linearizable read waits for a read point anyway, and `readPointOf` repeats the check there.
- * - If the operation has done neither, `finish` makes up for it before the caller gets the result. If the operation
- *   only reads and its caller has asked for `eventual` consistency, this node's state is enough for that.
+ * - A linearizable read may have to wait for a read point anyway. `readPointOf` repeats the check there.
+ * - If neither has happened, `finish` makes up for it before the caller gets the result. If the operation only reads
+ *   and its caller has asked for `eventual` consistency, this node's state is enough for that.
  *
  * core/host/operations/admitted-call.ts creates the check. `Admission` runs the `authorize` hooks for it.
  */

@@ -1,8 +1,8 @@
 /**
- * Declares the store's calls on keys: `put`, `get`, `delete`, `txn`, `putMany` and so on. A call must behave alike on a
- * node in this process and through a client, so each call is declared only once, here. store-methods.ts turns the
- * declarations into the methods of `db`, kv.ts runs them on a node, and the socket protocol derives its requests from
- * them.
+ * Declares most of the store's calls on keys: `put`, `get`, `delete`, `txn`, `putMany` and so on. A call must behave
+ * alike on a node in this process and through a client, so each of these is declared only once, here. store-methods.ts
+ * turns the declarations into the methods of `db`, kv.ts runs them on a node, and the socket protocol derives its
+ * requests from them.
  *
  * A declaration is a `StoreOperation`, whose main fields are:
  *
@@ -74,7 +74,7 @@ const checkKeys = (_: unknown, keys: readonly Key[]): void =>
 
 /**
  * The most items that one call may have. It is a setting of the cluster, and the machine checks it again when it
- * applies the command.
+ * applies a write.
  */
 const batchLimit = ({ log }: Backend): number => log.machine.settings.batch
 
