@@ -12,7 +12,7 @@
  * node recognizes the entry. So a call of term 7 is in doubt only until one of these happens:
  *
  * - This node applies the marked entry, which gives the positions.
- * - This node applies an entry of term 8 or later. The call can then never be committed.
+ * - This node applies an entry of term 8 or later. The call cannot come after that entry in the log (see `#reached`).
  * - The leader of term 7 says whether it has appended the call (forwarded-calls.ts).
  *
  * Commands are sent again only when they are certainly in no log that can be committed. If a leader does not accept
@@ -100,7 +100,7 @@ export class Forwarding {
     return this.#call !== undefined
   }
 
-  /** Sends the collected commands as a new call, if another node leads and no call is in flight. */
+  /** Sends collected commands as a new call, if another node leads and is not avoided, and no call is in flight. */
   forward(): void {
     const { otherId: leader, term } = this.#node.leader
     if (leader === null || leader === this.#avoided || this.isInFlight) return
@@ -124,8 +124,9 @@ export class Forwarding {
   }
 
   /**
-   * Called at every tick, and when the leadership changes. Allows calls to the avoided leader again, and asks again
-   * about a fenced call that is in doubt. Gives up an unfenced call `REPLACED_MS` after its leader was replaced.
+   * Called at every tick, and when the leadership changes. Allows calls to the avoided leader again. Asks again about a
+   * fenced call that is in doubt, as long as its term lasts. Gives up an unfenced call `REPLACED_MS` after its leader
+   * was replaced.
    */
   retry(): void {
     this.#avoided = null
@@ -187,8 +188,10 @@ export class Forwarding {
 
   /**
    * Handles a call that ended with an error. Unless the error says "not applied", the leader may have appended the
-   * call. If the leader lacks capacity or space, the callers get that error. Otherwise the commands are sent again
-   * later.
+   * call. The leader is then asked about a fenced call, and an unfenced call fails.
+   *
+   * Commands that were not applied are sent again later. But if the cause is a lack of capacity or space, their callers
+   * get the error.
    */
   #sendFailed(call: Call, error: unknown): void {
     const known = ConcordError.is(error) || error instanceof AbortError ? error : undefined

@@ -1,10 +1,10 @@
 /**
  * Lets a follower slow down its own callers when they write faster than the leader can keep up with.
  *
- * A node's "lag" is a number from 0 to 1. It says how far the node's snapshots, or the writing of its change log (the
- * history that watches read), have fallen behind the writes. core/node/pacing.ts delays the answers to callers
- * according to the lag. But writes that a follower forwards are answered by that follower, so the leader cannot delay
- * them. A follower that forwards much data therefore asks the leader for its lag, and passes it to its own pacing.
+ * A node's "lag" is a number from 0 to 1. It says how far the node's background work, such as taking snapshots, has
+ * fallen behind the writes. core/node/pacing.ts delays the answers to callers according to the lag. But writes that a
+ * follower forwards are answered by that follower, so the leader cannot delay them. A follower that forwards much data
+ * therefore asks the leader for its lag, and passes it to its own pacing.
  *
  * A question that fails counts as no lag. That includes a leader of an earlier version, which refuses the question.
  * COMPAT(wire, a02cb9ec)

@@ -289,8 +289,8 @@ function isNearlyFull({ ports: { log } }: RaftNode): boolean {
 }
 
 /**
- * After a power failure, the end (the "tail") of the log may be missing. Once this node has caught up with a leader,
- * this records on disk that the log is complete again, so later starts need not doubt it.
+ * After a power failure, the end (the "tail") of the log may be missing. Once Raft does not doubt the tail, usually
+ * because this node has caught up with a leader, this records that on disk, so later starts need not doubt it either.
  */
 function maybeSettleTail(node: RaftNode): void {
   if (node.settleTail === undefined || node.isTailInDoubt) return

@@ -107,8 +107,8 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   /** Settles when all requested compactions of the log have ended. */
   compaction: Promise<void> = Promise.resolve()
   /**
-   * Records on disk that the log is complete again after a power failure. Undefined once it has been called, or if the
-   * log was complete at the start.
+   * Records on disk that the log need not be doubted any more after a power failure. Undefined once it has been called,
+   * or if there was no such doubt at the start.
    */
   settleTail: NodePorts['settle']
 
@@ -226,8 +226,8 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   }
 
   /**
-   * Ends the drain if the node is done, but prolongs it during a change of the membership. Without this node, the
-   * others might lack a majority of the old voters, and could not complete the change.
+   * Ends the drain if the node is done, but prolongs it for a limited time if a change of the membership needs this
+   * node. Without it, the others might lack a majority of the old voters, and could not complete the change.
    */
   override maybeEndDrain(): void {
     if (this.#drainsSinceMs === undefined) return
@@ -352,7 +352,10 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     return this.lacksSpace ? 0 : (this.ports.log.earlySnapshotBytes ?? Infinity)
   }
 
-  /** Whether a power failure may have taken acknowledged entries from the end of the log. */
+  /**
+   * Whether this node must catch up with a leader before it votes, because a power failure may have taken acknowledged
+   * entries from the end of its log.
+   */
   get isTailInDoubt(): boolean {
     return status(this.raft).tailInDoubt
   }
@@ -383,7 +386,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     this.input({ type: 'message', from, message })
   }
 
-  /** Called when the connection to a peer was reset and a new one was refused, so the peer's process has ended. */
+  /** Called when the connection to a peer was reset and a new one was refused: its process seems to have ended. */
   peerLost(peer: NodeId): void {
     this.managed?.peerLost(peer)
     this.input({ type: 'peerLost', peer })

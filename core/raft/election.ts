@@ -12,8 +12,8 @@
  * protection lasts depends on the candidate's reason:
  *
  * - `timeout`: the candidate has not heard from a leader. The protection lasts one election timeout.
- * - `leaderLost`: the leader's process seems to have ended. The protection is shorter, but lasts at least `leaseMs`
- *   plus `driftMs`, the allowance for clocks that run at different speeds.
+ * - `leaderLost`: the leader's process seems to have ended. The protection can be shorter, but lasts at least
+ *   `leaseMs` plus `driftMs`, the allowance for clocks that run at different speeds.
  * - `transfer`: the leader is handing over, and has given up its lease. There is no protection, and no pre-vote.
  *
  * The counterpart is in tick.ts: a leader steps down when no quorum responds to it (CheckQuorum, 6.2).
@@ -63,9 +63,9 @@ function mayCampaign(raft: RaftState): boolean {
 }
 
 /**
- * Whether this node is fit to lead. It is not while it finishes installing a snapshot, while a power failure may have
- * taken entries from its log (`tailInDoubt`), or after its removal. This ignores the wait after a restart
- * (`votesFromMs`), in which the node honours a lease that it may have confirmed before.
+ * Whether this node is electable and fit to lead. It is unfit while it finishes installing a snapshot, while a power
+ * failure may have taken entries from its log (`tailInDoubt`), or after its removal. This ignores the wait after a
+ * restart (`votesFromMs`), in which the node honours a lease that it may have confirmed before.
  */
 export function canLead(raft: RaftState): boolean {
   const isInstalling = raft.install?.finishing === true
@@ -73,7 +73,7 @@ export function canLead(raft: RaftState): boolean {
 }
 
 /**
- * Campaigns at once if this node is the only voter, because it needs no timer to know that no other node leads. But it
+ * Lets the only voter campaign as soon as it may, because it needs no timer to know that no other node leads. It still
  * waits if it has recently heard from a leader. A membership takes effect before it is committed, so the departing
  * leader may still be answering reads under its lease.
  */
@@ -188,9 +188,9 @@ function protectsLeader(raft: RaftState, reason: CampaignReason): boolean {
 /**
  * How long a voter must have heard nothing from its leader before it believes a candidate that says the leader is lost.
  *
- * An idle ("quiet") leader sends heartbeats only every `quietMs`, which is longer than a lease. So a voter that has not
- * lost its own connection to the leader waits long enough for the next heartbeat. Otherwise one broken link would
- * depose a healthy leader.
+ * An idle ("quiet") leader may pause its heartbeats for `quietMs`, which can be longer than a lease. So a voter that
+ * has not lost its own connection to the leader waits long enough for the next heartbeat. Otherwise one broken link
+ * could depose a healthy leader.
  */
 function lostLeaderSilenceMs({ config, time, leaderLostUntilMs }: RaftState): number {
   const quietMs = time.monotonicMs < leaderLostUntilMs ? 0 : (config.quietMs ?? 0)

@@ -52,8 +52,8 @@ export class ManagedMembers implements ManagedMembership {
   readonly #presences: PresenceTable
   readonly #listeners = new Set<() => void>()
   /**
-   * The members that an operator is promoting right now. The view shows them as chosen as soon as they vote, so that
-   * the plugin never takes the new vote for an ordinary one.
+   * The members that an operator is promoting right now. The view shows them as chosen as soon as they are voters, so
+   * that the plugin never takes the new vote for an ordinary one.
    */
   readonly #promotedByOperator: NodeId[] = []
   /** The members to which this node has been connected, and whose process it has not seen end since. */
@@ -242,8 +242,8 @@ export class ManagedMembers implements ManagedMembership {
   }
 
   /**
-   * Whether the node must keep its normal rate of ticks even if it is idle: a member is joining, leaving or out of
-   * reach.
+   * Whether the node must keep its normal rate of ticks even if it is idle, for example because a member is
+   * joining, leaving or out of reach.
    */
   get needsTicks(): boolean {
     const own = this.#own
@@ -266,7 +266,7 @@ export class ManagedMembers implements ManagedMembership {
     return this.#seenRunning.has(id)
   }
 
-  /** Called when the member's process has ended, which shows in its address refusing connections. */
+  /** Called when the member's process seems to have ended, because its address refuses connections. */
   peerLost(id: NodeId): void {
     this.#seenRunning.delete(id)
     this.#presences.mayRestart(id)

@@ -98,7 +98,10 @@ export interface PeeringParts {
    * refused as an older copy when it returns with a shorter log. COMPAT(wire, b806cff)
    */
   readonly mayLoseTail: boolean
-  /** How long a member must have been silent before a node with the same name, at another address, may replace it. */
+  /**
+   * How long a member must have been silent before a node with the same name, at another address, may replace it
+   * without an invitation.
+   */
   readonly replaceAfterMs: number
   readonly otherClusters?: OtherClusters | undefined
   report(notice: TransportNotice): void
