@@ -1,13 +1,14 @@
 /**
- * Lets plugins and monitoring code observe what a node does, such as calls, writes to its log and snapshots. Most of
- * this file is `TelemetryEvents`, the catalogue of core's events with their payloads. The emitter is at the end.
+ * Lets plugins and monitoring code observe what a node does, such as calls, writes to its log and snapshots. The main
+ * part of this file is `TelemetryEvents`, the catalogue of core's events with their payloads. The emitter is at the
+ * end.
  *
  * Each node has its own emitter, which `createTelemetry` makes when the node opens. Plugins subscribe to it through
  * `ctx.telemetry`. The same events are also published on `node:diagnostics_channel`, in the channel `concord.<event>`.
  * All nodes of a process share those channels, so each message names its node.
  *
- * No payload contains a stored value, a token or a secret. Building a payload has a cost, so the code that emits an
- * event first checks `isWanted`.
+ * A payload must not contain a stored value, a token or a secret. Building a payload has a cost, so the code that emits
+ * an event usually first checks `isWanted`.
  *
  * Terms in the catalogue:
  *
@@ -295,9 +296,9 @@ export interface PluginTelemetry {
 /** One event as core emits it. */
 export interface CoreEvent<P> extends TelemetryEvent<P> {
   /**
-   * Emits many events of this kind at once. Each listener is called once, with all payloads. This exists because the
-   * running time of plugins' listeners is measured, and reading the clock for each event would cost as much as all the
-   * other work. Listeners may keep the array, so it must not change afterwards.
+   * Emits many events of this kind at once. Each `TimedListener` is called once, with all payloads. This exists because
+   * the running time of plugins' listeners is measured, and reading the clock for each event would cost as much as all
+   * the other work. Listeners may keep the array, so it must not change afterwards.
    *
    * @param atMs the present time on the monotonic clock, which the caller has just read.
    */
@@ -309,7 +310,7 @@ export interface CoreEvent<P> extends TelemetryEvent<P> {
  * which saves a reading of the clock.
  *
  * @param atMs the present time on the monotonic clock, or NaN if the clock has not just been read.
- * @returns the time after the last event was handled.
+ * @returns the time after the last event was handled, or NaN if the listener has not read the clock.
  */
 export type TimedListener<P> = (payloads: readonly P[], atMs: number) => number
 

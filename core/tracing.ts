@@ -4,9 +4,9 @@
  * belongs to the call's span.
  *
  * One plugin registers a `Tracer` with `ctx.telemetry.trace`. The node asks that tracer when a call or an HTTP request
- * begins, except for public routes such as probes. To trace it, the tracer returns a `FollowedCall` or a
- * `FollowedRequest`. The node does the work inside that object's `run`, and reports the outcome to its `ended`. If
- * there is no tracer, or the tracer returns undefined, tracing has no further cost.
+ * begins. It leaves out a few, such as watches and the requests of probes. To trace a call or a request, the tracer
+ * returns a `FollowedCall` or a `FollowedRequest`. The node does the work inside that object's `run`, and reports the
+ * outcome to its `ended`. If there is no tracer, or the tracer returns undefined, tracing has no further cost.
  *
  * A traceparent is the W3C text form of a trace id and a span id. This file has only types, which core/plugin.ts
  * exports to plugins.
@@ -74,8 +74,8 @@ export interface FollowedRequest {
   /** Calls `work` with this request as the active one. */
   run<R>(work: () => R): R
   /**
-   * Called once, when the response has been sent or the client has disconnected. `status` is undefined when there was
-   * no response.
+   * Called once, when the response has been sent (for a stream, when it begins) or the client has disconnected.
+   * `status` is undefined when there was no response.
    */
   ended(status: number | undefined): void
 }

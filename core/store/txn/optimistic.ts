@@ -1,9 +1,9 @@
 /**
- * Runs transaction functions, and writes with the option `expected` or `condition`. A function exists only in the
- * caller's process, so the cluster cannot evaluate it. This file therefore uses optimistic concurrency: it reads the
- * current values, evaluates the function or the expected value here, and commits the writes only if the keys that it
- * read still have the same revisions. Otherwise it starts again. So the replicated log never contains a function or an
- * expected value.
+ * Runs transaction functions, and the writes that have the option `expected` or `condition`. A function exists only in
+ * the caller's process, so the cluster cannot evaluate it. This file therefore uses optimistic concurrency: it reads
+ * the current values, evaluates the function or the expected value here, and commits the writes only if the keys that
+ * it read still have the same revisions. Otherwise it starts again. So the replicated log never contains a function or
+ * an expected value.
  *
  * A run is one execution of a transaction function. For example, a run reads `stock` at revision 7 and puts a new
  * value. If another caller has meanwhile written `stock` at revision 9, the commit fails, and the function runs again.
@@ -144,7 +144,8 @@ export function withLock<R>(
 
 /**
  * Runs `call` with a new `LockOwner`, and releases the owner's locks afterwards. If the call has missed its deadline
- * because others competed for a key, throws `CONFLICT` instead of the timeout.
+ * because others competed for a key, throws `CONFLICT` instead of the timeout, unless `store.obstacle` finds another
+ * cause.
  */
 async function withLockOwner<R>(
   store: Pick<OptimisticStore, 'locks' | 'obstacle' | 'ended'>,
@@ -185,7 +186,8 @@ export const conflict = (key: Key, cause?: unknown): ConcordError =>
   )
 
 /**
- * Runs a transaction function again and again, until a run commits with everything that it read unchanged.
+ * Runs a transaction function again and again, until a run commits with everything that it read unchanged. A run that
+ * writes nothing only has to have seen one snapshot.
  *
  * @param record its field `attempts` is increased for each run, for telemetry.
  */
@@ -229,8 +231,9 @@ const endsCall = (error: unknown): boolean =>
   error instanceof AbortError || (ConcordError.is(error) && error.code === 'TIMEOUT')
 
 /**
- * Thrown into a transaction function to interrupt a run that needs a key which does not fit its snapshot. Users see
- * this error only if it escapes from the function as an unhandled rejection, so the message is written for that case.
+ * Thrown into a transaction function to interrupt a run that needs a key which does not fit its snapshot. The
+ * transaction does not reject with this error. But it can escape from the function as an unhandled rejection, so the
+ * message is written for that case.
  */
 const RERUN = new Error(
   'Concord interrupted a transaction function in order to run it again, because a key that it had read has changed. ' +
@@ -394,6 +397,7 @@ class Attempt implements Transaction {
 
   /**
    * Commits the writes. Returns true if they were applied or there were none, and false if the function must run again.
+   * Throws instead if `#failures` has an unhandled error.
    */
   async commit(): Promise<boolean> {
     const failure = this.#failures.find(({ promise }) => promise?.isHandled !== true)

@@ -4,15 +4,16 @@
  *
  * The revision of the store is a counter that grows with its changes. A key's revision is that of its last write.
  *
- * That moment is the run's snapshot. Each read also checks the revisions of the keys that the run has read before. If none has
- * changed, the snapshot moves forward to this read. Otherwise the run is stale, and the snapshot stays where it was.
+ * The moment that the run sees is its snapshot. A read normally also checks the revisions of the keys that the run has
+ * read before. If none has changed, the snapshot moves forward to this read. Otherwise the run is stale, and the
+ * snapshot stays where it was.
  *
- * A stale run can still use a key that was last written at or before its snapshot, because the key had the same value then.
- * For example, with a snapshot at revision 100, it can use a key of revision 7, but not one of revision 101. It cannot use an
- * absent key either, because that key may have been deleted after the snapshot.
+ * A stale run can still use a key that was last written at or before its snapshot, because the key had the same value
+ * then. For example, with a snapshot at revision 100, it can use a key of revision 7, but not one of revision 101. It
+ * cannot use an absent key either, because that key may have been deleted after the snapshot.
  *
- * By the same rule, a run that has read many keys can skip the check as long as its new keys are no newer than its snapshot.
- * Otherwise a loop over n keys would compare about n² / 2 revisions.
+ * By the same rule, a run that has read many keys can skip the check as long as its new keys are no newer than its
+ * snapshot. Otherwise a loop over n keys would compare about n² / 2 revisions.
  */
 import type { Entry, Key, Revision } from '../../api/types.ts'
 

@@ -85,8 +85,8 @@ export const NO_GUARD = Symbol('noGuard')
 const unguarded = new WeakMap<Store, Store>()
 
 /**
- * Returns a store with the same defaults, but without guards. A method uses it to remove what it has created, such as
- * the key of a lock. That cleanup must succeed even if the caller's guard no longer holds.
+ * Returns a store with the same defaults, but without guards. A method uses it, for example, to remove what it has
+ * created, such as the key of a lock. That cleanup must succeed even if the caller's guard no longer holds.
  */
 export function withoutGuards(store: Store): Store {
   if (!unguarded.has(store)) unguarded.set(store, store.with({ guard: NO_GUARD as never }))

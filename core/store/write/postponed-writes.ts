@@ -10,7 +10,7 @@
  * - If it overlaps a postponed write, it waits for that write. Two writes overlap if they touch (read or write) the
  *   same key, and at least one of them writes it.
  * - A message, which is the write behind `db.publish`, waits for all postponed writes. But it stops waiting for a write
- *   that a hook function has delayed for a second.
+ *   that a hook function has delayed for too long, normally a second. That limit does not apply to an earlier message.
  * - A write that counts as touching every key waits like a message. It needs the same time limit, because all later
  *   writes wait for it.
  * - Any other write is proposed at once.
@@ -41,7 +41,7 @@ export interface PendingWrite {
   /** Returns what the write touches. It is computed on demand, because most writes find nothing to wait for. */
   readonly touches: () => Touches
   readonly isMessage?: boolean
-  /** Whether the write still waits for a hook function or for its authorization. */
+  /** Whether the write has not got past the `write` hooks yet, for example because it waits for its authorization. */
   readonly isInTap?: (() => boolean) | undefined
 }
 
@@ -57,7 +57,7 @@ class Lane {
   readonly unproposed = new Overlaps()
   /** One hold for each write that messages still wait for. It can be released early, at `TAP_PATIENCE_MS`. */
   readonly beforeMessages = new Overlaps()
-  /** The number of unproposed writes that were still in a hook function, or not yet authorized, at their time limit. */
+  /** The number of unproposed writes for which `isInTap` was still true at their time limit. */
   overdue = 0
 }
 
@@ -139,8 +139,8 @@ export class PostponedWrites {
     const hold = unproposed.hold(touches)
     const messagesHold = beforeMessages.hold([])
     let isOverdue = false
-    // At the time limit, let messages pass this write if it is still in a hook function. Also let them pass if it waits
-    // for an earlier write while the lane has an overdue write, because it may be stuck behind that write. On a
+    // At the time limit, let messages pass this write if it has not got past the hooks yet. Also let them pass if it
+    // waits for an earlier write while the lane has an overdue write, because it may be stuck behind that write. On a
     // plugin's store the limit is 0, because hook functions themselves publish through that store.
     const timer = clock.after(call.caller === 'plugin' ? 0 : TAP_PATIENCE_MS, () => {
       isOverdue = write.isInTap?.() === true

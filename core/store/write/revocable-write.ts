@@ -3,11 +3,11 @@
  * write by the permissions that it has applied so far. But a revocation may already be in the replicated log, ahead of
  * the write.
  *
- * So the header of the write's command carries a rights revision. This is the revision of a key that the authorizing
- * plugin, such as `auth`, changes when permissions change. If the key has another revision when the command is applied,
- * the state machine refuses the command with `RIGHTS_CHANGED`. This file then authorizes the write again, by the state
- * that the node has applied by then. If the write is still allowed, it is proposed again with the caller's original
- * input.
+ * So if stored permissions have admitted a write, the header of its command carries a rights revision. This is the
+ * revision of a key that the authorizing plugin, such as `auth`, changes when permissions change. If the key has
+ * another revision when the command is applied, the state machine refuses the command with `RIGHTS_CHANGED`. This file
+ * then authorizes the write again, by the state that the node has applied by then. If the write is still allowed, it is
+ * proposed again with the caller's original input.
  *
  * For example, a put is admitted at rights revision 40, and another user's token is revoked at revision 41. The put is
  * refused, admitted again at revision 41, and applied. Its caller notices only a delay.
@@ -46,8 +46,8 @@ export interface RevocableCommand<R> {
 }
 
 /**
- * Proposes a command, and proposes it again whenever it is refused because rights have changed. If writes that were
- * admitted by older rights are still in progress, the command first waits for them.
+ * Proposes a command, and proposes it again whenever it is refused because rights have changed. The command first waits
+ * if it could overtake an earlier write, such as one that was admitted by older rights and is still in progress.
  *
  * @param bytes returns the memory that the command holds while it waits.
  */

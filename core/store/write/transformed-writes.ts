@@ -10,7 +10,7 @@
  * This file detects such cases by a trial. If the `write` hooks have changed what an index or a slice sees of a value,
  * it runs the `read` hooks on the value that would be stored. If they change that part again, the write fails with
  * `UNSUPPORTED`. For an increment, it tries the hooks on a sample number. A change that no `read` hook undoes, such as
- * turning an address into lower case, is allowed, because callers then read what is stored.
+ * turning an address into lower case, is normally allowed, because callers then read what is stored.
  *
  * `Admission` runs the `write` hooks through this file whenever a plugin has a `read` hook.
  */
@@ -100,8 +100,8 @@ export class TransformedWrites {
   }
 
   /**
-   * Returns the plugin whose `read` hook would give callers another value than `stored`, or undefined if there is none.
-   * `given` is the caller's value, and `stored` is what the `write` hooks have made of it.
+   * Returns the plugin whose `read` hook would or might give callers another value than `stored`, or undefined if there
+   * is none. `given` is the caller's value, and `stored` is what the `write` hooks have made of it.
    */
   #transformerOf(
     request: CallRequest,
@@ -119,7 +119,8 @@ export class TransformedWrites {
 
   /**
    * Refuses an increment if a plugin transforms numbers at this key. The state machine computes the sum, so no `write`
-   * hook ever sees it. The check therefore passes the number 1 through the hooks, as if it were put and then read.
+   * hook ever sees it. The check therefore passes the number 1 through the hooks of the plugins that have a `read` hook
+   * for the key, as if it were put and then read.
    */
   #checkIncrement(request: CallRequest, { key, by }: Write & { op: 'increment' }): MaybeLate<void> {
     const readers = this.#hooks.read.tapsOf(key).map(({ plugin }) => plugin)

@@ -17,8 +17,8 @@
  * Some commands cannot go into the log at once, or may have to go there twice. They are encoded without a header, as a
  * "bare" command (bare-command.ts), and get the header when they are proposed. There are three main reasons:
  *
- * - A large value is being compressed. The write is then postponed, and later writes of the same caller that touch its
- *   keys wait for it (postponed-writes.ts).
+ * - A large value is being compressed. If that is asynchronous, the write is postponed, and later writes of the same
+ *   caller that touch its keys wait for it (postponed-writes.ts).
  * - A value contains a `Buffer`, and the members must first be asked whether they support that (buffer-rules.ts). This
  *   write is postponed too.
  * - The write was admitted with a rights revision, the version of the permissions that allowed it. If the permissions
@@ -71,8 +71,8 @@ const TEXT_HEAD_BYTES = 8
 
 const NO_ACCESS: readonly Access[] = []
 /**
- * For the order of postponed writes, every message of `db.publish` counts as writing this one range. So messages always
- * wait for earlier messages, however long a hook function takes.
+ * For the order of postponed writes, every message of `db.publish` counts as writing this one range. So a message waits
+ * for the earlier messages of its caller, however long a hook function takes.
  */
 const MESSAGES = [{ space: 'messages', prefix: '' }] as const
 
@@ -127,7 +127,7 @@ function proposePut(
 }
 
 /**
- * Authorizes the writes of a call, and proposes them as one command. Throws if the call is refused.
+ * Authorizes the writes of a call, and proposes them as one command. Throws or rejects if the call is refused.
  *
  * @param reads the read permissions that the call needs, in addition to the permissions for its writes.
  * @param checkLimits throws or rejects if the call exceeds a limit. The caller leaves this check to `write` for the
