@@ -1,6 +1,7 @@
 /**
  * Keeps many large reads at once from exhausting a node's memory. A node has one budget, `limits.readBytes`. It covers
- * answers that have not left the socket yet, pages of iterators, sorted matches of queries, and batches of watches.
+ * results such as answers that have not left the socket yet, pages of iterators, sorted matches of queries, and batches
+ * of watches.
  *
  * A "holder" is a call or a connection that holds such memory, through a `ReadMemory` (read-memory.ts). It asks for
  * room before it reads, and afterwards counts what it has read. Any room at all is enough. So the last answer may
@@ -16,8 +17,8 @@
  *    because the reader of a stream often needs an answer before it reads on.
  * 3. If the memory is held by holders that themselves wait for more, the largest of them becomes the "lead" of its
  *    kind. The lead continues beyond the budget, so that it can finish and release its memory.
- * 4. If parked holders keep more than half of the budget, those whose readers do not read can be "evicted": their
- *    response or stream is ended.
+ * 4. If the parked holders of one kind keep more than half of the budget, those whose readers do not read can be
+ *    "evicted": their response or stream is ended.
  */
 import { assert } from '../base/assert.ts'
 import type { Clock, Deadline, Timer } from '../base/time.ts'
@@ -30,8 +31,8 @@ import { addAbortListener, removeAbortListener } from '../base/abort-listeners.t
  */
 export const SMALL_BYTES = 4096
 /**
- * One pass of the event loop wakes waiting calls until they expect to read this many bytes together. They have counted
- * what they read before the next pass decides whether there is room for more.
+ * One pass of the event loop wakes the waiting calls of a kind until they expect to read this many bytes together. They
+ * have counted what they read before the next pass decides whether there is room for more.
  */
 const PASS_BYTES = 1024 * 1024
 /**
@@ -44,14 +45,14 @@ const OTHER_KIND_SHARE = 1 / 3
  * had no chance to read, and that time must not count against them.
  */
 const TICK_MS = 250
-/** While others wait, a reader that reads nothing for 3 s is evicted. */
+/** While others wait, a reader that reads nothing for 3 s may be evicted (see `#evict`). */
 const IDLE_TICKS = 12
-/** If no call has got room for 30 s, readers that do read are evicted, too. */
+/** If no waiting call of a kind has got room for 30 s, readers that do read may be evicted, too. */
 const STALLED_TICKS = 120
 
 /** What the budget knows of a call or a connection. */
 export interface Holder {
-  /** Identifies the client. The holders of one client wait in one queue, and so share that client's turns. */
+  /** Identifies the client. Its holders of the same kind wait in one queue, and so share that client's turns. */
   readonly client: unknown
   /**
    * Whether the holder is a stream, which keeps memory from one page to the next. Must not change while the holder is
@@ -223,8 +224,8 @@ export class ReadBudget {
   }
 
   /**
-   * Whether more than twice the budget is in use. Small answers and the answers of writes never wait for room, so they
-   * can pile up for a client that does not read them. Eviction then begins even if no call waits.
+   * Whether more than twice the budget counts against this kind. Small answers and the answers of writes never wait for
+   * room, so they can pile up for a client that does not read them. Eviction then begins even if no call waits.
    */
   #isOverdrawn(share: Share): boolean {
     return this.#roomBytes(share) < -this.limitBytes

@@ -40,8 +40,8 @@ export const memoryIn = (options: unknown): ReadMemory | undefined =>
 const DECODED_FACTOR = 16
 /**
  * The most that a result may hold once `keep` has encoded its values again, unless the whole budget is larger. It is
- * twice the largest answer of `getMany`. The other limits on results are not enough, because they count compressed
- * bytes, while hooks return uncompressed values.
+ * twice the largest answer of `getMany`. A limit on the stored bytes of a result is not enough, because stored values
+ * may be compressed, while hooks return uncompressed values.
  */
 const MAX_REENCODED_BYTES = 128 * 1024 * 1024
 const NO_DEADLINE: Deadline = { deadlineMs: Infinity }
@@ -74,7 +74,7 @@ export class ReadMemory implements ResponseMemory, Holder {
   /** The deadline of a `wait` that is given none. */
   deadline = NO_DEADLINE
 
-  /** @param client identifies the client. The calls of one client wait for room in one queue. */
+  /** @param client identifies the client. The clients take turns when they wait for room. */
   constructor(budget: ReadBudget, client: unknown, isEncoded: boolean) {
     this.#budget = budget
     this.client = client
@@ -116,7 +116,7 @@ export class ReadMemory implements ResponseMemory, Holder {
    * Counts the values that a write will return, such as those of a `get` in a transaction. A write cannot wait for
    * room, because later writes would overtake it. So it is refused instead if the budget is far exceeded.
    *
-   * @throws `OVERLOADED` - `bytes` is more than `SMALL_BYTES`, and more than twice the budget is in use.
+   * @throws `OVERLOADED` - `bytes` is more than `SMALL_BYTES`, and more than twice the budget counts against answers.
    */
   reserve(bytes: number): void {
     if (bytes > SMALL_BYTES) this.#budget.throwIfOverdrawn()

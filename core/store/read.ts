@@ -10,8 +10,8 @@
  *    through the log, as a change with its own revision. An `eventual` read only hides them, and so does any read while
  *    the log accepts no writes (`isReadOnly`).
  * 4. It takes all its values from one state of the data, and passes them through the `read` hooks of plugins. A small
- *    result is built synchronously. A large result or a range is read in steps from a view, a snapshot that later
- *    writes do not change.
+ *    result, or a single value, is built synchronously. Any other result, and any range, is read in steps from a view,
+ *    a snapshot that later writes do not change.
  *
  * The "machine" is the state machine that holds the data, and `users` is its table of the application's keys. A "slot"
  * is a key's position in that table, or -1 for an absent key. A call may have a `ReadMemory`, which counts its result
@@ -292,8 +292,9 @@ export function localReads(backend: Backend, check: () => Call, isRefused: () =>
 // ------------------------------------------------------------------------------------ ranges
 
 /**
- * Prepares the read of a range: authorizes it, waits for its read point, and expires due keys unless the read is
- * `eventual`. A caller may be admitted for only some keys with the prefix. The request's `visible` then tells which.
+ * Prepares the read of a range: authorizes it, waits for its read point, and deals with due keys (the steps 1 to 3 at
+ * the top of this file). A caller may be admitted for only some keys with the prefix. The request's `visible` then
+ * tells which.
  */
 export async function admitRange(
   backend: Backend,
@@ -417,8 +418,8 @@ class MonitoredView implements MonitoredStream {
 type DueKey = { readonly space: number; readonly key: Key }
 
 /**
- * Expires the due keys among `keys` through the log. It loops because a key may be written again during the wait, and
- * be due again.
+ * Expires the due keys among `keys` through the log, unless it is read-only. It loops because a key may be written
+ * again during the wait, and be due again.
  *
  * Merely hiding a due key would not be linearizable. The clock of a later leader may be a little behind, and that
  * leader would show the key again.
@@ -445,7 +446,7 @@ function dueAmong({ log }: Backend, keys: readonly Key[], clusterTime: number): 
   return [...new Set(due)].map((key) => ({ space: USERS, key }))
 }
 
-/** Expires all due keys before an iterator starts. The iterator itself would only hide them (see `expireKeys`). */
+/** Like `expireKeys`, for all due keys. It runs before a range is read, because that read would only hide them. */
 async function expireAll(backend: Backend, clusterTime: number, call: Call): Promise<void> {
   for (;;) {
     // A restore, or a snapshot of the leader, may have replaced the machine in the meantime.
