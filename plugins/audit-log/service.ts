@@ -94,7 +94,7 @@ export class AuditLog {
     this.#guard = guard
     const sync = ({ answers: 'always', interval: SYNC_MS, never: 0 } as const)[config.sync]
     const { rotateBytes, retentionDays, plainKeys, key, deadlineMs, queueBytes: limitBytes } = config
-    // Without an incarnation, `Succession` never accepts a new chain. That is intended for a node in memory with a
+    // Without an incarnation, `Succession` never accepts a new chain. That is intended: take a node in memory with a
     // configured `dir`. Such a node is a new incarnation at each start, but its log survives. If it could begin a new
     // chain at each start, nobody would notice that its log was deleted.
     const hasOwnLog = node.storage === 'file' || (node.storage === 'memory' && config.dir === undefined)
@@ -258,8 +258,8 @@ export class AuditLog {
   }
 
   /**
-   * Records that the application has changed tokens or roles through `db.plugin('auth')`. Such a change is not a call
-   * of the store, so it needs an entry of its own.
+   * Records a change of tokens or roles through `db.plugin('auth')`, or the creation of the bootstrap token. Such a
+   * change is not a call of the store, so it needs an entry of its own.
    */
   changed({ operation, target, by }: TelemetryEvents['auth.changed']): void {
     const kind = { ...OWN, operation, user: by, via: 'application', target }
@@ -344,7 +344,7 @@ export class AuditLog {
     }
   }
 
-  /** Starts a new file. The audit entry for this very call is the first entry in that file. */
+  /** Starts a new file. The audit entry for this very call is written after the switch. */
   async rotate(): Promise<{ readonly file: string | null }> {
     this.recorder.flush()
     const { file = null } = await this.#queue.request({ kind: 'rotate', nowMs: this.#ctx.clock.wallMs() })
@@ -358,7 +358,7 @@ export class AuditLog {
     return removed ?? { removed: [] }
   }
 
-  /** Removes the oldest files until the log takes at most `maxBytes`. */
+  /** Removes the oldest files until the rest take at most `maxBytes`. The entries that record this are not counted. */
   async prune(maxBytes: number, user: string | undefined): Promise<{ readonly removed: readonly string[] }> {
     this.recorder.flush()
     const { removed } = await this.#queue.request({
@@ -407,7 +407,7 @@ const MAX_METADATA = 16_384
  * Validates an entry that the application supplies to `db.audit.log`, and converts it for the `Recorder`. Any caller
  * may write such entries, so their size is limited.
  *
- * @param actor the caller, as `token:ID`.
+ * @param actor the caller, if known, such as `token:ID`.
  * @throws `INVALID_ARGUMENT` - a text is longer than 1024 characters, or `metadata` is longer than 16,384 characters as
  *   JSON, or cannot be converted to JSON.
  */

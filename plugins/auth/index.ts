@@ -4,8 +4,8 @@
  *
  * Tokens and roles are records in the plugin's space, a replicated key space that is separate from the application's
  * keys. Only a hash of each secret is stored. The token of a call is checked when the call arrives, on every interface,
- * and again when the call's result is decided. A node that has lost contact with the leader would not learn of a
- * revocation, so by default it refuses tokens, except for a few status calls.
+ * and again if a token loses a permission before the call's result is decided. A node that has lost contact with the
+ * leader would not learn of a revocation, so by default it refuses tokens, except for a few status calls.
  *
  * This file declares the public types and connects the parts. `setup` registers the `Authorizer`, which checks the
  * calls, and returns the service behind `db.plugin('auth')`. The "bootstrap token" is an admin token that can be

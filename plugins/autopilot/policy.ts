@@ -3,7 +3,7 @@
  * in a deploy. A voter counts towards the quorum. A learner only receives the log.
  *
  * `nextStep` is a pure function from what the leader knows to its next step. controller.ts calls it on the leader, and
- * carries out one step at a time. The steps come in this order:
+ * carries out one step at a time. The next step is the first of these that is needed and possible:
  *
  *   1. Choose the voters that the cluster should have, and promote and demote members in one membership change.
  *   2. If the leader itself is leaving, transfer leadership to another voter.
@@ -37,7 +37,7 @@ export interface ObservedMember extends ManagedMember {
   readonly stableMs: number
 }
 
-/** What the leader knows at a moment when no change of the membership is in progress. */
+/** What the leader knows. `nextStep` gets it only while no change of the membership is in progress. */
 export interface Situation {
   /** Voters, then learners; each from the oldest to the newest. */
   readonly members: readonly ObservedMember[]
@@ -81,7 +81,7 @@ const MOST_VOTERS = 5
 export const ANSWERS_WITHIN_MS = 1000
 /** A new leader needs this long to learn who is leaving, and in which zones the members are. */
 const LEARNING_MS = 1000
-/** The longest time for which a leaving voter keeps its vote while its replacement is still catching up. */
+/** The longest time for which the demotion of a leaving voter is put off so that a replacement can catch up. */
 const SUCCESSOR_WAIT_MS = 2000
 /**
  * With more members than this, the removal of lost learners does not wait for `removeAfterMs`. A cluster admits at most
@@ -194,8 +194,8 @@ function votesStep(situation: Situation, timing: Timing): Step | undefined {
   const count = votesNow(eligible, situation, timing)
   const departing = voters.filter((voter) => !stay.includes(voter))
 
-  // Before the number of votes shrinks, wait if learners that are still catching up would allow more votes. A departing
-  // voter must still answer for that, and is kept waiting only for `waitMs`.
+  // Before the number of votes shrinks, wait if learners that are still catching up would allow more votes. Do not wait
+  // if a departing voter is lost or silent, or has been leaving for `waitMs`.
   const waitMs = Math.min(SUCCESSOR_WAIT_MS, timing.leaveMs / 4)
   const canWait = departing.every((voter) => voter.isLeaving && answers(voter) && voter.leavingMs < waitMs)
   if (count < voters.length && count < votesNow(stay, situation, timing) && canWait) return undefined
@@ -221,8 +221,9 @@ function votesStep(situation: Situation, timing: Timing): Step | undefined {
 }
 
 /**
- * If only two voters were chosen, although more are wanted, returns the lost voter that was heard last. That voter
- * keeps its vote, because it may return. Demoting it would gain nothing: two voters tolerate no failure either.
+ * If only two voters were chosen although more are wanted, and both answer, returns the lost voter that was heard last.
+ * That voter keeps its vote, because it may return. Demoting it would gain nothing: two voters tolerate no failure
+ * either.
  */
 function thirdVoter(chosen: Members, departing: Members, wanted: number = MOST_VOTERS): Members {
   if (chosen.length !== 2 || wanted < 3 || !chosen.every(answers)) return []
@@ -231,9 +232,10 @@ function thirdVoter(chosen: Members, departing: Members, wanted: number = MOST_V
 }
 
 /**
- * Chooses `count` voters. It compares two selections: `kept` moves as few votes as possible, and `spread` distributes
- * the votes over the zones. `spread` wins only if it has fewer votes in its fullest zone. A new member is never chosen
- * just to improve that distribution.
+ * Chooses `count` voters, or more if `pick` has to take more. It compares two selections: `kept` moves as few votes as
+ * possible, and `spread` distributes the votes over the zones. `spread` wins if the zones are known, all of `kept` are
+ * healthy, and `spread` has fewer votes in its fullest zone. A new member is never chosen just to improve that
+ * distribution.
  */
 function choose(eligible: Members, count: number, knowsZones: boolean, timing: Timing): Members {
   const kept = pick(eligible, count, (member, inZone) => [
@@ -250,8 +252,9 @@ function choose(eligible: Members, count: number, knowsZones: boolean, timing: T
 }
 
 /**
- * Takes the pinned voters and the leader. Then adds the member with the lowest cost, one by one, until it has `count`
- * members. Among equal costs it takes the newest member, because a deploy stops the oldest instances.
+ * Takes the pinned voters and the leader, if they are eligible. Then adds the member with the lowest cost, one by one,
+ * until it has `count` members. Among equal costs it takes the newest member, because a deploy stops the oldest
+ * instances.
  *
  * @param cost returns a list of numbers. Two lists are compared from left to right, and the first difference decides.
  *   `inZone` is the number of members already taken that are in the same zone.

@@ -10,7 +10,7 @@
  *
  * The chain has to stay verifiable whatever happens to the disk:
  *
- * - If a write fails, its entries stay in a backlog, and are written before newer entries at the next attempt.
+ * - If a write fails, its entries stay in a backlog, and the next attempt continues with them.
  * - A partly written entry is cut off, so that the next entry does not continue its line.
  * - When old files are removed, an entry `audit.removed` says where the chain now begins. Otherwise the removal would
  *   look like tampering.
@@ -158,7 +158,7 @@ export class LogWriter {
 
   /**
    * Looks for files that another process has removed, and counts their entries as lost. Throws if the current file was
-   * removed or changed. `append` then starts a new file.
+   * removed or changed. `append` then starts a new file. Checks nothing until the log has been opened.
    *
    * @param lock the result of the node's latest attempt to lock the directory.
    */
@@ -301,9 +301,9 @@ export class LogWriter {
   /**
    * Removes files, with one `audit.removed` entry for each group, and returns the names of the removed files.
    *
-   * Normally the entries are written and synced first. If the disk is too full for that, files are removed one by one
-   * until the entries fit. If a file cannot be removed because another program has it open, as on Windows, that file
-   * and all later files stay until the next call.
+   * Normally the entries are written and synced first. If the disk is too full for that, the removal begins anyway, and
+   * the entries are tried again after each file. If a file cannot be removed because another program has it open, as on
+   * Windows, that file and all later files stay until the next call.
    */
   #remove(groups: readonly (readonly LogFile[])[], nowMs: number, user?: string): string[] {
     const entries = groups.map((files) =>
@@ -402,8 +402,10 @@ export class LogWriter {
   }
 
   /**
-   * Throws unless `dir` is still the directory that the node has locked. If the node has locked a new directory at that
-   * path since the log was opened, also throws if the new directory contains a different log.
+   * Throws unless `dir` is still the directory that the node has locked. Checks nothing on a simulated node.
+   *
+   * If the directory is replaced while the node runs, the node locks the new one. This method then accepts the new
+   * directory only if it has no entries, or if its log ends at `#head`.
    */
   #checkDirectory(): void {
     const { dir } = this.#options
@@ -425,8 +427,8 @@ export class LogWriter {
   #needsNewFile(atMs: number, moreBytes: number): boolean {
     const open = this.#open
     if (open === undefined) return true
-    // An entry from before the file's day needs no new file. So if the clock was set back, writing does not return to
-    // an older file.
+    // A later day begins a new file, but an earlier day does not. So if the clock was set back, writing does not return
+    // to an older file.
     return open.bytes + moreBytes >= this.#rotateBytes || atMs >= open.endsMs
   }
 
@@ -498,8 +500,9 @@ export interface Resumption {
 }
 
 /**
- * Returns the entries that the previous writer was sent, but has not written. If it last confirmed entry 100, the log
- * now ends at 107, and `ownEntries` is 1, then the first 6 entries of the batches count as written.
+ * Returns the entries that the previous writer was sent, but has not written. Suppose that it last confirmed entry 100,
+ * and the log now ends at 107. If one of these 7 entries may be about the log itself (`ownEntries` is 1), the first 6
+ * entries of the batches count as written.
  *
  * @param head the head of the log when the next writer opens it.
  */
