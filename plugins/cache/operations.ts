@@ -1,4 +1,5 @@
 /** The operations behind `db.cache`, which are also its routes and verbs. */
+import { objectWith } from '../../core/base/object-schema.ts'
 import { tableText } from '../../core/base/table-text.ts'
 import { type Access, type Operations, type Touched, invalidArgument, operation } from '../../core/plugin.ts'
 import type { Call, Items } from './items.ts'
@@ -54,11 +55,7 @@ const write = {
 
 const tag = 'Caches'
 const page = { name: 'pages', key: '/products/7' }
-const flag = (field: string, description: string) => ({
-  type: 'object',
-  required: [field],
-  properties: { [field]: { type: 'boolean', description } },
-})
+const flag = (field: string, description: string) => objectWith({ [field]: { type: 'boolean', description } })
 const OK = flag('ok', 'Always true.')
 
 const listText = ({ caches, bytes, maxBytes }: CacheList): string =>
@@ -102,17 +99,13 @@ export const operations: Operations<Items> = {
         description: 'to get the next page, the `next` of the previous page',
       },
     },
-    result: {
-      type: 'object',
-      required: ['keys', 'next'],
-      properties: {
-        keys: { type: 'array', items: { type: 'string' } },
-        next: {
-          type: ['string', 'null'],
-          description: 'Pass this as `after` to get the next page. It is null on the last page.',
-        },
+    result: objectWith({
+      keys: { type: 'array', items: { type: 'string' } },
+      next: {
+        type: ['string', 'null'],
+        description: 'Pass this as `after` to get the next page. It is null on the last page.',
       },
-    },
+    }),
     verb: { name: 'cache keys' },
     route: { tag, examples: [{ summary: 'The first page', query: { name: 'pages' } }] },
     run: (call: Call, input) => call.service.keys(call, input),
@@ -124,24 +117,20 @@ export const operations: Operations<Items> = {
     isStoreOnly: true,
     effect: 'read',
     isFallback: true,
-    result: {
-      type: 'object',
-      required: ['caches', 'bytes', 'maxBytes'],
-      properties: {
-        caches: {
-          type: 'array',
-          items: {
-            type: 'object',
-            properties: { name: { type: 'string' }, items: { type: 'integer' }, bytes: { type: 'integer' } },
-          },
-        },
-        bytes: { type: 'integer', description: 'The size of all caches together, in bytes.' },
-        maxBytes: {
-          type: 'integer',
-          description: 'How many bytes all caches together may use at the moment.',
+    result: objectWith({
+      caches: {
+        type: 'array',
+        items: {
+          type: 'object',
+          properties: { name: { type: 'string' }, items: { type: 'integer' }, bytes: { type: 'integer' } },
         },
       },
-    },
+      bytes: { type: 'integer', description: 'The size of all caches together, in bytes.' },
+      maxBytes: {
+        type: 'integer',
+        description: 'How many bytes all caches together may use at the moment.',
+      },
+    }),
     verb: { name: 'cache list', text: listText },
     route: { tag, examples: [{ summary: 'All that the caller may read' }] },
     run: (call: Call) => call.service.list(call),
@@ -170,17 +159,12 @@ export const operations: Operations<Items> = {
     ...write,
     summary: 'initialize the caches, so that reads return a ticket for storing a value',
     input: { name },
-    result: {
-      type: 'object',
-      required: ['ticket'],
-      properties: {
-        ticket: {
-          type: 'string',
-          description:
-            'A ticket to pass to `set`. It is empty while a member of the cluster lacks the plugin.',
-        },
+    result: objectWith({
+      ticket: {
+        type: 'string',
+        description: 'A ticket to pass to `set`. It is empty while a member of the cluster lacks the plugin.',
       },
-    },
+    }),
     verb: false,
     route: { tag, examples: [{ summary: 'After an empty ticket', body: { name: 'pages' } }] },
     run: (call: Call) => call.service.begin(call),

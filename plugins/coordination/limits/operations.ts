@@ -13,6 +13,7 @@
  *
  * `limits.list` and `limits.resetPrefix` work on many keys, and are implemented in by-prefix.ts.
  */
+import { objectWith } from '../../../core/base/object-schema.ts'
 import {
   type Access,
   invalidArgument,
@@ -106,23 +107,19 @@ export const limitOperations = {
     },
     isCount: ({ cost }) => !isLikeReset(cost),
     isRefusal,
-    result: {
-      type: 'object',
-      properties: {
-        ok: {
-          type: 'boolean',
-          description: 'Whether the call is within the limit. If not, nothing was counted.',
-        },
-        remaining: { type: 'integer', description: 'How many units are left after this call.' },
-        resetMs: {
-          type: 'integer',
-          description:
-            'If the call was allowed, the milliseconds until the whole limit is available again. If it was refused, the milliseconds until a call with the same cost would be allowed.',
-        },
-        used: { type: 'integer', description: 'How many units are used.' },
+    result: objectWith({
+      ok: {
+        type: 'boolean',
+        description: 'Whether the call is within the limit. If not, nothing was counted.',
       },
-      required: ['ok', 'remaining', 'resetMs', 'used'],
-    },
+      remaining: { type: 'integer', description: 'How many units are left after this call.' },
+      resetMs: {
+        type: 'integer',
+        description:
+          'If the call was allowed, the milliseconds until the whole limit is available again. If it was refused, the milliseconds until a call with the same cost would be allowed.',
+      },
+      used: { type: 'integer', description: 'How many units are used.' },
+    }),
     verb: { name: 'limit take', arguments: ['key', 'limit', 'window'] },
     route: {
       tag,
@@ -176,23 +173,19 @@ export const limitOperations = {
     },
     isCount: ({ mode, by }) => mode !== 'set' && !isLikeReset(by),
     isRefusal,
-    result: {
-      type: 'object',
-      properties: {
-        ok: {
-          type: 'boolean',
-          description:
-            'False if there was no memory left for a new counter, and `limitsWhenFull` in the config is `refuse`.',
-        },
-        count: { type: 'integer', description: 'The count after this call.' },
-        resetMs: {
-          type: 'integer',
-          description: 'Milliseconds until the counter expires, or 0 if the key has no counter.',
-        },
-        existed: { type: 'boolean', description: 'Whether the key had a counter before this call.' },
+    result: objectWith({
+      ok: {
+        type: 'boolean',
+        description:
+          'False if there was no memory left for a new counter, and `limitsWhenFull` in the config is `refuse`.',
       },
-      required: ['ok', 'count', 'resetMs', 'existed'],
-    },
+      count: { type: 'integer', description: 'The count after this call.' },
+      resetMs: {
+        type: 'integer',
+        description: 'Milliseconds until the counter expires, or 0 if the key has no counter.',
+      },
+      existed: { type: 'boolean', description: 'Whether the key had a counter before this call.' },
+    }),
     verb: { name: 'limit count', arguments: ['key'] },
     route: {
       tag,
@@ -215,11 +208,7 @@ export const limitOperations = {
     ...counterWrite,
     summary: 'forget what a rate limit has counted for a key',
     input: { key },
-    result: {
-      type: 'object',
-      properties: { reset: { type: 'boolean', description: 'Whether the key had a counter.' } },
-      required: ['reset'],
-    },
+    result: objectWith({ reset: { type: 'boolean', description: 'Whether the key had a counter.' } }),
     verb: { name: 'limit reset' },
     route: { tag, examples: [{ summary: 'After a successful login', body: { key: 'login/ada' } }] },
     run: async (call: Call, input) => {
@@ -248,35 +237,27 @@ export const limitOperations = {
     effect: 'read',
     isFallback: true,
     target: ['prefix'],
-    result: {
-      type: 'object',
-      properties: {
-        counters: {
-          type: 'array',
-          description: 'The counters, with shorter keys first.',
-          items: {
-            type: 'object',
-            properties: {
-              key: { type: 'string', description: 'What is limited.' },
-              algorithm: { type: 'string', description: 'How calls are counted.' },
-              window: { type: 'number', description: 'The length of the window, in seconds.' },
-              used: { type: 'integer', description: 'How many units are used.' },
-              resetMs: { type: 'integer', description: 'Milliseconds until the counter expires.' },
-              blockedMs: {
-                type: 'integer',
-                description: 'Milliseconds until the block of the counter ends, or 0 if it is not blocked.',
-              },
-            },
-            required: ['key', 'algorithm', 'window', 'used', 'resetMs', 'blockedMs'],
+    result: objectWith({
+      counters: {
+        type: 'array',
+        description: 'The counters, with shorter keys first.',
+        items: objectWith({
+          key: { type: 'string', description: 'What is limited.' },
+          algorithm: { type: 'string', description: 'How calls are counted.' },
+          window: { type: 'number', description: 'The length of the window, in seconds.' },
+          used: { type: 'integer', description: 'How many units are used.' },
+          resetMs: { type: 'integer', description: 'Milliseconds until the counter expires.' },
+          blockedMs: {
+            type: 'integer',
+            description: 'Milliseconds until the block of the counter ends, or 0 if it is not blocked.',
           },
-        },
-        next: {
-          type: ['string', 'null'],
-          description: 'Pass this as `after` to get the next page. It is null on the last page.',
-        },
+        }),
       },
-      required: ['counters', 'next'],
-    },
+      next: {
+        type: ['string', 'null'],
+        description: 'Pass this as `after` to get the next page. It is null on the last page.',
+      },
+    }),
     verb: { name: 'limit list', text: pageText },
     route: { tag, examples: [{ summary: 'The counters of logins', query: { prefix: 'login/' } }] },
     run: (call: Call, input) => listCounters(call, input),
@@ -296,11 +277,7 @@ export const limitOperations = {
     isFallback: true,
     target: ['prefix'],
     timeoutMs: 600_000,
-    result: {
-      type: 'object',
-      properties: { count: { type: 'integer', description: 'The number of keys that had a counter.' } },
-      required: ['count'],
-    },
+    result: objectWith({ count: { type: 'integer', description: 'The number of keys that had a counter.' } }),
     verb: {
       name: 'limit reset-prefix',
       confirm: 'Forget the counts and blocks of all keys with this prefix?',

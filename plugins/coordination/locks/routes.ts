@@ -1,4 +1,5 @@
 /** Acquire and renew over plain HTTP. The node waits in the queue for as long as the request is open. */
+import { objectWith } from '../../../core/base/object-schema.ts'
 import { randomUUID } from 'node:crypto'
 import { fromJson, operationRoute, type Context, type Route, type RouteCall } from '../../../core/plugin.ts'
 import { acquire } from './acquire.ts'
@@ -23,21 +24,17 @@ const VALID_MS = {
   description: 'For how many milliseconds you can rely on the lock, counted from when you sent the request.',
 }
 
-const ACQUIRED = {
-  type: 'object',
-  required: ['name', 'id', 'fencingToken', 'guard', 'validMs'],
-  properties: {
-    name: { type: 'string' },
-    id: { type: 'string' },
-    fencingToken: { type: 'integer' },
-    guard: {
-      type: 'string',
-      description:
-        'Pass this as the query parameter `guard` of a write, so that the write is refused once you no longer hold the lock. It is URL-encoded already.',
-    },
-    validMs: VALID_MS,
+const ACQUIRED = objectWith({
+  name: { type: 'string' },
+  id: { type: 'string' },
+  fencingToken: { type: 'integer' },
+  guard: {
+    type: 'string',
+    description:
+      'Pass this as the query parameter `guard` of a write, so that the write is refused once you no longer hold the lock. It is URL-encoded already.',
   },
-}
+  validMs: VALID_MS,
+})
 
 export function lockRoutes(ctx: RouteContext): Route[] {
   const acquiring = operationRoute(ctx.name, 'locks.acquire', {
@@ -72,7 +69,7 @@ export function lockRoutes(ctx: RouteContext): Route[] {
   })
   const renewing = operationRoute(ctx.name, 'locks.renew', {
     ...renew,
-    result: { type: 'object', required: ['validMs'], properties: { validMs: VALID_MS } },
+    result: objectWith({ validMs: VALID_MS }),
     route: {
       tag: 'Locks',
       responses: {

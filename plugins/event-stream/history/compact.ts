@@ -1,4 +1,5 @@
 /** The operation `compactHistory`, and what it requires of the operations that read the history. */
+import { objectWith } from '../../../core/base/object-schema.ts'
 import {
   type CompactedHistory,
   ConcordError,
@@ -28,18 +29,14 @@ export const compactHistory = operation({
   strict: true,
   timeoutMs: 60_000,
   target: ({ revision }) => (typeof revision === 'number' ? `revision ${revision}` : ''),
-  result: {
-    type: 'object',
-    required: ['revision', 'unreached'],
-    properties: {
-      revision: { type: 'integer', description: 'The changes up to this revision are gone.' },
-      unreached: {
-        type: 'array',
-        items: { type: 'string' },
-        description: 'Members that did not answer. They compact their history when they catch up.',
-      },
+  result: objectWith({
+    revision: { type: 'integer', description: 'The changes up to this revision are gone.' },
+    unreached: {
+      type: 'array',
+      items: { type: 'string' },
+      description: 'Members that did not answer. They compact their history when they catch up.',
     },
-  },
+  }),
   route: { method: 'POST' },
   verb: {
     confirm: 'Delete the history of all keys? Their earlier values cannot be reverted to afterwards.',

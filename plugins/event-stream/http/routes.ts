@@ -1,4 +1,5 @@
 /** The HTTP routes of streams: `GET` and `POST /api/v1/watch`, `GET /api/v1/subscribe`, and the tickets with which a page opens one. */
+import { objectWith } from '../../../core/base/object-schema.ts'
 import { ConcordError, type JsonSchema, operationRoute, type Route } from '../../../core/plugin.ts'
 import { subscribeOne } from '../messages/receive.ts'
 import { watch } from '../watch.ts'
@@ -111,11 +112,7 @@ const ticketRoute = ({ tickets }: WatchOwner): Route => ({
   responses: {
     200: {
       description: 'The ticket. It must be used to open a stream within `expiresIn` seconds.',
-      schema: {
-        type: 'object',
-        properties: { ticket: { type: 'string' }, expiresIn: { type: 'number' } },
-        required: ['ticket', 'expiresIn'],
-      },
+      schema: objectWith({ ticket: { type: 'string' }, expiresIn: { type: 'number' } }),
     },
   },
   examples: [{ summary: 'A ticket for the token of the request' }],

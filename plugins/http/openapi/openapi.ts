@@ -3,7 +3,7 @@ import type { JsonSchema, OfferedRoute, Route, RouteResponse } from '../../../co
 import { EVENTS } from '../routes/event-source.ts'
 import { pageSchema } from '../routes/list-route.ts'
 import { urlOf } from '../server/not-found.ts'
-import { object } from '../routes/schemas.ts'
+import { exactObject, object } from '../routes/schemas.ts'
 
 type Json = Record<string, unknown>
 
@@ -178,22 +178,19 @@ const outcome = {
   description: 'Whether the request may have been applied.',
 }
 
-const errorSchema = object(
-  {
-    status: { const: 'error' },
-    error: object(
-      {
-        code: { type: 'string' },
-        message: { type: 'string' },
-        outcome,
-        retryable: { type: 'boolean' },
-        details: { type: 'object' },
-      },
-      ['code', 'message', 'outcome', 'retryable'],
-    ),
-  },
-  ['status', 'error'],
-)
+const errorSchema = exactObject({
+  status: { const: 'error' },
+  error: object(
+    {
+      code: { type: 'string' },
+      message: { type: 'string' },
+      outcome,
+      retryable: { type: 'boolean' },
+      details: { type: 'object' },
+    },
+    ['code', 'message', 'outcome', 'retryable'],
+  ),
+})
 
 const problemSchema = object(
   {

@@ -15,6 +15,7 @@ import { valueText } from './reply.ts'
 import {
   anyJson,
   atRevision,
+  exactObject,
   idempotencyKey,
   key,
   object,
@@ -97,16 +98,13 @@ const keys = {
   description: 'The list can have at most `limits.batch` items (500 by default).',
 } as const
 const operations = (properties: Record<string, unknown>, required: readonly string[]) =>
-  object(
-    {
-      operations: {
-        type: 'array',
-        items: object(properties, required),
-        description: 'The list can have at most `limits.batch` items (500 by default).',
-      },
+  exactObject({
+    operations: {
+      type: 'array',
+      items: object(properties, required),
+      description: 'The list can have at most `limits.batch` items (500 by default).',
     },
-    ['operations'],
-  )
+  })
 const byKey = (description: string, schema: unknown) => ({
   description,
   schema: { type: 'object', additionalProperties: schema },
@@ -186,14 +184,14 @@ export const bulkRoutes: readonly Route[] = [
     path: '/kv/bulk/delete',
     summary: 'Delete many keys',
     query: writing(),
-    body: object({ keys }, ['keys']),
+    body: exactObject({ keys }),
     headers: idempotencyKey,
     responses: {
       200: {
         description: 'None of the keys exists any more.',
         schema: {
           type: 'array',
-          items: object({ key, status: okText, deleted: { type: 'boolean' } }, ['key', 'status', 'deleted']),
+          items: exactObject({ key, status: okText, deleted: { type: 'boolean' } }),
         },
       },
     },

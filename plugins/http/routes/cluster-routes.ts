@@ -1,6 +1,6 @@
 /** Routes for the state of the node and its cluster, and for changes of the membership. */
 import type { Consistency, Member, Route, RouteCall, Status } from '../../../core/plugin.ts'
-import { object, revision } from './schemas.ts'
+import { exactObject, object, revision } from './schemas.ts'
 
 const TAG = 'Administration'
 const timeout = { timeout_ms: { type: 'integer', minimum: 1, maximum: 2_147_483_647 } } as const
@@ -66,21 +66,17 @@ const clusterStatus = async (call: RouteCall): Promise<unknown> => ({
   members: await call.store.cluster.status(),
 })
 
-const memberSchema = object(
-  {
-    id: { type: 'string' },
-    name: { type: 'string' },
-    address: { type: 'string' },
-    role: { enum: ['voter', 'learner', 'process'] },
-    leader: { type: 'boolean' },
-  },
-  ['id', 'name', 'address', 'role', 'leader'],
-)
+const memberSchema = exactObject({
+  id: { type: 'string' },
+  name: { type: 'string' },
+  address: { type: 'string' },
+  role: { enum: ['voter', 'learner', 'process'] },
+  leader: { type: 'boolean' },
+})
 const admin = { tag: TAG, permission: 'admin', query: callQuery } as const
-const inPath = object(
-  { member: { type: 'string', minLength: 1, description: 'Name or full id of the member.' } },
-  ['member'],
-)
+const inPath = exactObject({
+  member: { type: 'string', minLength: 1, description: 'Name or full id of the member.' },
+})
 const refused = { 409: { description: 'The cluster cannot make this change now; nothing was changed.' } }
 
 export const clusterRoutes: readonly Route[] = [
@@ -109,7 +105,7 @@ export const clusterRoutes: readonly Route[] = [
     responses: {
       200: {
         description: 'A member that does not respond within a second is reported as not reachable.',
-        schema: object({ members: { type: 'array', items: { type: 'object' } } }, ['members']),
+        schema: exactObject({ members: { type: 'array', items: { type: 'object' } } }),
       },
     },
     examples: [{ summary: 'The cluster' }],
@@ -135,20 +131,17 @@ export const clusterRoutes: readonly Route[] = [
     method: 'POST',
     path: '/cluster/members',
     summary: 'Add the node at an address',
-    body: object(
-      {
-        address: {
-          type: 'string',
-          minLength: 1,
-          description: 'The address at which other members reach the node, as `host:port`.',
-        },
+    body: exactObject({
+      address: {
+        type: 'string',
+        minLength: 1,
+        description: 'The address at which other members reach the node, as `host:port`.',
       },
-      ['address'],
-    ),
+    }),
     responses: {
       200: {
         description: 'The node is a member.',
-        schema: object({ member: { type: 'string' } }, ['member']),
+        schema: exactObject({ member: { type: 'string' } }),
       },
       ...refused,
     },
@@ -169,7 +162,7 @@ export const clusterRoutes: readonly Route[] = [
     path: '/cluster/members/:member',
     summary: 'Make a member a voter or a learner',
     params: inPath,
-    body: object({ role: { enum: ['voter', 'learner'] } }, ['role']),
+    body: exactObject({ role: { enum: ['voter', 'learner'] } }),
     responses: { 200: { description: 'The member has the role.' }, ...refused },
     handle: changeMember,
   },
@@ -187,7 +180,7 @@ export const clusterRoutes: readonly Route[] = [
     responses: {
       200: {
         description: 'The new leader.',
-        schema: object({ leader: { type: ['string', 'null'] } }, ['leader']),
+        schema: exactObject({ leader: { type: ['string', 'null'] } }),
       },
       ...refused,
     },
@@ -201,7 +194,7 @@ export const clusterRoutes: readonly Route[] = [
     responses: {
       200: {
         description: 'The snapshot is durable, and the log entries that it covers can be deleted.',
-        schema: object({ index: { type: 'integer' }, revision }, ['index', 'revision']),
+        schema: exactObject({ index: { type: 'integer' }, revision }),
       },
     },
     examples: [{ summary: 'Now' }],

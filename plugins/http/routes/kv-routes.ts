@@ -9,6 +9,7 @@ import {
   atRevision,
   conditionFailed,
   conditions,
+  exactObject,
   idempotencyKey,
   key,
   notFound,
@@ -106,7 +107,7 @@ const DELETE = {
   responses: {
     200: {
       description: 'The key is absent now.',
-      schema: object({ deleted: { type: 'boolean' }, revision }, ['deleted', 'revision']),
+      schema: exactObject({ deleted: { type: 'boolean' }, revision }),
       headers: atRevision,
     },
     412: conditionFailed,
@@ -114,7 +115,7 @@ const DELETE = {
   handle: remove,
 } as const
 
-const inPath = object({ key }, ['key'])
+const inPath = exactObject({ key })
 const inQuery = { key }
 const fruit = { key: 'fruit' }
 
@@ -176,7 +177,7 @@ export const kvRoutes: readonly Route[] = [
     description: 'An absent or expired key is not revived. To touch the key `bulk`, use `/kv/bulk/touch`.',
     params: inPath,
     query: writing(),
-    body: object({ ttl }, ['ttl']),
+    body: exactObject({ ttl }),
     headers: { ...conditions, ...idempotencyKey },
     responses: { 200: written, 404: notFound, 412: conditionFailed },
     examples: [{ summary: 'Two minutes from now', params: fruit, body: { ttl: 120 } }],
@@ -193,7 +194,7 @@ export const kvRoutes: readonly Route[] = [
     responses: {
       200: {
         description: 'Seconds left.',
-        schema: object({ ttl: ttlOrNull }, ['ttl']),
+        schema: exactObject({ ttl: ttlOrNull }),
         headers: atRevision,
       },
       404: notFound,

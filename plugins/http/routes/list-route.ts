@@ -6,7 +6,7 @@ import { answer, API_BASE, type Entry, type Route, type RouteCall } from '../../
 import { get } from './kv-handlers.ts'
 import { HttpError } from '../problem.ts'
 import { valueText } from './reply.ts'
-import { anyJson, atRevision, key, object, reading, revision } from './schemas.ts'
+import { anyJson, atRevision, exactObject, key, reading, revision } from './schemas.ts'
 import { jsonObject } from './value-body.ts'
 
 const LIMIT_MAX = 10_000
@@ -164,11 +164,8 @@ export const listRoute: Route = {
 }
 
 /** The schema of a page for the OpenAPI document. */
-export const pageSchema = object(
-  {
-    next_cursor: { type: ['string', 'null'] },
-    has_more: { type: 'boolean' },
-    revision,
-  },
-  ['next_cursor', 'has_more', 'revision'],
-)
+export const pageSchema = exactObject({
+  next_cursor: { type: ['string', 'null'] },
+  has_more: { type: 'boolean' },
+  revision,
+})

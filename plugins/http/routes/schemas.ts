@@ -75,6 +75,10 @@ export function object(properties: Record<string, unknown>, required: readonly s
   return { type: 'object', additionalProperties: false, properties, required }
 }
 
+/** The schema of an object that must have all of these fields, and no others. */
+export const exactObject = (properties: Record<string, unknown>): JsonSchema =>
+  object(properties, Object.keys(properties))
+
 /** The query of a read, with additional parameters. */
 export const reading = (more: Record<string, unknown> = {}, required: readonly string[] = []): JsonSchema =>
   object({ ...readQuery, ...more }, required)
@@ -102,7 +106,7 @@ export const atRevision: RouteResponse['headers'] = {
 export const written: RouteResponse = {
   description:
     'The write is durable on a quorum (a majority of the voters), and every later linearizable read sees it.',
-  schema: object({ revision }, ['revision']),
+  schema: exactObject({ revision }),
   headers: {
     etag: { description: 'The revision of the key.' },
     ...atRevision,
