@@ -117,6 +117,17 @@ export interface Problem {
   readonly headers: Readonly<Record<string, string>>
 }
 
+/** What a client is told about an unexpected error. */
+export const INTERNAL_ERROR: Problem = {
+  status: 500,
+  code: 'INTERNAL',
+  message: 'internal error; the log of the node has the details',
+  outcome: 'unknown',
+  retryable: false,
+  details: undefined,
+  headers: {},
+}
+
 /** Seconds after which a client may retry. */
 const RETRY_AFTER = '1'
 

@@ -8,7 +8,7 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { ConnectionLimit } from './server/connection-limit.ts'
 import { EVENTS, hasReceivedEnd, lastEventOf } from './routes/event-source.ts'
 import type { HttpConfig } from './options.ts'
-import { type Problem, problemOf } from './problem.ts'
+import { INTERNAL_ERROR, type Problem, problemOf } from './problem.ts'
 import { sendProblem } from './routes/reply.ts'
 import type { RequestEvents } from './request-events.ts'
 import { acceptedOf, authenticationHint } from './routes/route-call.ts'
@@ -90,16 +90,7 @@ function errorOfAbort({ cause, outcome }: AbortError): ConcordError {
 /** The details are only in the log of the node, not in the response. */
 function unexpected(log: Log, error: unknown): Problem {
   log.error({ err: error }, 'unhandled error in a request')
-  const message = 'internal error; the log of the node has the details'
-  return {
-    status: 500,
-    code: 'INTERNAL',
-    message,
-    outcome: 'unknown',
-    retryable: false,
-    details: undefined,
-    headers: {},
-  }
+  return INTERNAL_ERROR
 }
 
 /** Whether the connection is closed after this response. */

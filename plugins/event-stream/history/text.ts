@@ -1,5 +1,6 @@
 /** What `concord history`, `concord revert` and `concord compact-history` print in a terminal. */
 import { escapeLine } from '../../../core/base/control-characters.ts'
+import { tableText } from '../../../core/base/table-text.ts'
 import { type CompactedHistory, type ConditionalResult, toJson } from '../../../core/plugin.ts'
 import type { History } from './types.ts'
 
@@ -12,14 +13,16 @@ export function historyText({ changes, next, oldest, earliest, beforeGap }: Hist
   const rows = changes.map((change) => [
     String(change.revision),
     new Date(change.time).toISOString(),
-    escapeLine(change.actor ?? '-'),
+    change.actor ?? '-',
     change.type,
     typeof change.ttl === 'number' ? `${change.ttl}s` : '-',
     'value' in change ? valueText(change.value) : '',
   ])
   if (earliest !== undefined)
     rows.push([String(earliest.revision), '?', '?', '?', '?', valueText(earliest.value)])
-  const lines = rows.length === 0 ? ['no changes'] : aligned([TITLES, ...rows])
+  const table = rows.length === 0 ? 'no changes' : tableText([TITLES, ...rows])
+  // A row without a value would end with the padding of its other columns.
+  const lines = table.split('\n').map((line) => line.trimEnd())
   if (next !== null) lines.push(`older changes: --before ${next}`)
   else if (beforeGap !== undefined)
     lines.push(`changes may be missing here; older changes: --before ${beforeGap}`)
@@ -41,17 +44,5 @@ export function compactedText({ revision, unreached }: CompactedHistory): string
 
 function valueText(value: unknown): string {
   const text = JSON.stringify(toJson(value))
-  return escapeLine(
-    text.length > VALUE_CHARACTERS ? `${text.slice(0, VALUE_CHARACTERS).toWellFormed()}…` : text,
-  )
-}
-
-function aligned(rows: readonly (readonly string[])[]): string[] {
-  const widths = TITLES.map((_, at) => Math.max(...rows.map((row) => row[at]!.length)))
-  return rows.map((row) =>
-    row
-      .map((cell, at) => cell.padEnd(widths[at]!))
-      .join('  ')
-      .trimEnd(),
-  )
+  return text.length > VALUE_CHARACTERS ? `${text.slice(0, VALUE_CHARACTERS).toWellFormed()}…` : text
 }

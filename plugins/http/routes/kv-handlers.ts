@@ -2,6 +2,7 @@
 import {
   answer,
   ConcordError,
+  type Entry,
   getAsEntry,
   notingRevision,
   type ReadOptions,
@@ -13,7 +14,7 @@ import { writeCondition, etagOf, isUnchanged, revisionOrThrow } from './etags.ts
 import { DOTS } from '../server/not-found.ts'
 import { HttpError } from '../problem.ts'
 import { valueText } from './reply.ts'
-import { readPutBody, jsonObject, rawBody } from './value-body.ts'
+import { readPutBody, rawBody } from './value-body.ts'
 import { writeOptionsOf } from './write-options.ts'
 
 const keyOf = ({ params, query }: RouteCall): string => {
@@ -67,14 +68,8 @@ export async function get(call: RouteCall): Promise<unknown> {
   if (entry === undefined) throw keyNotFound(headers)
   const { revision: changed, value } = entry
   headers['concord-mod-revision'] = String(changed)
-  if (withTtl) {
-    // The remaining seconds differ in every response, so it has no ETag.
-    const json = jsonObject([
-      ['value', valueText(value)],
-      ['ttl', JSON.stringify(entry.ttl)],
-    ])
-    return answer({ headers, json })
-  }
+  // The remaining seconds differ in every response, so it has no ETag.
+  if (withTtl) return answer({ headers, json: valueAndTtl(entry) })
   const raw = rawBody(() => call.memory.open(value), call.headers['accept'] as string | undefined)
   const etag = etagOf(changed, raw?.form)
   headers['etag'] = etag
@@ -113,3 +108,7 @@ export async function ttlOf(call: RouteCall): Promise<unknown> {
 
 const writtenAt = (revision: number) =>
   answer({ headers: { etag: etagOf(revision), 'concord-revision': String(revision) }, data: { revision } })
+
+/** The JSON of a key that is read with `with_ttl`. */
+export const valueAndTtl = ({ value, ttl }: Entry): string =>
+  `{"value":${valueText(value)},"ttl":${JSON.stringify(ttl)}}`

@@ -3,7 +3,7 @@
  * revision that it names; keys may change between two pages. The cursor is the last key, encoded.
  */
 import { answer, API_BASE, type Entry, type Route, type RouteCall } from '../../../core/plugin.ts'
-import { get } from './kv-handlers.ts'
+import { get, valueAndTtl } from './kv-handlers.ts'
 import { HttpError } from '../problem.ts'
 import { valueText } from './reply.ts'
 import { anyJson, atRevision, exactObject, key, reading, revision } from './schemas.ts'
@@ -56,11 +56,6 @@ function checkNotCombined(name: string, { query }: RouteCall, others: readonly s
 }
 
 const valueOnly: Shape = ({ value }) => valueText(value)
-const valueAndTtl: Shape = ({ value, ttl }) =>
-  jsonObject([
-    ['value', valueText(value)],
-    ['ttl', JSON.stringify(ttl)],
-  ])
 
 const cursorAfter = (last: string): string => Buffer.from(last, 'utf8').toString('base64url')
 

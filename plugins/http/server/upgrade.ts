@@ -18,7 +18,7 @@ import {
   type Route,
   type Timer,
 } from '../../../core/plugin.ts'
-import { HttpError, PROBLEM_JSON, problemJson, problemOf, type Problem } from '../problem.ts'
+import { HttpError, INTERNAL_ERROR, PROBLEM_JSON, problemJson, problemOf, type Problem } from '../problem.ts'
 import { tokenOf } from '../routes/route-call.ts'
 import { object, timeoutMs } from '../routes/schemas.ts'
 import type { ConnectionLimit } from './connection-limit.ts'
@@ -28,14 +28,6 @@ const AUTHORIZED_AGAIN_MS = 60_000
 /** Maximum time for a client to read the response to its refused upgrade. */
 const ANSWER_MS = 10_000
 const ACCEPTED = `HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: ${CONNECT_PROTOCOL}\r\n\r\n`
-const UNEXPECTED: Omit<Problem, 'headers'> = {
-  status: 500,
-  code: 'INTERNAL',
-  message: 'internal error; the log of the node has the details',
-  outcome: 'not-applied',
-  retryable: false,
-  details: undefined,
-}
 
 const NO_UPGRADE =
   'the request has no Upgrade header: your own server needs server.on("upgrade", http.upgrade), and a proxy has to forward Upgrade'
@@ -116,7 +108,7 @@ export class Upgrades {
       const known = problemOf(error)
       if (known === undefined)
         this.#owner.log.error({ err: error }, 'unhandled error on an upgraded connection')
-      sendError(socket, known ?? { ...UNEXPECTED, headers: {} })
+      sendError(socket, known ?? { ...INTERNAL_ERROR, outcome: 'not-applied' })
     } finally {
       this.#authorizing.delete(socket)
     }
