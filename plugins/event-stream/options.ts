@@ -1,5 +1,6 @@
 /** Options in the config under `plugins.event-stream`. */
 import { optionsSchema } from '../../core/plugin.ts'
+import type { WithDefaults } from '../with-defaults.ts'
 
 /** Maximum length of a prefix of `keep`. Part of the stored format. */
 export const MAX_PREFIX_CHARACTERS = 200
@@ -36,11 +37,8 @@ export interface EventStreamOptions {
   readonly watchesPerCaller?: number | undefined
 }
 
-export interface EventStreamConfig {
-  readonly retainBytes: number
-  readonly retainMs: number
-  readonly keep: { readonly prefixes: readonly string[]; readonly versions: number }
-  readonly watchesPerCaller: number
+export interface EventStreamConfig extends WithDefaults<Omit<EventStreamOptions, 'keep'>> {
+  readonly keep: WithDefaults<NonNullable<EventStreamOptions['keep']>>
 }
 
 export const options = optionsSchema<EventStreamOptions, EventStreamConfig>({

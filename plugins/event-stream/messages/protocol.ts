@@ -13,9 +13,7 @@ import { MAX_CHANNEL_BYTES, MESSAGE_PREFIX } from '../../../core/base/message-ke
 import {
   type CallOptions,
   ConcordError,
-  type ErrorCode,
   invalidArgument,
-  type Outcome,
   type Revision,
   type Store,
 } from '../../../core/plugin.ts'
@@ -31,13 +29,7 @@ export const MAX_RETRY_MS = 300_000
 export type SentMessage = readonly [number: number, channel: string, message: unknown]
 
 /** The fields of a `ConcordError`, as plain data. */
-export interface SendFailure {
-  readonly code: ErrorCode
-  readonly message: string
-  readonly outcome: Outcome
-  readonly retryable: boolean
-  readonly details: Readonly<Record<string, unknown>> | undefined
-}
+export type SendFailure = Pick<ConcordError, 'code' | 'message' | 'outcome' | 'retryable' | 'details'>
 
 /**
  * The result for one message of `pubsub.send`: its revision, or the error that it got. Null means that the message was

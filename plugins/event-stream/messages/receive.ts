@@ -29,7 +29,7 @@ import {
   type Revision,
 } from '../../../core/plugin.ts'
 import { checkMark } from '../marks.ts'
-import type { WatchBatch } from '../methods.ts'
+import type { WatchBatch, WatchOptions } from '../methods.ts'
 import type { Selected } from '../selection.ts'
 import { type EventStream, watchingOf } from '../service.ts'
 import { type Beginning, WatchStream } from '../watch-stream.ts'
@@ -66,12 +66,7 @@ const HEARTBEAT = {
   description: 'send an empty record as a heartbeat when nothing was sent for this many milliseconds',
 } as const
 
-interface StreamOptions {
-  readonly after?: Revision | undefined
-  readonly afterMark?: string | undefined
-  readonly marks?: boolean | undefined
-  readonly heartbeatMs?: number | undefined
-}
+type StreamOptions = Pick<WatchOptions, 'after' | 'afterMark' | 'marks' | 'heartbeatMs'>
 
 export function setOf({
   channel,

@@ -2,6 +2,7 @@
  * `GET /kv`: lists the keys in the order of their bytes, page by page. Each page is a consistent snapshot at the
  * revision that it names; keys may change between two pages. The cursor is the last key, encoded.
  */
+import type { FastifyRequest } from 'fastify'
 import { answer, API_BASE, type Entry, type Route, type RouteCall } from '../../../core/plugin.ts'
 import { get, valueAndTtl } from './kv-handlers.ts'
 import { HttpError } from '../problem.ts'
@@ -82,13 +83,7 @@ function linkTo({ query }: RouteCall, next: string | null): Record<string, strin
  * Clients that append `Link` to the origin of the server, as was possible while it was an absolute path, come to the root
  * path. They are redirected to the list.
  */
-export const listRedirect = ({
-  method,
-  url,
-}: {
-  readonly method: string
-  readonly url: string
-}): string | undefined =>
+export const listRedirect = ({ method, url }: Pick<FastifyRequest, 'method' | 'url'>): string | undefined =>
   method === 'GET' && /^\/\?(.*&)?cursor=/.test(url) ? `${API_BASE}/kv${url.slice(1)}` : undefined
 
 const query = reading({
