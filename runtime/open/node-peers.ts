@@ -12,8 +12,8 @@
  *   lacks those entries.
  *
  * The members are "managed" if a plugin such as `autopilot` adds and removes them. The node then also has watches that
- * notice its own removal and, with DNS, another cluster of the same name. An "incarnation" is the id that a node gets
- * with a new data directory, and a "run" is one start of a node.
+ * notice its own removal and, if DNS takes the place of `cluster.members`, another cluster of the same name. An
+ * "incarnation" is the id that a node gets whenever it starts without data, and a "run" is one start of a node.
  */
 import { type ResolvedConfig, filesIn } from '../config/index.ts'
 import { routableHosts } from '../config/instance-defaults.ts'
@@ -238,8 +238,8 @@ const planOf = ({ members, expect }: ClusterConfig): BootstrapPlan =>
 /**
  * Returns the address at which others reach this node: `advertise`, else its entry in `members`, else `listen`.
  *
- * If `listen` names all interfaces, such as 0.0.0.0, it is of no use to others, and the node works out its own address.
- * The validation of the config allows that case only if a plugin manages the members.
+ * In the last case, a `listen` that names all interfaces, such as 0.0.0.0, is of no use to others, so the node works
+ * out its own address. The validation of the config allows that only if a plugin manages the members.
  */
 async function addressOf(
   { advertise, members, listen, discovery }: ClusterConfig,

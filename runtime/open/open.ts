@@ -363,8 +363,8 @@ class NodeBuilder {
   }
 
   /**
-   * Waits up to `READY_MS` for a node without peers to become ready. Only its own plugins can delay such a node. If
-   * they take longer, the start goes on, and the node's status says what it waits for.
+   * Waits up to `READY_MS` for a node without peers to become ready. Its plugins, or PostgreSQL, may delay that. If it
+   * takes longer, the start goes on, and the node's status says what it waits for.
    */
   async #untilReady(log: ManagedLog): Promise<void> {
     try {
@@ -376,8 +376,8 @@ class NodeBuilder {
   }
 
   /**
-   * Waits for the log's `join`, the only step of the start that may wait without a time limit. So if the signal of
-   * `run` aborts meanwhile, the node is closed to end the wait.
+   * Waits for the log's `join`, which may wait without a time limit. So if the signal of `run` aborts meanwhile, the
+   * node is closed to end the wait.
    */
   async #join(opened: OpenedLog, node: OpenNode): Promise<void> {
     const signal = this.run?.signal

@@ -44,7 +44,7 @@ export interface BuiltParts {
   readonly methods: MethodRunner
   readonly nodeLog: NodeLog
   readonly managed?: ManagedParts | undefined
-  /** The connections to other nodes; undefined for a single node. */
+  /** The connections to other nodes; undefined for a single node, and on PostgreSQL. */
   readonly peers: Pick<Peers, 'close' | 'remember'> | undefined
 }
 
@@ -106,8 +106,8 @@ export class Shutdown {
   }
 
   /**
-   * Closes the node in an orderly way. It runs the cleanups of methods, hands over the vote unless a standby takes
-   * over, dismisses the standbys, and then calls `stop`. A second call returns the same promise.
+   * Closes the node in an orderly way. It runs the cleanups of methods, makes its departure from a managed cluster
+   * unless a standby takes over, dismisses the standbys, and then calls `stop`. A second call returns the same promise.
    *
    * @param handleMethods the methods of the node's handle, which are closed together with the node's own methods.
    */
@@ -245,7 +245,7 @@ export class Shutdown {
   /**
    * Stores the failure, so that `status()` can show it after the next start. After `DIVERGED`, which means that this
    * node's state differs from the other members' state, it also stores a `quarantine` that prevents a start from this
-   * data. Nothing is written if the disk itself has failed.
+   * data. Nothing is written if the failure is that of the disk itself, such as a full disk.
    */
   async #recordFailure(): Promise<void> {
     const { failure } = this

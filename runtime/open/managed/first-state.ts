@@ -1,12 +1,13 @@
 /**
- * Makes a new cluster restore the newest backup before it serves any call. This concerns clusters whose members are
- * "managed", that is, added and removed by a plugin such as `autopilot`. If such a cluster is lost with all its disks,
- * new nodes "found" (create) another cluster by themselves. That cluster must not simply start empty.
+ * Makes a new cluster restore the newest backup before it serves reads and writes. This concerns clusters whose members
+ * are "managed", that is, added and removed by a plugin such as `autopilot`. If such a cluster is lost with all its
+ * disks, new nodes "found" (create) another cluster by themselves. That cluster must not simply start empty.
  *
  * The "keeper" (`StateKeeper`) is the part of a plugin such as `backup` that stores the state outside the cluster. The
  * leader of a new cluster asks it to restore that "first state". Until the keeper has done so, or has found nothing to
  * restore, the state is "awaited", and first-state-log.ts lets calls wait in `wait`. Whether a cluster awaits a state
  * is recorded when it is founded. A cluster that was founded without that mark never restores a backup this way.
+ * If the config asks for an empty start, the keeper has `startsEmpty`. It is asked too, but brings back no data.
  *
  * One replicated key, the "progress key", tells all members how far the restore is. It lives in a "space" of its own, a
  * set of keys apart from the users' keys.
@@ -54,8 +55,9 @@ interface Progress {
   /** The result of `hashesOf` right after the restore, for `isUnchanged`. Set together with `isDone` and `origin`. */
   readonly hashes?: Readonly<Record<string, string>>
   /**
-   * Set with `isDone` if the keeper has found no state. COMPAT(data, 37fcb066): that build never sets it, so
-   * `beganAs` reports its empty starts as `requested`, as if the config had asked for them.
+   * Set with `isDone` if the leader has a keeper without `startsEmpty`, but no state was restored, normally because
+   * there is no backup. COMPAT(data, 37fcb066): the build of that commit never sets it, so its empty starts are
+   * reported as if the config had asked for them (see `beganAs`).
    */
   readonly foundNone?: true
   /** Why the last attempt has failed. */
@@ -95,8 +97,10 @@ export interface FirstStatePorts {
 
 export class FirstState implements StateKeeping {
   /**
-   * The revision that linearizable reads must wait for, because a backup shows that it was reached before (see
-   * revision-floor.ts). end-watch.ts sets this before the node starts, if a plugin manages the members.
+   * A second reason for calls to wait, which first-state-log.ts reads from here. A cluster that continues from its
+   * disks may find that another cluster of its name has run meanwhile, and has saved a higher revision. Linearizable
+   * reads then wait until this cluster has reached that revision, so that fencing tokens keep rising (see
+   * revision-floor.ts). end-watch.ts sets this field before the node starts, if a plugin manages the members.
    */
   floor: { readonly awaitedRevision: number } | undefined
   readonly #ports: FirstStatePorts
@@ -112,8 +116,9 @@ export class FirstState implements StateKeeping {
   #retryAtMs = 0
   readonly #pauses = new Backoff(FIRST_PAUSE_MS, LONGEST_PAUSE_MS)
   /**
-   * The revision of this node's last write of the progress key. It is reset after a failed attempt whose restore may
-   * still take effect. The next attempt then writes the key again, which rules that restore out.
+   * The revision of this node's last write of the progress key. It is reset if an attempt fails while the key has an
+   * `origin`, because that restore may still take effect. The next attempt then writes the key again, and a restore is
+   * refused once the key has changed.
    */
   #ownRevision: number | undefined
   #loggedProblem: string | undefined
@@ -147,7 +152,7 @@ export class FirstState implements StateKeeping {
     return this.#ports.closeMs
   }
 
-  /** The registered keeper, unless it has `startsEmpty`. In contrast, `hasKeepingPlugin` counts that kind too. */
+  /** The keeper that saves and restores the state. Undefined if none is registered, or if it has `startsEmpty`. */
   get keeper(): StateKeeper | undefined {
     return this.#plugin?.keeper.startsEmpty === true ? undefined : this.#plugin?.keeper
   }
@@ -184,6 +189,11 @@ export class FirstState implements StateKeeping {
     return this.#ports.identity.founding?.foundedAt
   }
 
+  /**
+   * How the cluster got its first state: `restored`, `empty` because no backup was found, or `requested` if none was
+   * looked for. After an `empty` start, `#release` stores the cluster's id as `unaskedClusterId`, so that a restarted
+   * node knows the answer before it has applied its log.
+   */
   get beganAs(): StateKeeping['beganAs'] {
     const { clusterId, founding, unaskedClusterId } = this.#ports.identity
     if (!awaitsState(founding)) return clusterId === '' ? undefined : 'requested'
@@ -292,7 +302,7 @@ export class FirstState implements StateKeeping {
     if (entry?.value.isDone === true) return
     if (entry === undefined || entry.revision !== this.#ownRevision)
       await this.#record(entry?.value ?? {}, entry?.revision ?? 0, signal)
-    // The last write of the key is now this node's, so no restore that was begun earlier can still take effect.
+    // The last write of the key is now this node's, so no restore of an earlier leader can still take effect.
     const { users, revision } = log().machine
     let origin: object | undefined
     // Only a restore takes a new cluster to such a revision. So an earlier attempt has already restored the state.
@@ -349,8 +359,9 @@ export class FirstState implements StateKeeping {
   }
 
   /**
-   * Handles a failed attempt: sets the time of the next one, and logs the problem. If it can, it also writes the
-   * problem into the progress key, so that all members can say why they wait. Never rejects.
+   * Handles a failed attempt. Unless the attempt was aborted, it sets the time of the next one, and logs the problem if
+   * that is new. If it can, it then writes the problem into the progress key, so that all members can say why they
+   * wait. Never rejects.
    */
   async #failed(error: unknown, signal: AbortSignal): Promise<void> {
     const { clock, logger } = this.#ports

@@ -74,8 +74,8 @@ export class CatchUpLog implements ReplicatedLog {
   }
 
   /**
-   * Stops holding calls, and proposes all held writes at once. If each held write waited for its own read point
-   * instead, a new write could overtake it.
+   * Stops holding calls, and proposes all held writes at once, or rejects them if `refusal` returns an error. If each
+   * held write waited for its own read point instead, a new write could overtake it.
    */
   caughtUp(): void {
     this.#admitsCalls = true

@@ -46,7 +46,7 @@ const READY_PAUSE_MS = 10
 interface Attempt {
   /** Set once the node has been created. */
   node?: OpenNode
-  /** Set if the node has stopped before `#adopt` made it the current node. Says why it stopped. */
+  /** Set if the node has begun to stop before `#adopt` made it the current node. Says why it stopped. */
   earlyStop?: Closed
 }
 
@@ -310,8 +310,8 @@ export class Restarter {
 }
 
 /**
- * Returns the config for the next node. Where a plugin has `port: 0`, it gets the port that the system chose for the
- * previous node, because clients know that port.
+ * Returns the config for the next node. Where a built-in plugin has `port: 0`, it gets the port that the system chose
+ * for the previous node, because clients know that port.
  */
 function withPorts(config: ResolvedConfig, ports: ReadonlyMap<string, number>): ResolvedConfig {
   const plugins = { ...config.plugins }

@@ -219,8 +219,8 @@ class RestartingStore extends StoreMethods {
   }
 
   /**
-   * Adds `rethrow` to a read, unless the read was answered from memory and has therefore succeeded or failed already.
-   * The extra promise would slow such a read noticeably.
+   * Adds `rethrow` to a read. While the node runs, an `eventual` read without `minRevision` is left as it is. Such a
+   * read is normally answered from memory at once, and the extra promise would slow it noticeably.
    */
   #read<R>(result: Promise<R>, options: ReadOptions | undefined): Promise<R> {
     const consistency =
