@@ -1,8 +1,8 @@
 /**
  * Provides the real clock, timers and random numbers. A "port" is an interface through which a node reaches the outside
- * world. `open` (runtime/open/open.ts) and `connect` (runtime/connect.ts) pass `systemPorts` to the node or client that
- * they create, and the simulators pass simulated ports instead. Code around the store, such as the command line and the
- * adapters for frameworks, imports `systemPorts` directly.
+ * world. runtime/open/open.ts passes `systemPorts` to a node, and runtime/client/open-client.ts passes them to a
+ * client. The simulators pass simulated ports instead. Code around the store, such as the command line and the adapters
+ * for frameworks, imports `systemPorts` directly.
  *
  * The clock has to keep running in an application's tests. Fake timers (vitest, jest, sinon) replace the global time
  * functions, and a node whose clock stands still, or goes back to 0, neither elects a leader nor ends a call. So this

@@ -3,10 +3,12 @@
  * so this class allocates space in advance, and tells the node when it has to refuse new commands (the writes that
  * callers ask for). It keeps three files of zeros:
  *
- * - The next segment. A segment is one file of the Raft log. The log takes this file when its current segment ends.
+ * - The next segment. A segment is one file of the Raft log. The log normally takes this file when its current
+ *   segment ends.
  * - The reserve, a small segment that the log gets when the volume is full. It has room for what must be written even
  *   then: Raft's term and vote, a new leader's no-op entry, and expiries.
- * - The ballast, which is deleted when a snapshot finds the volume full. Only a snapshot lets the log shrink.
+ * - The ballast, which is deleted when a snapshot, or a write of the identity file, finds the volume full. Only a
+ *   snapshot lets the log shrink.
  *
  * The first two are called spare files. While one of the three files cannot be created, the volume counts as full.
  * `hasRoom` then accepts at most what fits into space that is allocated already, and creation is retried with
@@ -104,7 +106,10 @@ export class Space {
   #plan: VolumePlan | undefined
   /** The ballast was released for the running snapshot, and is not created again before that ends. */
   #isBallastInUse = false
-  /** The least size of the next segment, as a waiting `take` has asked for it. Reset when that segment is taken. */
+  /**
+   * The least size of the next segment, as a waiting `take` has asked for it. Reset when that segment is taken, or when
+   * the background work finds the volume full.
+   */
   #needBytes = 0
   /** The preferred size of the next segment, if the volume allows it. */
   #wishBytes = SMALL_SEGMENT_BYTES
@@ -228,7 +233,8 @@ export class Space {
 
   /**
    * Measures the space that other files take: the used space minus the files of this store. A file of the store that is
-   * just being deleted would be mistaken for another file, so the smaller of the last two measurements counts.
+   * just being deleted would be mistaken for another file, so the smaller of the last two measurements counts. While
+   * the free space is ample (`AMPLE_BYTES`), other files count as 0.
    */
   async #measureOthers(): Promise<void> {
     const { disk, dir, clock } = this.#options
@@ -366,7 +372,7 @@ export class Space {
     }
   }
 
-  /** Returns the values of the last measurement, and starts the next measurement. */
+  /** Returns the sizes as they are known now, and starts the next measurement. An unknown volume size is given as 0. */
   usage(): { readonly snapshotBytes: number; readonly freeBytes: number; readonly totalBytes: number } {
     this.work()
     const { lastSnapshotBytes, freeBytes, totalBytes } = this.#use
@@ -535,8 +541,8 @@ export class Space {
   }
 
   /**
-   * Starts the background work, unless it is running: measures the volume, and creates the missing files. Called when a
-   * file was used up, when space may have been freed, and when a new measurement is due.
+   * Starts the background work, which measures the volume and creates the missing files. Does nothing if that work is
+   * running or has failed, or after `close`. Called, for example, when a file was used up or a measurement is due.
    */
   work(): void {
     if (this.#closed || this.#broken !== undefined || this.#working !== undefined) return
@@ -610,7 +616,10 @@ export class Space {
     wake?.()
   }
 
-  /** Returns the file to create next: first the reserve, then the ballast, then the next segment. */
+  /**
+   * Returns the file to create next: first the reserve, then the ballast, then the next segment. If it is the turn of
+   * the ballast while a snapshot uses its space, throws the error for a full disk.
+   */
   #missing(): Missing | undefined {
     if (this.#reserve === undefined) {
       const spare = { path: this.#newSparePath(), bytes: this.plan.smallSegmentBytes }
@@ -662,7 +671,7 @@ export class Space {
     return true
   }
 
-  /** Waits for the background work, and makes a waiting `take` reject. The spare files stay for the next start. */
+  /** Waits for the background work, and ends the wait of `take`. The spare files stay for the next start. */
   async close(): Promise<void> {
     this.#closed = true
     this.#cancelRetry()

@@ -5,8 +5,8 @@
  * node.
  *
  * This file itself keeps the identity up to date. The identity is a small record that says which member of which
- * cluster the directory belongs to. It includes the incarnation, an id that is created with the directory, so that a
- * member with a new directory is not mistaken for its former self.
+ * cluster the directory belongs to. It includes the incarnation, an id that is created with the identity, so that a
+ * member that starts again without its data is not mistaken for its former self.
  *
  * The last run is stored with the identity. A run is one start of a node on the directory. Its record has the fsync
  * mode and the boot id of the operating system, and says whether the run closed the log cleanly. From these, the next
@@ -60,8 +60,8 @@ const DEFERRED_RETRY_MS = 5000
 export interface StorageHost {
   readonly disk: Disk
   /**
-   * Returns a second way to the same disk, with a thread of its own, for the calls that a write or a vote waits for. If
-   * this method is absent, those calls use `disk` too.
+   * Returns a second way to the same disk, normally with a thread of its own, for the calls that a write or a vote
+   * waits for. If this method is absent, those calls use `disk` too.
    */
   urgentDisk?(fsync: FsyncMode, direct?: DirectWrites): ThreadDisk
   lock(dir: string, mayBlock?: boolean): Promise<DirectoryLock>
@@ -123,8 +123,9 @@ export interface FileStorage {
    * True if this node may have lost writes that it had acknowledged. That is the case if it ran with a relaxed fsync
    * mode (any but `always`), and the computer went down while the log was neither closed nor marked as idle.
    *
-   * The node must then grant no vote until it has caught up with a leader, and must call `settle` afterwards. Until
-   * that call, the value stays true across restarts. It is valid once `log.recover` has resolved.
+   * The node must then grant no vote until it has caught up with a leader, unless it is the only voter or an operator
+   * accepts the loss. The value stays true across restarts, until the node calls `settle`. It is valid once
+   * `log.recover` has resolved.
    */
   readonly dirtyRelaxed: boolean
   readonly log: LogStore
@@ -134,28 +135,30 @@ export interface FileStorage {
   /** Uses no space until something is written. */
   readonly commits: CommitStore
   /**
-   * Clears `dirtyRelaxed`. Call it when this node has caught up with a leader, or when an operator has accepted the
-   * loss. If the volume is full, the write is deferred.
+   * Clears `dirtyRelaxed`. Call it when this node has caught up with a leader, or when the loss has been accepted.
+   * If the volume is full, the write is deferred.
    */
   settle(): Promise<void>
   /**
-   * Deletes the old data that a removed member has set aside in order to join again as a new incarnation. Call it once
-   * the cluster has admitted the new incarnation. A failure leaves the node running.
+   * Deletes the old data that this node has set aside in order to start again as a new incarnation, for example after
+   * its removal (see former-data.ts). Call it only after a cluster has admitted the new incarnation. It calls `verify`
+   * first, which may fail the log. A failure of the deletion itself leaves the node running.
    */
   deleteFormerData(): Promise<void>
   /** Rejects with `STORAGE_FAILED`, and fails the log, if `dir` no longer leads to the files of this node. */
   readonly verify: () => Promise<void>
   /**
-   * Starts the watchdog. From now on, the log fails within seconds if files with data are deleted, moved or replaced.
-   * Files without data, such as lock files, are created again instead. `others` adds more files of that kind.
+   * Starts the watchdog. From now on, the log fails when a periodic check finds that files with data were deleted,
+   * moved or replaced. Files without data, such as lock files, are created again instead. `others` adds more files of
+   * that kind.
    *
    * Call it once, after the recovery. It does nothing on a simulated disk.
    */
   watch(others: readonly Repairable[], onRepair: RepairListener): void
   /**
-   * Closes the stores, and unlocks the directory. If `clean` is true and no write has failed, records that this run
-   * stopped cleanly. If files were lost since the last check of the watchdog, still closes everything, and then rejects
-   * with `STORAGE_FAILED`.
+   * Closes the stores, and unlocks the directory. If `clean` is true and the log could write its closing mark, records
+   * that this run stopped cleanly. If a last check of the watchdog finds a new loss of files, still closes everything,
+   * and then rejects with `STORAGE_FAILED`.
    */
   close(clean: boolean): Promise<void>
 }
@@ -163,15 +166,16 @@ export interface FileStorage {
 /**
  * Opens or creates a data directory.
  *
- * @throws `DIRECTORY_LOCKED` - The directory is in use, and was not changed. The message names the pid, or says
- *   "already open in this process".
+ * @throws `DIRECTORY_LOCKED` - The directory is in use, and was not changed. The message names the holder if that
+ *   is known, or says "already open in this process".
  * @throws `IDENTITY_MISMATCH` - The data belongs to another member, and was not changed.
- * @throws `DIVERGED` - The data was set aside, so that no node may start with it.
+ * @throws `DIVERGED` - The data was quarantined, so that no node may start with it.
  * @throws `CORRUPTED` - A file is damaged. The error names the file and the offset.
- * @throws `INVALID_OPTION` - Other users may write to the directory.
+ * @throws `UNSUPPORTED` - A file has a newer format than this code can read.
+ * @throws `INVALID_OPTION` - Every user may write to the directory, or it holds foreign files instead of a node's data.
  * @throws `STORAGE_FULL` - The volume has no space.
- * @throws `STORAGE_FAILED` - The path is a file, a permission is missing, or the disk has failed. The outcome is
- *   `not-applied`.
+ * @throws `STORAGE_FAILED` - For example, the path is a file, a permission is missing, or the disk has failed. The
+ *   outcome is `not-applied`.
  */
 export async function openFileStorage(options: FileStorageOptions): Promise<FileStorage> {
   const { host = thisMachine } = options

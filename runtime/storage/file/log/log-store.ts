@@ -14,7 +14,7 @@
  * With `fsync: 'interval'`, a pause in the writes leads to an idle mark. After a power failure, a mark at the end of
  * the log shows that no acknowledged write was lost.
  *
- * A disk error is final, because the contents of the disk are unknown after a failed fsync (H34 in
+ * A failed write or fsync is final, because the contents of the disk are unknown after a failed fsync (H34 in
  * docs/internals/hazards.md). The exception is a full disk while a sparse segment is created, or a batch is written to
  * one. The log then tries again with a file whose space is allocated. If `Space` has none, that call rejects with
  * `STORAGE_FULL`, and the log does not fail. A mark for which the disk has no space is left out.
@@ -59,7 +59,7 @@ const KEEP_WRITER_BYTES = 16 * 1024 * 1024
 const SEGMENT_ENTRIES = 16_384
 
 export interface LogOptions {
-  /** The disk for work that no append waits for, such as recovery and compaction. */
+  /** The disk for work that no append waits for, such as reading and compaction. */
   readonly disk: Disk
   /** The same disk, for the calls that an append waits for. */
   readonly urgentDisk: Disk
@@ -323,7 +323,10 @@ export class FileLog implements LogStore {
     if (this.#options.fsync === 'interval') this.#background.schedule(this.#current!)
   }
 
-  /** Appends an idle mark, unless the log is busy, has failed or has no room. The next append waits for the mark. */
+  /**
+   * Appends an idle mark, unless the log is busy, has failed or has no room, or `#writeFailed` is set. The next append
+   * waits for the mark.
+   */
   #markIdle(): void {
     const current = this.#current
     if (current === undefined || this.#busy !== undefined || this.#failure !== undefined || this.#writeFailed)
@@ -529,8 +532,8 @@ export class FileLog implements LogStore {
   }
 
   /**
-   * Ends all waits for space, lets a write in progress finish, and closes the segment. If `clean` is true and no write
-   * has failed, the segment gets the closing mark before it is closed, provided that the disk has space for it.
+   * Ends all waits for space, lets a write in progress finish, and closes the segment. If `clean` is true and neither
+   * the log nor a write has failed, the segment first gets the closing mark, provided that the disk has space for it.
    */
   async close(clean: boolean): Promise<void> {
     await this.#options.space.close()

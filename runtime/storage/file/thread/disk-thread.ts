@@ -1,7 +1,8 @@
 /**
- * Keeps a node's disk calls from waiting behind the application's work. Asynchronous calls of `node:fs` share the
- * thread pool of Node.js with work such as password hashing, and a call that is queued there cannot be withdrawn. A
- * `DiskThread` is a worker thread that makes synchronous file system calls instead, one at a time.
+ * Keeps a node's urgent disk calls, such as appends to the Raft log, from waiting behind the application's work.
+ * Asynchronous calls of `node:fs` share the thread pool of Node.js with work such as password hashing, and a call that
+ * is queued there cannot be withdrawn. A `DiskThread` is a worker thread that makes synchronous file system calls
+ * instead, one at a time.
  *
  * This file is the caller's side, and source.ts has the program that runs on the thread. thread-disk.ts takes a node's
  * threads with `acquire`, and gives them back with `release`. A released thread is idle, and waits for the next node
