@@ -339,7 +339,7 @@ export function localNodeOf(config: WithStorage): LocalNode | undefined {
 const dial = (node: LocalNode, { lazy }: ConnectOptions): Promise<Socket> =>
   typeof node === 'string' ? dialDirectory(node, lazy) : dialStore(node.postgres)
 
-/** Connects to a node on this machine that has opened this store in PostgreSQL. Any of those nodes will do. */
+/** Connects to any node of this user on this machine that has opened this store in PostgreSQL. */
 async function dialStore(postgres: PostgresConfig): Promise<Socket> {
   for (const dir of await socketDirectoriesOf(storeKeyOf(postgres))) {
     const socket = await dialDirectory(dir).catch(() => undefined)

@@ -2,8 +2,8 @@
  * The entry point of the package: `import { open, connect, defineConfig } from 'concord-kv'`.
  *
  * `open` starts a node (a running store) in this process, and `connect` creates a client for a node in another process.
- * This file only chooses which module does the work, and exports the public types and errors. Most code of a node or a
- * client is imported dynamically when one is opened, so that a program does not load what it does not use.
+ * This file mainly chooses which module does the work, and exports the public types and errors. Most code of a node or
+ * a client is imported dynamically when one is opened, so that a program does not load what it does not use.
  */
 import '../core/base/supported-node.cts'
 import { builtins } from '../plugins/index.ts'

@@ -14,7 +14,7 @@
  * - The node announces that it has failed and will restart.
  * - The cluster has been replaced by one that was restored from a backup.
  * - The next node has another history, which means that its revision 120 is not the one that the reader has seen.
- * - An error occurs that another attempt cannot resolve.
+ * - An error occurs that another attempt cannot resolve, or the attempts keep being refused (`MAX_REFUSALS`).
  */
 import type { Revision } from '../../core/api/types.ts'
 import { inMicrotask } from '../../core/base/deferred.ts'
@@ -56,8 +56,8 @@ const MAX_REFUSALS = 5
  */
 export const LOST = codesOf(['connectionLost', 'timedOut'], { also: ['STOPPED'] })
 /**
- * Errors that count as refusals. They mean that the plugin is off at this node, that the node's version lacks the
- * plugin, or that a snapshot of the data took too long to read.
+ * Error codes that count as refusals. They typically mean that the plugin is off at this node, that the node's version
+ * lacks the plugin, or that a snapshot of the data took too long to read. `#handleFailure` adds a few more cases.
  */
 const REFUSING: ReadonlySet<ErrorCode> = new Set(['PLUGIN_NOT_ENABLED', 'UNSUPPORTED', 'SNAPSHOT_TOO_OLD'])
 
@@ -226,7 +226,7 @@ export class ResumableStream {
             return client.leave(reply.from)
           }
           const delivered = this.#take(record)
-          // The first record only repeats where the stream was resumed, so it does not count as progress.
+          // The first record may only repeat where the stream was resumed, so it does not count as progress.
           if (!isFirst) this.#backoff.reset()
           isFirst = false
           if (delivered !== undefined) yield delivered
@@ -295,9 +295,9 @@ function tooLarge({ code, details }: ConcordError): string | undefined {
 }
 
 /**
- * Finds the revision at which a resumable stream was called. The stream must begin at that revision, although only its
- * first `next` opens it. If the application calls `db.watch()`, then writes a key, and only then reads the stream, the
- * stream must contain that write.
+ * Finds the revision at which a resumable stream was called. Unless the caller says where the stream begins, it must
+ * begin at that revision, although only its first `next` opens it. If the application calls `db.watch()`, then writes a
+ * key, and only then reads the stream, the stream must contain that write.
  *
  * So the client sends a "probe" at the time of the call, ahead of all later requests. The node answers with its
  * revision, and keeps nothing open.
@@ -323,9 +323,8 @@ export class CallRevision {
   }
 
   /**
-   * Returns a promise of the revision, which rejects if the node could not be reached. If the probe has not been sent
-   * yet, this aborts it and returns undefined instead. The first `next` must call this method before it awaits
-   * anything.
+   * Returns a promise of the revision, which rejects if the probe fails. If the probe has not been sent yet, this
+   * aborts it and returns undefined instead. The first `next` must call this method before it awaits anything.
    */
   take(): Promise<Revision | undefined> | undefined {
     if (this.#isSent) return this.#answer

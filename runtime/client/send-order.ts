@@ -22,7 +22,7 @@ import { type ClientRequest, type Link, late } from './request.ts'
 
 /**
  * How long writes in flight may hold back other writes. After this time, their node is asked to give them up. A node
- * that is closing needs less time than this to answer them.
+ * that is closing normally needs less time than this to answer them.
  */
 const PATIENCE_MS = 1500
 const MAX_HELD = 262_144

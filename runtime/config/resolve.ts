@@ -12,7 +12,7 @@
  *
  * "Core" is Concord without its plugins. Core's options are described by `configSchema`, and each plugin has a schema
  * of its own. A plugin is available if it is built in or listed under `use`. Its "switch", `plugins.<name>`, turns it
- * on or off. Its "definition" is the object that its module exports.
+ * on or off. Its "definition" is the plugin object itself, which its module normally exports.
  *
  * Problems are collected and thrown together, so that the user can fix many at once. There are two rounds. The first
  * mainly checks each option by itself. If that passes, the second checks paths and combinations of options.
@@ -238,9 +238,9 @@ interface Gathered {
 }
 
 /**
- * Imports the plugins that are on, and collects all layers. The environment is read in two steps. The variables for
- * core and for the switches come first, because the switches decide which plugins to import. The variables for a
- * plugin's options come second, because their names are known only once the plugin has been imported.
+ * Gets the definitions of the plugins that are on, and collects all layers. The environment is read in two steps. The
+ * variables for core and for the switches come first, because the switches decide which definitions are needed. The
+ * variables for a plugin's options come second, because their names follow from its definition.
  */
 async function gather(raw: Raw): Promise<Gathered> {
   const { env = {}, mode } = raw
@@ -335,7 +335,8 @@ function coreOf(values: Tree): Tree {
 
 /**
  * Checks the sections of the modes that are not active, so that a mistake in `env.production` already shows during
- * development. The check is partial, because the environment variables of those modes are not known here.
+ * development. The check is partial, because the environment variables of those modes are not known here. It also skips
+ * the options of plugins.
  */
 function problemsOfOtherModes({ parts, names, known }: Gathered, mode: string | undefined): Problem[] {
   const problems: Problem[] = []

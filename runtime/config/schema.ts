@@ -1,7 +1,8 @@
 /**
- * Describes every config option of Concord's core as a JSON Schema, with its type, bounds, unit, default, environment
- * variable and description. The options of a plugin are in the plugin's own schema. Each section of the config has a
- * constant below, and `configSchema` at the end combines them.
+ * Describes the config options of Concord's core as a JSON Schema, with their types, bounds, units, defaults,
+ * environment variables and descriptions. Each section has a constant below, and `configSchema` at the end combines
+ * them. The options of a plugin are in the plugin's own schema. The keys `plugins`, `use`, `env` and `log.logger` are
+ * checked elsewhere.
  *
  * This is the one source for those facts, so that code and manual cannot drift apart. Concord uses the schema to
  * validate a config, to fill in defaults, and for `concord config explain`. After a change, run `npm run schema`. It

@@ -1,15 +1,15 @@
 /**
  * The object that represents a running node in the node's own thread. `Concord` is its public type, and `OpenNode`
  * implements it. open.ts builds the node's components, and passes them to the constructor. The application gets this
- * object from `open`, unless the node can be replaced or runs elsewhere. It then gets a handle.
+ * object from `open`, unless the node can be replaced or runs elsewhere. In those cases, `open` returns a handle.
  *
- * `OpenNode` inherits the store's methods, such as `get` and `put`, from `Kv`. It adds what only the node's own process
- * can use: `ready`, events, the services of plugins, and `close`. It also assembles the result of `status()`. What
- * Concord's own code needs beyond that is in `NodeControl`, which a symbol hides from applications.
+ * `OpenNode` inherits the store's methods, such as `get` and `put`, from `Kv`. It adds what concerns the node itself:
+ * `ready`, events, the services of plugins, and `close`. It also assembles the result of `status()`. What Concord's own
+ * code needs beyond that is in `NodeControl`, which a symbol hides from applications.
  *
  * The constructor creates a `Kv` for each of three kinds of caller: the application (the `OpenNode` itself), plugins,
- * and clients in other processes. All three use the same replicated log. They differ in the caller that they name, in
- * how they order calls, and in whether they refuse calls once the node closes.
+ * and clients in other processes. All three use the same replicated log. They differ mainly in the caller that they
+ * name, in how they order calls, and in whether they refuse calls once the node closes.
  *
  * This file also keeps a node whose config omits the plugin `auth` from serving a cluster that has access tokens. See
  * `#authRefusal`.
@@ -149,7 +149,10 @@ export interface NodeParts extends BuiltParts {
   readonly telemetry: Telemetry
   /** Connects the node to the code that opens the next node when this one fails. Undefined if there is no such code. */
   readonly run?: NodeRun | undefined
-  /** Holds calls back while a new cluster restores its backup. Undefined if the cluster cannot be waiting for one. */
+  /**
+   * Holds calls back while a new cluster restores its backup. It exists if a plugin manages the members, or if the
+   * cluster may still be waiting for that restore.
+   */
   readonly firstState?: FirstState | undefined
 }
 

@@ -9,9 +9,10 @@
  * and the keeper decides which. Either the last voter returns and "resumes" the cluster, or other nodes "claim" the
  * saved state, and "found" (create) a new cluster from it.
  *
+ * If a plugin provides such a keeper, these rules apply:
  * - A node that starts on its data asks the keeper for a "verdict" on that data: current, behind, outdated or ended.
- *   Until then it takes part in no election, unless it finds a "survivor", a member that has known a leader since its
- *   own start.
+ *   Until then it takes part in no election, unless it finds a leader or a "survivor". A survivor is a member that has
+ *   known a leader at some time since its own start.
  * - The last voter also stays out of elections until the keeper has let it resume.
  * - A member without a leader normally claims after 5 s. If the cluster has ended for good, the node starts again
  *   without data. Its former data is set aside until the next cluster has restored the state.
@@ -47,12 +48,13 @@ import { RevisionFloor } from './revision-floor.ts'
 const LEADERLESS_MS = 5000
 const CHECK_MS = 500
 /**
- * Replaces `CHECK_MS` while a node abstains and has yet to ask the keeper, because the whole cluster may be waiting.
+ * Replaces `CHECK_MS` while a node abstains and has no `#obstacle`, as before its first question to the keeper. The
+ * pause is short because the whole cluster may be waiting.
  */
 const RESUME_CHECK_MS = 20
 const LONGEST_PAUSE_MS = 15_000
 const ANSWER_MS = 1000
-/** If there is no verdict after this time, the node also looks for a survivor. */
+/** If there is no verdict after this time, a node other than the last voter also looks for a survivor. */
 const JUDGE_MS = 2000
 const WITHOUT_KEEPER =
   "plugins.backup.atFounding: 'empty' (with a config file: CONCORD_BACKUP_AT_FOUNDING=empty)"
@@ -88,7 +90,7 @@ export class EndWatch {
   #mustResume = false
   /** The node has started on its data, and has since found neither a leader nor a survivor. */
   #isReturning = false
-  /** The keeper's latest verdict. Cleared whenever the node has a leader. */
+  /** The keeper's verdict that is in force, if any. `#hasEnded` sets or drops it, and a known leader clears it. */
   #verdict: DiskVerdict | undefined
   #isBusy = false
   #pauses = new Backoff(CHECK_MS, LONGEST_PAUSE_MS)
@@ -97,8 +99,8 @@ export class EndWatch {
   #claimAtMs = 0
   #lookAtMs = 0
   /**
-   * Why the last question to the keeper has left the node waiting, as text for `waitsFor`. Undefined if the keeper was
-   * not asked since the node last had a leader, or if its answer left nothing to wait for.
+   * Why the node is still waiting, as text for `waitsFor`. For example, the keeper has not answered, or there is no
+   * keeper. It is cleared when the node has a leader, or when the keeper's answer leaves nothing to wait for.
    */
   #obstacle: string | undefined
 
@@ -197,7 +199,8 @@ export class EndWatch {
   }
 
   /**
-   * Runs periodically. While the node has a leader or no cluster, it resets the watch. Otherwise it asks the keeper.
+   * Runs periodically. While the node has a leader or no cluster, it resets the watch. Otherwise it asks the keeper,
+   * if a question is due.
    */
   #tick(): void {
     const { clock, identity, firstState, otherClusters } = this.#parts
@@ -275,7 +278,10 @@ export class EndWatch {
       .finally(() => (this.#isBusy = false))
   }
 
-  /** Asks the keeper once, and sets the time of the next question. Restarts the node if its cluster has ended. */
+  /**
+   * Asks the keeper once. If the node still has no leader afterwards, this sets the time of the next question, and
+   * calls `#startEmpty` if the cluster has ended.
+   */
   async #ask(keeper: EndKeeper, call: DiskCall): Promise<void> {
     const { clock, logger } = this.#parts
     const before = (this.#obstacle ??= NO_ANSWER)
@@ -293,8 +299,8 @@ export class EndWatch {
   }
 
   /**
-   * Gets a verdict from the keeper, and then resumes or claims if that is due. Resolves with whether the cluster has
-   * ended for good. It gets a new verdict each time, because another cluster may have come and gone meanwhile.
+   * Gets a verdict on the node's data, if it has any, and then resumes or claims if that is due. Resolves with whether
+   * the cluster has ended for good. It reuses no verdict, because another cluster may have come and gone meanwhile.
    */
   async #hasEnded(keeper: EndKeeper, call: DiskCall): Promise<boolean> {
     const { clock, identity, otherClusters } = this.#parts
@@ -350,7 +356,10 @@ export class EndWatch {
     return undefined
   }
 
-  /** Records that the next start must be without data, and fails the node with an error that makes it restart. */
+  /**
+   * Records that the next start must be without data, and fails the node with an error that makes it restart. Does
+   * nothing if the node is leaving, or if its log ends in another term than when the keeper was asked.
+   */
   async #startEmpty({ clusterId, term }: DiskCall): Promise<void> {
     const { identity } = this.#parts
     const node = this.#node
