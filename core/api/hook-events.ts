@@ -48,10 +48,10 @@ export interface CallRequest {
   /** Identifies the caller's credential, for example by the id of a token. It never holds the secret. */
   credential: string | undefined
   /**
-   * Names the key in a plugin's own space on which an `authorize` function based its decision, such as the
-   * record of a token. If that key has changed by the time the call takes effect, Concord authorizes the call
-   * again. A write takes effect when it is applied, and a linearizable read when the node has confirmed that
-   * its state is current.
+   * Names the key in a plugin's own space on which an `authorize` function based its decision, such as a
+   * key that changes whenever a permission is withdrawn. If that key has changed by the time the call takes
+   * effect, Concord authorizes the call again. A write takes effect when it is applied, and a linearizable
+   * read when the node has confirmed that its state is current.
    */
   decidedBy: { readonly plugin: string; readonly key: Key } | undefined
   /**

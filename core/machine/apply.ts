@@ -191,8 +191,8 @@ function checkGuard({ users, clusterTime }: Machine, { guard }: Header): Refused
 }
 
 /**
- * Whether the key that authorized a command, such as the record of the caller's token, is unchanged since the
- * permissions were checked. Revision 0 stands for an absent key.
+ * Whether the plugin's key on which a command's permissions were decided is unchanged since that
+ * decision. Revision 0 stands for an absent key.
  */
 export function rightsHold(machine: Machine, { space: id, key, revision }: RightsRevision): boolean {
   const space = spaceOf(machine, id)
