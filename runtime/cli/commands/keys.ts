@@ -15,6 +15,7 @@ import { UndecodableText, decodeText } from '../../../core/base/text.ts'
 import { parseJson, toJson } from '../../../core/codec/tagged-json.ts'
 import type { RemoteStore } from '../../client/remote-store.ts'
 import type { ConditionalResult, Entry, Revision } from '../../../core/api/types.ts'
+import { refusedAs } from '../../../core/errors.ts'
 import { parseGuard } from '../../../core/store/write/guard.ts'
 import { BATCH_LIMIT } from '../../../core/store/internal.ts'
 import { type Cli, seconds, whole } from '../cli.ts'
@@ -216,8 +217,8 @@ export async function del(cli: Cli, keys: readonly string[], flags: DelFlags): P
   await withNode(cli, async (connected) => {
     const node = connected.with({ guard })
     const [only] = keys
-    if (prefix === true) return delPrefix(cli, node, only!, flags.dryRun === true)
-    if (flags.dryRun === true) return dryDel(cli, node, keys, ifRevision)
+    if (prefix === true) return delPrefix(cli, node, only!, flags)
+    if (flags.dryRun === true) return dryDel(cli, node, keys, flags)
     if (ifRevision !== undefined) {
       const revision = whole('--if-revision', ifRevision)
       return printConditional(
@@ -240,10 +241,11 @@ export async function del(cli: Cli, keys: readonly string[], flags: DelFlags): P
  * Lists the keys with the prefix in one consistent read, asks for confirmation, and deletes those keys in batches. Each
  * batch is atomic, but the whole deletion is not.
  */
-async function delPrefix(cli: Cli, node: RemoteStore, prefix: string, dryRun: boolean): Promise<void> {
+async function delPrefix(cli: Cli, node: RemoteStore, prefix: string, flags: DelFlags): Promise<void> {
   const keys: string[] = []
   for await (const { key } of node.entries({ prefix })) keys.push(key)
-  if (dryRun) {
+  if (flags.dryRun === true) {
+    if (keys.length > 0) await checkGuardHolds(node, flags)
     await withDryRun(cli, node, async (check) => {
       for (let at = 0; at < keys.length; at += node[BATCH_LIMIT])
         await check(deletionOf(keys.slice(at, at + node[BATCH_LIMIT])))
@@ -259,7 +261,11 @@ async function delPrefix(cli: Cli, node: RemoteStore, prefix: string, dryRun: bo
   let revision = 0
   const batch = node[BATCH_LIMIT]
   for (let at = 0; at < keys.length; at += batch) {
-    for (const done of await node.deleteMany(keys.slice(at, at + batch))) {
+    const results = await node.deleteMany(keys.slice(at, at + batch)).catch((error: unknown) => {
+      if (deleted > 0) cli.hint(`deleted ${deleted} of ${keys.length} keys before this error:`)
+      throw error
+    })
+    for (const done of results) {
       if (done.deleted) deleted++
       revision = done.revision
     }
@@ -274,14 +280,10 @@ const deletionOf = (keys: readonly string[]) => ({
 /**
  * `del --dry-run` for named keys. Lets the node check the deletion without applying it, and prints the keys that exist.
  */
-async function dryDel(
-  cli: Cli,
-  node: RemoteStore,
-  keys: readonly string[],
-  ifRevision: string | undefined,
-): Promise<void> {
-  if (ifRevision !== undefined) {
-    const revision = whole('--if-revision', ifRevision)
+async function dryDel(cli: Cli, node: RemoteStore, keys: readonly string[], flags: DelFlags): Promise<void> {
+  await checkGuardHolds(node, flags)
+  if (flags.ifRevision !== undefined) {
+    const revision = whole('--if-revision', flags.ifRevision)
     const current = await node.getEntry(keys[0]!)
     if ((current?.revision ?? 0) !== revision) {
       const reason = current === undefined ? 'absent' : revision === 0 ? 'present' : 'changed'
@@ -294,6 +296,13 @@ async function dryDel(
     cli,
     keys.filter((_, at) => values[at] !== undefined),
   )
+}
+
+/** Throws `GUARD_FAILED` if `--guard` does not hold. A dry run on the node is a read, so it ignores guards. */
+async function checkGuardHolds(node: RemoteStore, flags: DelFlags): Promise<void> {
+  const guard = parseGuard(flags.guard)
+  if (guard !== undefined && (await node.getEntry(guard.key))?.createRevision !== guard.createRevision)
+    throw refusedAs('GUARD_FAILED', { ...guard })
 }
 
 function showKeys(cli: Cli, keys: readonly string[]): void {

@@ -269,6 +269,18 @@ test('del: --prefix with --if-revision is refused, and deletes nothing', async (
   assert.equal(((await json(['del', 'kept/a'])) as { deleted: boolean }).deleted, true)
 })
 
+test('del: a dry run checks --guard, as the real run does', async () => {
+  const { revision } = (await json(['put', 'guarded/lock', '1'])) as { revision: number }
+  await json(['put', 'guarded/keys/a', '1'])
+  for (const keys of [['guarded/keys/a'], ['guarded/keys/', '--prefix']]) {
+    const guardedAt = (at: number) => ['del', ...keys, '--guard', `${at}:guarded/lock`]
+    assert.deepEqual(await json([...guardedAt(revision), '--dry-run']), ['guarded/keys/a'])
+    for (const flag of ['--yes', '--dry-run'])
+      assert.match(await failure([...guardedAt(revision + 1), flag], 6), /^GUARD_FAILED: .*"guarded\/lock"/m)
+  }
+  await json(['del', 'guarded/lock', 'guarded/keys/a'])
+})
+
 test('txn: from stdin and from a file', async () => {
   const revision = ((await json(['put', 't', '1'])) as { revision: number }).revision
   const request = {
