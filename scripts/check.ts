@@ -34,8 +34,9 @@ function readRequest(): { change: Change; depth: Depth; isWatching: boolean } {
 }
 
 /** Resolves to the exit code. */
-async function check({ description, files }: Change, depth: Depth): Promise<number> {
-  const compared = `Compared: ${description} (${files.length} changed ${files.length === 1 ? 'file' : 'files'}).`
+async function check({ description, files, warning }: Change, depth: Depth): Promise<number> {
+  const size = `${files.length} changed ${files.length === 1 ? 'file' : 'files'}`
+  const compared = `Compared: ${description} (${size}).${warning === undefined ? '' : `\n${warning}`}`
   console.log(compared)
   if (files.length === 0) {
     console.log('Nothing differs, so nothing was checked. Name an earlier commit: npm run check -- HEAD~1')

@@ -2,7 +2,8 @@
 // commit, which is called the base. Untracked files count, unless git ignores them.
 //
 // On a branch, the base is the commit at which the branch left main. On main, it is the last commit that the upstream has.
-// If main has neither uncommitted changes nor unpushed commits, the change is its last commit.
+// If main has neither uncommitted changes nor unpushed commits, the change is its last commit. Without an upstream
+// nothing tells which commits are new. The change is then what is not committed, or else the last commit.
 
 import { spawnSync } from 'node:child_process'
 
@@ -11,7 +12,13 @@ export interface Change {
   readonly description: string
   /** Paths from the root, with `/`. Deleted files are included. */
   readonly files: readonly string[]
+  /** Set if the contributor's work may have begun before the base. Says how to include the earlier commits. */
+  readonly warning?: string
 }
+
+const NO_UPSTREAM =
+  'Earlier commits were not compared, because no upstream shows which of them are new. ' +
+  'To include them, name the commit before your first one, as in: npm run check -- HEAD~3'
 
 /** The output of git, or undefined if the command fails. */
 function git(root: string, ...args: string[]): string | undefined {
@@ -57,10 +64,13 @@ export function findChange(root: string, ref?: string): Change {
     if (branch !== '' || base !== head) return changeSince(root, base, 'where this branch left main')
   }
 
-  const pushed = sharedWith('@{upstream}') ?? head
-  if (pushed !== head) return changeSince(root, pushed, 'the last commit that the upstream has')
+  const pushed = sharedWith('@{upstream}')
+  if (pushed !== undefined && pushed !== head)
+    return changeSince(root, pushed, 'the last commit that the upstream has')
   const uncommitted = changeSince(root, head, 'which is HEAD')
   const parent = commitOf('HEAD~1')
-  if (uncommitted.files.length > 0 || parent === undefined) return uncommitted
-  return changeSince(root, parent, 'the parent of the last commit')
+  if (parent === undefined) return uncommitted
+  const change =
+    uncommitted.files.length > 0 ? uncommitted : changeSince(root, parent, 'the parent of the last commit')
+  return pushed === undefined ? { ...change, warning: NO_UPSTREAM } : change
 }

@@ -45,6 +45,17 @@ test('a check of nothing does not pass, and neither does one with a wrong argume
   assert.deepEqual([empty.status, wrong.status], [2, 2])
 })
 
+test('on main without an upstream, the summary says how to include earlier commits', WITH_GIT, async (t) => {
+  const repo = await project(t)
+  repo.git('switch', 'main')
+  repo.commit('plugins/a/first.ts')
+  repo.write('plugins/a/second.ts')
+  assert.match(
+    check(repo, '', '--tests').stdout,
+    /== summary\nCompared: .*1 changed file.*\nEarlier commits were not compared.*npm run check -- HEAD~3\n/,
+  )
+})
+
 test('a failed step stops only the steps that need it', WITH_GIT, async (t) => {
   const repo = await project(t)
   repo.commit('plugins/a/index.ts')
