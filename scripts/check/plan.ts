@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Selection, testProcesses } from '../test-files.ts'
-import { reasonToBuild, testSelector } from '../test-selection.ts'
+import { isProductCode, reasonToBuild, testSelector } from '../test-selection.ts'
 import { missingPrograms } from './programs.ts'
 
 /** `tests` leaves out the checks of the code, such as types and lint. `quick` also leaves out all but the quick tests. */
@@ -52,23 +52,58 @@ const PAGE_OR_PICTURE = /\.(?:md|png|svg|txt)$/
 /** Code that needs a test. The settings at the top level, such as knip.ts, are checked by the steps that read them. */
 const SOURCE = /^(?:core|plugins|runtime|scripts|bench|test)\/(?!.*\.md$)/
 
+const MAX_NAMED_FOLDERS = 10
+
 const count = (files: readonly string[]): string => `${files.length} ${files.length === 1 ? 'file' : 'files'}`
 
-export function planFor(root: string, changed: readonly string[], depth: Depth): Plan {
+/** Names folders such as `test/plugins/auth/`, or their parents if the list would be long. */
+function foldersOf(tests: readonly string[]): string {
+  const atDepth = (depth: number): string[] => [
+    ...new Set(tests.map((test) => `${test.split('/').slice(0, -1).slice(0, depth).join('/')}/`)),
+  ]
+  return atDepth(atDepth(3).length <= MAX_NAMED_FOLDERS ? 3 : 2).join(', ')
+}
+
+/** The test files that the change selects, and what these do not cover. */
+function selectionFor(
+  root: string,
+  changed: readonly string[],
+): { selected: Set<string>; gaps: string[]; leftOut: string[] } {
+  const selector = testSelector(root)
+  const files = changed.map((file) => ({ file, own: selector.own(file), ...selector.ofUsers(file) }))
+  const selected = new Set(files.flatMap(({ own, toRun }) => [...own, ...toRun]))
   const gaps: string[] = []
   const leftOut: string[] = []
-
-  const select = testSelector(root)
-  const selected = new Set<string>()
-  for (const file of changed) {
-    const tests = select(file)
-    for (const test of tests) selected.add(test)
-    if (tests.length > 0 || !SOURCE.test(file) || !existsSync(join(root, file))) continue
-    gaps.push(
-      `${file} selects no test. Write one, or name its tests in scripts/test-selection.ts. ` +
-        'If only a stage of .ci/run or another command runs this file, run that.',
-    )
+  const deleted: string[] = []
+  for (const { file, own, left } of files) {
+    const notSelected = left.filter((test) => !selected.has(test))
+    if (notSelected.length > 0)
+      leftOut.push(
+        `users of ${file}: their tests in ${foldersOf(notSelected)} (${count(notSelected)}) are left to the gate`,
+      )
+    if (!existsSync(join(root, file))) {
+      // The tests of a source show whether it is still needed, and the static checks find links to a lost page.
+      // Nothing fails for the loss of a test, of its data, or of a program that only people start.
+      const isChecked = isProductCode(file) ? own.length > 0 : file.endsWith('.md')
+      if (!isChecked) deleted.push(file)
+    } else if (own.length === 0 && SOURCE.test(file)) {
+      gaps.push(
+        `${file} selects no test, so it is not tested here. Write one, or name its tests in ` +
+          'scripts/test-selection.ts. If only a stage of .ci/run or another command runs this file, run that.',
+      )
+    }
   }
+  if (deleted.length > 0)
+    leftOut.push(`deleted or renamed, and no test is sure to notice the loss: ${deleted.join(', ')}`)
+  if (changed.some((file) => file.startsWith('bench/') && SOURCE.test(file)))
+    leftOut.push(
+      'the benchmarks: the tests load much of their code without running it, so try "npm run bench"',
+    )
+  return { selected, gaps, leftOut }
+}
+
+export function planFor(root: string, changed: readonly string[], depth: Depth): Plan {
+  const { selected, gaps, leftOut } = selectionFor(root, changed)
 
   const tests: Step[] = []
   const toRun: string[] = []

@@ -17,9 +17,9 @@ const FILES = {
   'test/system/tools/s3.test.ts': "spawn('weed')",
 }
 
-async function project(t: TestContext): Promise<string> {
+async function project(t: TestContext, further: Record<string, string> = {}): Promise<string> {
   const dir = await temporary(t)
-  for (const [file, text] of Object.entries(FILES)) {
+  for (const [file, text] of Object.entries({ ...FILES, ...further })) {
     mkdirSync(dirname(join(dir, file)), { recursive: true })
     writeFileSync(join(dir, file), text)
   }
@@ -56,7 +56,80 @@ test('a source without tests is a gap, even beside a source that has some', asyn
   const changed = ['plugins/cache/index.ts', 'plugins/untested/index.ts', 'plugins/untested/deleted.ts']
   const { gaps } = planFor(await project(t), changed, 'all')
   assert.equal(gaps.length, 1)
-  assert.match(gaps[0]!, /^plugins\/untested\/index\.ts selects no test\. Write one/)
+  assert.match(
+    gaps[0]!,
+    /^plugins\/untested\/index\.ts selects no test, so it is not tested here\. Write one/,
+  )
+})
+
+const SHARED = { 'core/base/shared.ts': '', 'test/core/base/a.test.ts': '' }
+
+test('a source calls for the tests of the sources, helpers and tests that import more than its types', async (t) => {
+  const dir = await project(t, {
+    ...SHARED,
+    'plugins/cache/index.ts': "import {\n  a,\n} from '../../core/base/shared.ts'",
+    'plugins/lazy/index.ts': "const load = () => import('../../core/base/shared.ts')",
+    'plugins/typed/index.ts': "import type { A } from '../../core/base/shared.ts'",
+    'test/plugins/lazy/a.test.ts': '',
+    'test/plugins/typed/a.test.ts': '',
+    'test/system/direct.test.ts': "import { a } from '../../core/base/shared.ts'",
+    'test/system/helper.ts': "export { a } from '../../core/base/shared.ts'",
+    'test/system/indirect.test.ts': "import { a } from './helper.ts'",
+    'test/system/tools/s3.test.ts': "import { a } from '../helper.ts'\nspawn('weed')",
+  })
+  const plan = planFor(dir, ['core/base/shared.ts'], 'all')
+  assert.deepEqual(testsOf(plan)[0]!.split(' ').sort(), [
+    'test/core/base/a.test.ts',
+    'test/plugins/cache/a.test.ts',
+    'test/plugins/lazy/a.test.ts',
+    'test/system/direct.test.ts',
+    'test/system/indirect.test.ts',
+  ])
+  assert.deepEqual(testsOf(plan).slice(1), [STATIC, '--slow test/plugins/cache/b.slow.test.ts'])
+  assert.deepEqual(
+    [plan.gaps, plan.leftOut],
+    [[], ['users of core/base/shared.ts: their tests in test/system/tools/ (1 file) are left to the gate']],
+  )
+})
+
+test('if the users of a source have too many tests, the plan names their folders instead', async (t) => {
+  const many = Array.from({ length: 121 }, (_, index) => [`test/plugins/large/${index}.test.ts`, ''])
+  const dir = await project(t, {
+    ...SHARED,
+    ...Object.fromEntries(many),
+    'plugins/large/index.ts': "import '../../core/base/shared.ts'",
+  })
+  const plan = planFor(dir, ['core/base/shared.ts'], 'all')
+  assert.deepEqual(testsOf(plan), ['test/core/base/a.test.ts', STATIC])
+  assert.deepEqual(plan.leftOut, [
+    'users of core/base/shared.ts: their tests in test/plugins/large/ (121 files) are left to the gate',
+  ])
+  assert.deepEqual(planFor(dir, ['core/base/shared.ts', 'plugins/large/index.ts'], 'all').leftOut, [])
+})
+
+test('a benchmark that no test can load is a gap', async (t) => {
+  const dir = await project(t, {
+    'bench/start.ts': "import { a } from './loaded.ts'\nconst run = () => import('./on-request.ts')",
+    'bench/loaded.ts': '',
+    'bench/on-request.ts': '',
+    'test/bench/a.test.ts': "spawn('bench/start.ts')",
+  })
+  const { gaps, leftOut } = planFor(dir, ['bench/loaded.ts', 'bench/on-request.ts', 'bench/start.ts'], 'all')
+  assert.equal(gaps.length, 1)
+  assert.match(gaps[0]!, /^bench\/on-request\.ts selects no test, so it is not tested here/)
+  assert.match(leftOut.join(), /^the benchmarks: .*npm run bench/)
+})
+
+test('the plan lists the deleted files whose loss no test is sure to notice', async (t) => {
+  const unchecked = ['plugins/untested/gone.ts', 'test/plugins/cache/gone.test.ts', 'test/system/gone.ts']
+  const { leftOut } = planFor(
+    await project(t),
+    ['docs/gone.md', 'plugins/cache/gone.ts', ...unchecked],
+    'all',
+  )
+  assert.deepEqual(leftOut, [
+    `deleted or renamed, and no test is sure to notice the loss: ${unchecked.join(', ')}`,
+  ])
 })
 
 test('a test whose program is missing is a gap that names both', async (t) => {

@@ -9,7 +9,7 @@ import { type Selection, testProcesses } from '../../scripts/test-files.ts'
 import { TESTED_ELSEWHERE, TESTED_SLOWLY, testSelector } from '../../scripts/test-selection.ts'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
-const select = testSelector(root)
+const { own: select, ofUsers } = testSelector(root)
 
 const filesOf = (...kinds: Selection[]): string[] =>
   testProcesses(root, ...kinds)
@@ -39,6 +39,29 @@ test('a source selects the quick and the slow tests of its folder, even if it wa
     ),
   )
   assert.ok(select('runtime/postgres/a.ts').includes('test/system/tools/postgres/failover.test.ts'))
+})
+
+test('a shared source adds the tests of its users, but none that needs a system program', () => {
+  const { toRun, left } = ofUsers('core/base/cache-tags.ts')
+  assert.ok(toRun.includes('test/runtime/adapters/next.slow.test.ts'))
+  assert.deepEqual(within(toRun, 'test/plugins/cache/'), within(all, 'test/plugins/cache/'))
+  assert.deepEqual(within(toRun, 'test/system/tools/', 'test/system/packaging/'), [])
+  assert.ok(left.includes('test/system/tools/frameworks.test.ts'))
+  assert.deepEqual(ofUsers('core/errors.ts').toRun, [])
+})
+
+test('a rule for a whole folder holds only for the files that its tests can load', () => {
+  for (const name of ['verdict', 'side', 'groups'])
+    assert.deepEqual(select(pathOf('bench/compare', name, 'ts')), within(all, 'test/bench/'))
+  const neverLoaded = [
+    pathOf('bench/sizing', 'child', 'ts'),
+    pathOf('bench/suites', 'sizing', 'ts'),
+    pathOf('runtime', 'new', 'ts'),
+    pathOf('core', 'new', 'ts'),
+    pathOf('test/core/raft', 'new', 'ts'),
+  ]
+  assert.deepEqual(neverLoaded.flatMap(select), [])
+  assert.ok(select('core/errors.ts').length > 0)
 })
 
 test('a test selects itself, a helper the tests that import it, and data the tests of its folder', () => {

@@ -84,7 +84,7 @@ export function huntRandom(folder: string, { seed, count, only, tests }: RandomO
 }
 
 function testsOf(sources: readonly string[]): string[] {
-  const selected = new Set(sources.flatMap(testSelector(root)))
+  const selected = new Set(sources.flatMap(testSelector(root).own))
   const runnable = testProcesses(root, 'quick', 'static', 'slow').flatMap(({ files }) => files)
   return runnable.filter((file) => selected.has(file))
 }
