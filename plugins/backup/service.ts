@@ -9,9 +9,9 @@
  *   catalogue   Lists and verifies the backups in a place. A verdict is the remembered result of a verification.
  *   retention   The rules `keepCount` and `keepDays`, by which a cleanup deletes old backups.
  *
- * There are two special kinds of backup. With the option `afterChangeMs`, the leader makes a "recent" backup when the
- * data has changed. When a whole cluster stops in order, its last voter makes a "last" backup, if `keepState` in
- * founding.ts has set that up.
+ * There are two special kinds of backup. With the option `afterChangeMs`, one member, normally the leader, makes a
+ * "recent" backup when the data has changed. When a whole cluster stops in order, its last voter makes a "last" backup,
+ * if `keepState` in founding.ts has set that up.
  *
  * A new cluster can begin by restoring a backup, at its "founding". It gets a new cluster id, and the clusters whose
  * data it continues are its "former clusters". The history has "forked" if two clusters of the same name each have
@@ -70,7 +70,10 @@ export const LEFT_OUT = ['audit-log', 'backup']
 /** From this `applyVersion` on, a member can read backups whose key is derived from a passphrase with scrypt. */
 const APPLY_VERSION_WITH_SCRYPT = 5
 
-/** The shared verdicts have room for two per kept backup (the first and a renewed one), and for this many more. */
+/**
+ * The shared verdicts have room for two per kept backup (the first and a renewed one), and for this many more.
+ * verdicts.ts caps the total.
+ */
 const SPARE_VERDICTS = 20
 
 const UNAUTHENTICATED = 'is not encrypted, although a key is configured: nothing proves who wrote it'
@@ -82,8 +85,8 @@ interface CleanupRequest extends Retention {
 
 /**
  * The key that holds the `SavedState` of the latest scheduled or requested backup in the configured place. It is
- * written only if `afterChangeMs` is set. The leader reads it to notice that such a backup is newer than its latest
- * recent backup, and has other data.
+ * written only if `afterChangeMs` is set. The member that makes recent backups reads it to notice that such a backup is
+ * newer than its latest recent backup, and has other data.
  */
 export const SAVED_KEY = 'saved'
 
@@ -144,7 +147,10 @@ export interface Forks {
   choose(request: Parameters<Forks['losses']>[0], actor?: string): Promise<Choice>
 }
 
-/** What `db.plugin('backup')` returns. Its calls are reported as calls of the operations, so the audit log has them. */
+/**
+ * What `db.plugin('backup')` returns. Its changes and downloads are reported as calls of the operations, so the audit
+ * log has them.
+ */
 export interface BackupService extends Pick<Backups, 'place'> {
   list(): Promise<BackupInfo[]>
   verify(name: string): Promise<BackupReport>
@@ -163,14 +169,14 @@ export interface BackupService extends Pick<Backups, 'place'> {
    * only other clusters of its name have are given up. Deletes nothing, and needs no leader.
    *
    * @param over the id of one of the clusters to give up. It is needed if the chosen cluster has no backup, or if
-   *   another cluster has gone on from the chosen cluster's newest backup.
-   * @throws `INVALID_ARGUMENT` - `over` is missing or has no backup, or neither this node nor a backup of its cluster
-   *   name knows `cluster`. It also throws the errors of the backup destination.
+   *   another cluster has restored the chosen cluster's newest backup and written since.
+   * @throws `INVALID_ARGUMENT` - the choice is refused, for example because `over` is needed but missing, or
+   *   `cluster` is unknown. It also throws the errors of the backup destination.
    */
   choose(cluster: string, over?: string): Promise<Choice>
   /**
-   * The same backups, without reports. The plugin's operations and commands use this, because Concord already reports
-   * their calls.
+   * The same backups, without the reports that `serviceOf` adds. The plugin's operations and commands use this, because
+   * Concord already reports their calls.
    */
   readonly unreported: Backups
 }
@@ -213,8 +219,8 @@ export class Backups {
   readonly #configured: Destination
   readonly #restorer: Restorer
   /**
-   * Runs listings of the configured place one at a time, and likewise the cleanups of a place. Each reads the header of
-   * every backup, so a burst of them must not run side by side.
+   * Lets `list` and `listRecent` list the configured place one at a time, and likewise runs the cleanups of a place.
+   * Each may read the header of every backup, so a burst of them must not run side by side.
    */
   readonly #turns = new OneAtATime()
   /** The names of the backups that earlier cleanups failed to delete. `removeOld` tries them last. */
@@ -427,8 +433,8 @@ export class Backups {
   async #scryptClusterId({ isRecent }: Pick<Header, 'isRecent'>): Promise<string | undefined> {
     if (!this.#keyring.hasPassphrase) return undefined
     const { store, log } = this.#ctx
-    // Do not ask the members for a recent backup, which must not wait for a lost member. Every version that has the
-    // option `afterChangeMs` can read the result.
+    // A recent backup must not wait for a lost member, so the members are not asked for their versions. Every version
+    // that has the option `afterChangeMs` can read the result.
     const older = (isRecent === true ? [] : await store.cluster.status()).filter(
       ({ state }) => state !== null && (state.maxApplyVersion ?? 0) < APPLY_VERSION_WITH_SCRYPT,
     )
@@ -463,8 +469,8 @@ export class Backups {
   }
 
   /**
-   * Returns why a new cluster could not restore this backup, or null if it could. Reads the whole file, unless the
-   * backup counts as verified already.
+   * Returns why a new cluster could not restore this backup, or null if it could. It may have to read the whole file,
+   * unless the backup counts as verified already.
    */
   async problemWith(name: string): Promise<string | null> {
     const { catalogue } = this.#configured
@@ -627,7 +633,8 @@ export class Backups {
 
   /**
    * Returns the backups that retention may count and delete for `cluster`: its own, and, if `origin` is given, the
-   * backups that it inherits from its former clusters. The backup that `fallbackOf` names is left out.
+   * backups that it inherits from its former clusters. It leaves out the backup that `fallbackOf` names, and those that
+   * `isManagedBy` rejects.
    */
   async #managedAmong(
     all: readonly Listed[],
@@ -659,7 +666,7 @@ export class Backups {
   }
 
   /**
-   * Runs a cleanup after a scheduled backup. Does nothing if the latest run on this node has failed (see `Outcomes`),
+   * Runs a cleanup after a scheduled backup. Does nothing if this node's latest backup has failed (see `Outcomes`),
    * or while the previous call is still at work.
    *
    * @param intervalMs the time until the next scheduled backup.

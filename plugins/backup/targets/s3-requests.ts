@@ -4,7 +4,7 @@
  *
  *   - Every request has a deadline, so that a service that does not answer cannot block backups for ever.
  *   - Failed requests throw `ConcordError`s that name the "place" (the backup destination) and the cause.
- *   - If the bucket is in another region than expected, that region is remembered for later requests.
+ *   - If the bucket is in another region than expected, that region is by default remembered for later requests.
  *   - An upload in several parts stops at its first failure, or when it is aborted.
  *
  * The SDK is an optional package, so it is imported only by `S3Requests.open`. In the comments, `s3.client` and
@@ -83,8 +83,8 @@ export class S3Requests {
    *
    * @param place the name of the destination, for error messages.
    * @throws `PLUGIN_FAILED` - the SDK is not installed.
-   * @throws `CONFIG_INVALID` - the bucket or the endpoint cannot exist, or `s3.client` or `s3.upload` has a field
-   *   that Concord sets itself.
+   * @throws `CONFIG_INVALID` - the bucket or the endpoint cannot exist, or `s3.client` or `s3.upload` is invalid,
+   *   for example because it has a field that Concord sets itself.
    */
   static async open(place: string, options: S3Options, lifetime: Lifetime): Promise<S3Requests> {
     const { bucket } = options
@@ -231,7 +231,10 @@ export class S3Requests {
     }
   }
 
-  /** Turns an error of the SDK into a `ConcordError`, with a hint for a wrong clock, scheme or region. */
+  /**
+   * Turns an error of the SDK into a `ConcordError`, with a hint for a wrong clock, scheme or region. An abort is
+   * passed on unchanged.
+   */
   #translated(error: S3Error): Error {
     if (error.name === 'AbortError' || ConcordError.is(error)) return error
     const { name, message, code, $response } = error
@@ -270,7 +273,7 @@ function regionIn({ name, Region, $metadata, $response }: S3Error): string | und
     : undefined
 }
 
-/** Returns the endpoint as a URL. Adds `https://` if the option has no scheme. */
+/** Returns the endpoint as a URL. Adds `https://` unless the option begins with that or with `http://`. */
 function endpointOf({ endpoint }: S3Options): string | undefined {
   if (endpoint === undefined) return undefined
   const url = /^https?:\/\//.test(endpoint) ? endpoint : `https://${endpoint}`
@@ -323,8 +326,8 @@ function addToEveryRequest(client: OfS3.S3Client, fields: Fields): void {
 const MD5_STEP_BYTES = 1024 * 1024
 
 /**
- * Adds the header `Content-MD5` to requests whose body is a buffer. This is for services other than Amazon S3. A bucket
- * with Object Lock requires a checksum, and MD5 is the one that all these services support.
+ * Adds the header `Content-MD5` to requests whose body is a non-empty buffer. This is for services other than Amazon
+ * S3. A bucket with Object Lock requires a checksum, and MD5 is the most widely supported one.
  */
 function addContentMd5(client: OfS3.S3Client, clock: Clock): void {
   client.middlewareStack.add(

@@ -27,8 +27,8 @@ import type { Input } from './input.ts'
 import type { Outage } from './outage.ts'
 
 /**
- * The maximum number of backlogs that are for one cache and one token. Beyond it, a token gets a single further
- * backlog, which clears all caches.
+ * The maximum number of backlogs that are for one cache and one token. Beyond it, a removal that has no backlog yet
+ * goes into one that clears all caches: see `add`.
  */
 const MAX_BACKLOGS = 1024
 const MIN_TIMEOUT_MS = 5000
@@ -197,7 +197,7 @@ async function apply(
   return caches.clear(call)
 }
 
-/** Clears every cache that the caller is permitted to clear. */
+/** Clears every cache that the caller is permitted both to read and to clear. */
 async function clearAll({ caches }: Store, options: CallOptions): Promise<void> {
   for (const { name } of (await caches.list({ ...options, consistency: 'leader' } as CallOptions)).caches) {
     await caches.clear({ name, ...options }).catch((error: unknown) => {

@@ -7,9 +7,9 @@
  * application renames a user and calls `cache.set('user:1', renamed)`. If that value is not stored, the old user has to
  * be deleted instead:
  *
- * - If the value is too large or has too many tags, this file deletes the key right away.
+ * - If the value is too large or has too many tags, the key is deleted right away, by this file or by the node.
  * - If the store is unavailable, the deletion goes into the "backlog" (removals.ts), which retries it in the
- *   background. A failed `delete`, `invalidate` or `clear` goes there too. Each item of the backlog is a `Removal`.
+ *   background. So does a `delete`, `invalidate` or `clear` in an outage. Each item of the backlog is a `Removal`.
  * - If too many sets are already in progress (a "burst"), the set is skipped, and the backlog deletes the key. Sets are
  *   measured by their "weight": their size in bytes, plus an allowance for the work that they cause.
  *
@@ -18,9 +18,9 @@
  * key was invalidated during the load. Such a set does not mean that the data has changed, so nothing goes into the
  * backlog if it fails. If the read got no usable answer, the ticket is empty and nothing is sent.
  *
- * Two options of a cache matter here. With `queuesBursts`, the sets of a burst wait in a queue (write-queue.ts) instead
- * of being skipped, and later writes to that cache wait behind them. With `onError`, a write does not reject when the
- * store is unavailable, but passes the error to that function.
+ * Two options of a cache change these rules. With `queuesBursts`, the sets of a burst normally wait in a bounded queue
+ * (write-queue.ts) instead of being skipped, and later writes to that cache wait behind them. With `onError`, a write
+ * does not reject when the store is unavailable, but passes the error to that function.
  *
  * Most functions take a `CacheCall`, which describes one call of a cache's method. Its `defaults` are the cache's
  * options. Its `caller` is the state that all caches of one `db` share, such as the queue and the backlog.
@@ -80,8 +80,9 @@ export function removeItems<R>(
 }
 
 /**
- * Carries out a `set`, and resolves with whether the value was stored. With `queuesBursts`, the set waits in the queue
- * until few enough sets are in progress (`paced`). Otherwise it waits only for queued writes to this cache (`inOrder`).
+ * Carries out a `set`, and resolves with whether the value was stored. With `queuesBursts`, the set normally waits in
+ * the queue until few enough sets are in progress (`paced`). Otherwise it waits only for queued writes to this cache
+ * (`inOrder`).
  */
 export function storeValue(call: CacheCall, input: Input, given: unknown): Promise<boolean> {
   const { queue } = call.caller
@@ -102,8 +103,8 @@ const isOutageKnown = ({ caller }: CacheCall): boolean => caller.reads.isKnown |
 
 /**
  * Carries out a set that no longer has to wait in the queue: sends it, or skips it. If the value is not stored, the
- * reason is counted in `caller.uncached`, which reports its counts to the node for a metric. See `SetResult` for the
- * exception.
+ * reason is normally counted in `caller.uncached`, which reports its counts to the node for a metric. See also
+ * `SetResult`.
  */
 async function storeNow(call: CacheCall, input: Input, value: unknown, weight: number): Promise<boolean> {
   const { ctx, caller, name } = call
@@ -155,8 +156,8 @@ async function skipInBurst(call: CacheCall, input: Input): Promise<SetResult> {
 }
 
 /**
- * Sends one set to the store, and counts its weight as in progress meanwhile. If the store rejects the set for its size
- * or its tags, this function deletes the key's earlier value instead.
+ * Sends one set to the store, and counts its weight as in progress meanwhile. If the call rejects because of the set's
+ * size or tags, this function deletes the key's earlier value instead.
  *
  * @param writeId a unique id for this set. If a delete names this id, the store refuses the set should it arrive later.
  */
@@ -207,7 +208,10 @@ function reasonOf(error: unknown): UncachedReason | undefined {
   return isUnavailable(error) ? 'unavailable' : undefined
 }
 
-/** Deletes the value that the key had before a set which was not stored. Retries while the store is unavailable. */
+/**
+ * Deletes the value that the key had before a set which was not stored. Retries while the store is unavailable, within
+ * the call's timeout.
+ */
 function deleteEarlier(call: CacheCall, input: Input, writeId?: string): Promise<unknown> {
   const { ttl: _ttl, tags: _tags, ticket: _ticket, ...options } = input
   return repeated(call, options, (each) => call.ctx.store.caches.delete({ ...each, writeId }))
