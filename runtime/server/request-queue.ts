@@ -5,24 +5,27 @@
  *
  * The waiting requests take memory too, so `hasRoomToWait` limits them as well. Beyond that limit, the client's session
  * stops reading from the socket. The session (session.ts) has two of these queues, for normal and for urgent requests,
- * and it starts the requests itself.
+ * and it starts the requests itself. The limits in this file apply to each of the two kinds separately.
  *
- * Concord's client also limits itself. It has a "window" for reads and another for writes: a budget for the requests
- * that it has sent and that are not answered yet (client/send-window.ts). The limits here are chosen to fit those
- * windows.
+ * Concord's client also limits itself. A "window" is its budget for the requests that it has sent and that are not
+ * answered yet (client/send-window.ts). Reads, writes and urgent operations have a window each. The limits here are
+ * chosen to fit those windows.
  */
 import { Fifo } from '../protocol/fifo.ts'
 import type { RequestLimit } from './request-limit.ts'
 
 /**
- * The most requests of one client that run at a time. This is more than the client's windows for reads and writes hold
- * together. So reads that wait for a write cannot take all the room and keep that write from starting.
+ * No further request starts while this many are running. This is more than the client's windows for reads and writes
+ * hold together. So reads that wait for a write cannot take all the room and keep that write from starting.
  */
 const MAX_RUNNING = 5000
 
 /** Each client may have this many bytes of waiting requests, however much the other clients have waiting. */
 export const OWN_WAITING_BYTES = 64 * 1024
-/** The most bytes of one client's waiting requests. It covers both windows, and the requests that open its watches. */
+/**
+ * The most bytes of one client's waiting requests. It covers the client's windows for reads and writes, and the
+ * requests that open its watches.
+ */
 const MAX_WAITING_BYTES = 24 * 1024 * 1024
 /** Once the waiting requests of all clients take this much memory, each client is held to `OWN_WAITING_BYTES`. */
 const SHARED_WAITING_BYTES = 32 * 1024 * 1024

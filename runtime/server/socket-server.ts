@@ -2,7 +2,8 @@
  * Lets other processes on the same computer, such as the command line, reach a node without a network port. The node
  * listens on a Unix socket, or on a named pipe on Windows, for processes of the same user. It records the socket's path
  * in its data directory, where clients look it up. The socket and the files that name it are together called the
- * "endpoint". Accepted connections are handed to `Sessions` (sessions.ts).
+ * "endpoint". Accepted connections are handed to `Sessions` (sessions.ts). A node on PostgreSQL has no data directory,
+ * and uses a temporary directory instead (open/temporary-endpoint.ts).
  *
  * The socket does not keep the process alive. If its files are deleted while the node runs, `repair` creates them
  * again. The endpoint is removed before the node releases the lock on its data directory, because the files may belong
@@ -25,7 +26,7 @@ import type { Sessions } from './sessions.ts'
 export const NO_SOCKET = 'no socket: other processes, and the command line, cannot reach this node'
 
 export interface EndpointOptions {
-  /** The data directory, whose lock the caller holds. */
+  /** The data directory, whose lock the caller holds, or the temporary directory of a node on PostgreSQL. */
   readonly dir: string
   /** Rejects if `dir` no longer leads to the directory of this node. */
   readonly verify?: (() => Promise<void>) | undefined

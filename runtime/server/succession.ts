@@ -1,18 +1,19 @@
 /**
  * Decides which process runs a shared node next. With the option `shared`, several processes open the same data
- * directory. One of them runs the node, and the others, the "standbys", connect to it as clients. Each standby
- * describes its plugins and settings in a "candidacy". When the node closes, `appoint` chooses the successor among
- * them. The `sinceMs` of a candidacy says when the process joined, and is absent if it will not take over. It is
- * Infinity for a "dedicated" process, which is there only to run the node, and makes no calls.
+ * directory. One of them runs the node. They connect to it as clients, which are called "standbys". Even the node's own
+ * process does so. A standby describes its plugins and settings in a "candidacy". When the node closes, `appoint`
+ * chooses the successor among the standbys. The `sinceMs` of a candidacy says when the process joined, and is absent if
+ * it does not offer to take over. It is Infinity for a "dedicated" process, which is there only to run the node, and
+ * makes no calls.
  *
  * The processes may have different configs, for example during a rolling restart. That matters for a plugin's "slice",
  * its part of the replicated state. A config only requests settings for a slice. The settings "in effect" change when
  * all processes request the same (core/node/agreement/slice-agreement.ts), which `objectionTo` checks. Until then the
  * plugin keeps to the settings in effect, and refuses what only its new options would allow.
  *
- * The plugin runs only in the node's process. So the node can serve a standby that requests the settings in effect, or
- * the same settings as the node. If A is in effect and the node requests B, it serves standbys with A or B. A standby
- * with C is "unserved": unless it is dedicated, it has to take the node over, or cannot connect.
+ * The plugin's operations run only in the node's process. So the node can serve a standby that requests the settings in
+ * effect, or the same settings as the node. If A is in effect and the node requests B, it serves standbys with A or B.
+ * A standby with C is "unserved": unless it is dedicated, it has to take the node over, or cannot use it.
  *
  * A standby can "claim" the node, which asks the node to close so that the standby can run it. A claim is granted only
  * to a process that has all the node's plugins, so no process loses a plugin by it. Two processes cannot claim the node
@@ -34,11 +35,11 @@ export interface SettingsOfNode {
   /** The settings that the node's config requests. */
   readonly wanted: string
   /**
-   * The settings in effect. Undefined until this version of the slice has got its first settings. Those first settings
+   * The settings in effect. Undefined until the slice has got its first settings for `version`. Those first settings
    * do not need the consent of the standbys.
    */
   readonly agreed: string | undefined
-  /** The version of the slice. Settings for a lower version cannot be compared with these. */
+  /** The lowest version of the slice whose settings can be compared with these. */
   readonly version: number
 }
 
@@ -130,7 +131,7 @@ export class Succession {
    * 1. The standby is willing to take over.
    * 2. It has the plugins without which no node starts on this data.
    * 3. It has the most plugins turned on.
-   * 4. It is dedicated, or it requests settings that are not in effect, and so would otherwise claim the node later.
+   * 4. It is dedicated, or it requests settings that are not in effect, and so might otherwise claim the node later.
    * 5. It joined last, because a rolling restart ends the older processes next.
    */
   appoint(standbys: readonly Standby[]): Standby | undefined {

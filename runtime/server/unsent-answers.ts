@@ -91,7 +91,7 @@ export class UnsentAnswers {
     this.#send()
   }
 
-  /** The connection is about to close: from now on, no answer waits. */
+  /** The connection is about to close: from now on, no answer waits for room in the socket. */
   flush(): void {
     this.#isFlushed = true
     this.#send()
