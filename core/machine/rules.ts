@@ -4,11 +4,11 @@
  *
  * - A unique index forbids two keys to have the same index key, for example the same email address in their values.
  * - An observer is a slice (a plugin's part of the state machine) that sees each change of the keys below its prefixes.
- *   It may refuse the change, and may write keys of its own along with it.
+ *   It may refuse the change, unless that is an expiry, and may write keys of its own along with it.
  *
  * A refused command must leave no changes behind, even if only its last operation breaks a rule. So this file first
- * predicts all changes of the command, and checks the prediction. The writes of observers are held back until every
- * rule has accepted it. `checkRules` in ops.ts is the caller.
+ * predicts the command's changes to the keys that have a rule, and checks the prediction. The writes of observers are
+ * held back until every rule has accepted it. `checkRules` in ops.ts is the caller.
  *
  * A key is "due" if its TTL has ended but it has not been removed yet. A slot is the position of a key in its keyspace.
  * A `Run` is the context in which a command is applied, and includes the machine.
@@ -37,7 +37,7 @@ export interface Observer {
   observes(key: string): boolean
   /** Shows the observer a predicted change, and returns its refusal, if any. What the observer writes is held back. */
   foresee(run: Run, change: PredictedChange): Refused | undefined
-  /** Gives the observer a second chance to refuse a change, after `foresee` has shown it all changes of the command. */
+  /** Gives the observer a second chance to refuse a change, after `foresee` has shown it all predicted changes. */
   check(run: Run, change: PredictedChange): Refused | undefined
   /** Applies the writes that were held back, because the command is accepted. */
   settle(run: Run): void

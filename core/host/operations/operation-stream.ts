@@ -5,7 +5,7 @@
  *
  * An async generator would not be enough, because its `return` waits for the generator's current `await`, and a watch
  * may wait for hours. This stream ends at once on `return`, on the caller's signal, and when the node closes. Also, a
- * pending `next` keeps the process alive, whatever the source waits for.
+ * pending `next` keeps the process alive, whatever the source waits for, unless `unref` was called.
  *
  * The stream is lazy. The first `next`, or a call of `opened`, runs `open`, which admits the call (validates and
  * authorizes it) and provides the source. From then on the stream asks the source for a record only when the reader
@@ -143,7 +143,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   #signal: AbortSignal | undefined
   #forgetSignal: (() => void) | undefined
   #records = 0
-  /** Whether the last record has values that went through the `read` hook, which may answer each caller differently. */
+  /** Whether the last record with a `contentId` went through the `read` hook, whose result may differ by caller. */
   #isPerCaller = false
   #isOver = false
   /**
@@ -158,7 +158,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   refusal: ConcordError | undefined
 
   /**
-   * @param open admits the call and provides the source. It is called at most once, by the first `next` or by `opened`.
+   * @param open admits the call and provides the source. It is called at most once, when the stream is opened.
    * @param ended is called once, however the stream ends.
    * @param clock the clock of the stream's process. It may be omitted only for a stream that never waits.
    */
@@ -175,8 +175,9 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   }
 
   /**
-   * Opens the stream without requesting a record, and resolves when the call is admitted. HTTP needs this, because it
-   * has to send its status code before the first record.
+   * Opens the stream without requesting a record, and resolves when the call is admitted and the source is ready. If
+   * `Opened.calledAt` is a promise, it does not wait for the source. HTTP needs this method, because it has to send its
+   * status code before the first record.
    */
   opened(): Promise<void> {
     this.#opening ??= this.#endOnError(() => this.#start())
@@ -223,8 +224,8 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   }
 
   /**
-   * Returns the next record synchronously if the source has one buffered. Otherwise returns undefined, and the reader
-   * has to use `next` or `request`.
+   * Returns the next record synchronously if the source has one buffered and no earlier request is waiting. Otherwise
+   * returns undefined, and the reader has to use `next` or `request`.
    */
   takeBuffered(): unknown {
     return this.#isIdle ? this.#readBuffer() : undefined

@@ -4,12 +4,12 @@
  * before it writes. If a caller starts an operation and then calls `db.put` without awaiting, the put could otherwise
  * overtake the operation's write.
  *
- * So each caller has a queue, the `CallOrder` (store/order/call-order.ts). A "turn" is the place of one call in that
- * queue. operation-calls.ts creates an `OperationTurn` for each ordered call. `call.store`, `call.space` and
- * `call.propose` report each write of `run` to it, through the interface `Steps`. A write is first begun, then
- * "proposed" (handed over for the replicated log, which fixes its position), and finally ends.
+ * So the application and each client have a queue, the `CallOrder` (store/order/call-order.ts). A "turn" is the place
+ * of one call in that queue. operation-calls.ts creates an `OperationTurn` for each ordered call. `call.store`,
+ * `call.space` and `call.propose` report the writes of `run` to it, through the interface `Steps`. A write is first
+ * begun, then normally "proposed" (handed over for the replicated log, which fixes its position), and finally ends.
  *
- * From these reports, this class tells the queue when the caller's later writes may go ahead:
+ * From these reports, this class tells the queue when the caller's later writes may go ahead. The main cases are:
  * - when the call has ended;
  * - when the write that follows `call.nextWriteIsLast()` has been proposed (writes that overlap the call still wait);
  * - when the writes that `run` began before it returned have been proposed, if `run` returned the promise of its only
@@ -57,7 +57,7 @@ export class OperationTurn implements Steps {
   #latestWrite: Write | undefined
   /** Whether later calls need to wait only for the writes that this call has already begun, and not for its end. */
   #hasBegunAllWrites = false
-  /** Whether the call holds back all later writes, because the operation is undeclared and `run` returned a promise. */
+  /** Whether the operation is undeclared and `run` returned a promise. Such a call can hold back all later writes. */
   #holdsAllWrites = false
   /** The number of this call's writes that have begun and not yet ended. */
   #writes = 0
@@ -67,9 +67,9 @@ export class OperationTurn implements Steps {
   #repeatable = 0
 
   /**
-   * Adds the call to its caller's queue, `order`. Whoever creates the turn must call `end` later.
+   * Adds the call to its caller's queue, `order`, unless it is a dry run. Whoever creates the turn must call `end`.
    *
-   * @throws like `declaredTouches`.
+   * @throws if the operation's function `touches` or `order` throws, or returns an invalid result.
    */
   constructor(order: CallOrder, one: Registered, call: Call, input: object, warnings: OrderWarnings) {
     this.#order = order
@@ -105,8 +105,8 @@ export class OperationTurn implements Steps {
     this.#hasBegunAllWrites = endsWithWrite || isUnordered || !rules.readsFirst
     this.#holdsAllWrites = rules.isUndeclared === true && isThenable(returned)
     this.#warnOfDelay()
-    // A call is unordered if too many calls of its undeclared operation have piled up. Later writes then wait only for
-    // its start.
+    // A call is unordered if a backlog of calls of its undeclared operation has delayed others for too long. Later
+    // writes then wait only for its start.
     if (isUnordered) this.#order.proposed(this.#turn)
     this.#reportProgress()
     return returned
@@ -155,16 +155,18 @@ export class OperationTurn implements Steps {
   }
 
   /**
-   * Whether the store must report the keys that `run` reads and writes to `check`. Calls with the order `pipelined` are
-   * not checked, to keep them fast.
+   * Whether the store must report the keys that `run` reads and writes to `check`. This needs an operation with
+   * `touches`. Calls that are ordered as `pipelined` are not checked, to keep them fast.
    */
   get isChecked(): boolean {
     return this.#declared !== undefined && this.#turn.rules.readsFirst
   }
 
   /**
-   * Warns the plugin's author if one call of the store uses a key that the operation has not declared. In `touches`, an
-   * object stands for a key that is read. A string stands for a key that is written, unless `isRead` is true.
+   * Warns the plugin's author if one call of the store uses a key that the operation has not declared.
+   *
+   * @param touches the keys of that store call. An object stands for a key that is read. A string stands for a key that
+   *   is written, unless `isRead` is true.
    */
   check(touches: Touches, isRead: boolean): void {
     const mayRead = (this.#isListed ??= keyMatcherOf(this.#declared!))
@@ -187,8 +189,8 @@ export class OperationTurn implements Steps {
   }
 
   writeProposed(write: Write, result: Promise<unknown> | undefined): void {
-    // The queue awaits this result before it counts time against a call, so that a slow log is not taken for a slow
-    // call.
+    // The queue normally awaits the latest result before it counts time against a call, so that a slow log is not taken
+    // for a slow call.
     if (result !== undefined && this.#turn.state !== 'proposed') this.#order.wrote(result)
     if (write.isProposed) return
     write.isProposed = true
@@ -205,7 +207,7 @@ export class OperationTurn implements Steps {
 
   /**
    * Tells the queue how far the call has got. It reports nothing while a write has begun but has not been proposed.
-   * - `end`: the call's writes have all ended, so nothing has to wait for the call.
+   * - `end`: the call has begun all its writes, and they have ended, so nothing has to wait for the call.
    * - `proposed`: the call's writes are all proposed, and none can be repeated. Later writes may follow.
    * - `finishes`: the last write is proposed, but may be repeated. Later writes that do not overlap the call may
    *   follow.

@@ -138,8 +138,8 @@ export interface OperationCall<Service = unknown, Command = unknown, Result = un
   /** What the plugin's `setup` returned. */
   readonly service: Service
   /**
-   * The store, with the caller's permissions. Its calls use the token, deadline, signal and consistency of
-   * this call.
+   * The store, with the caller's permissions. Its calls use the token, signal and consistency of this call.
+   * Unless the operation is a stream, this call's deadline limits them too.
    *
    * Unlike `space`, it keeps the consistency `eventual` even in an operation that writes, so a read may return
    * an old value. If a write depends on what you have read, use a conditional write such as `putIf`, or pass
@@ -242,9 +242,9 @@ export interface OperationCall<Service = unknown, Command = unknown, Result = un
    * these cases:
    * - The caller aborts the call or disconnects.
    * - The deadline passed 100 ms ago. The delay lets a call of the store report its own, more precise error
-   *   first.
-   * - The node is closing and stops waiting for the call. It waits for `shutdownMs`, or for 1 s if the call
-   *   is a read.
+   *   first. A stream has no deadline.
+   * - The node is closing and stops waiting for the call. It normally waits for `shutdownMs`, or for 1 s if the
+   *   call is a read. It does not wait for some calls, such as streams.
    * - The call is a stream, and its caller has lost its permissions.
    * - The call or its stream has ended, even successfully. So do not pass the signal to work that should go on
    *   after the call.

@@ -12,12 +12,12 @@
  *
  * Terms:
  * - The "machine" is this node's copy of the replicated state. Its keys are divided into "spaces": one for the
- *   application (`USERS`), one for Concord's own records (`FACTS`), and one for each plugin that stores keys.
+ *   application (`USERS`), some for Concord's own records (such as `FACTS`), and one for each plugin that stores keys.
  * - A "slice" is a plugin's code that every node runs to update the plugin's space.
  * - A "transient" plugin, such as a cache, has data that may be dropped. Its keys are neither saved nor restored.
  * - The "apply version" is the version of the rules by which the members apply the log.
  * - A "keeper" is the part of a plugin that saves the state outside the cluster. When a new cluster is created, the
- *   keeper restores the saved state as the cluster's "first state". Other calls wait until then.
+ *   keeper restores the saved state as the cluster's "first state". Ordinary reads and writes wait until then.
  */
 import { retry } from '../../base/retry.ts'
 import { AbortError, ConcordError, refusedAs } from '../../errors.ts'
@@ -70,13 +70,13 @@ const CHUNK_BYTES = 64 * 1024
 const PART_BYTES = 256 * 1024
 /** How long `read` waits for a leader to confirm that this node's state is current. */
 const CONFIRM_MS = 10_000
-/** How long a restore waits for all members to report what they support. A member may just be starting. */
+/** How long a restore waits for all members to answer one request. A member may just be starting. */
 const MEMBERS_MS = 10_000
 /** The default of `RestoreOptions.timeoutMs`. */
 const COMMIT_MS = 600_000
 const DEFAULT_LIMIT_BYTES = 256 * 1024 * 1024
 
-/** What this file needs from the node. `clock` can be used at once, and the rest once the node runs. */
+/** What this file needs from the node. Some of it, such as `space` and `log`, works only once the node runs. */
 export interface StatePorts {
   readonly clock: Clock
   /** The space of the calling plugin, in which a restore stages its parts. */
@@ -161,8 +161,9 @@ export class StateOfCluster implements WholeState {
   #spacesToRestore(saved: CheckOptions['spaces'] = {}, prefix: string | undefined): RestoredSpaces {
     const transient = this.#transient
     const spaces = restorable(Object.entries(saved).filter(([name]) => !transient.includes(name)))
-    // A restore of all keys (the prefix '') also empties the transient spaces, except the calling plugin's space, which
-    // holds the staged parts. It also creates the empty `RESTORED_SPACE`, as a mark that such a restore has happened.
+    // A restore of all keys (the prefix '') also lists the transient spaces to be emptied, except that of the calling
+    // plugin, which holds the staged parts. It also creates the empty `RESTORED_SPACE`, as a mark that such a restore
+    // has happened.
     const emptied =
       prefix === '' ? [...transient.filter((name) => name !== this.#plugin), RESTORED_SPACE] : []
     const message = 'its keys are not restored: the plugin of that name is transient in this cluster'
@@ -234,7 +235,8 @@ export class StateOfCluster implements WholeState {
   }
 
   /**
-   * Checks and stages the saved state, and then proposes the command that replaces the keys.
+   * Checks and stages the saved state, and then proposes the command that replaces the keys. A dry run goes to
+   * `#dryRun` instead.
    *
    * @param fence names a key and its revision, and is given only when a keeper restores the first state. The command is
    *   refused with `RIGHTS_CHANGED` if the key has another revision by then. This keeps the restore of a former leader
@@ -306,8 +308,8 @@ export class StateOfCluster implements WholeState {
 
   /**
    * Yields the chunks of `state` unchanged, and checks them on the way. It throws if the restored keys would not fit
-   * into memory. It also throws if a unique index or a slice would get values that a plugin has transformed, for
-   * example by encrypting them.
+   * into memory. It can also throw because a unique index or a slice would get values that a plugin has transformed,
+   * for example by encrypting them (see restored-values.ts).
    *
    * @param isFirst true for the first state of a cluster, which may exceed the memory quota.
    */
@@ -451,8 +453,8 @@ const MAX_SAVED_REVISION = MAX_REVISION - LATER_REVISIONS
  * Locks hand out revisions as fencing tokens, and a new token must be higher than every earlier one. The other cluster
  * may have kept running after the backup, so a wide margin is added: a backup of revision 5,000 gives 1,000,005,000.
  *
- * Returns undefined if no skip is needed: the options have no revision, the state comes from this cluster, or this
- * cluster's revision is high enough already.
+ * Returns undefined if no skip is needed: the options have no revision, the state is known or assumed to come from this
+ * cluster, or this cluster's revision is high enough already.
  *
  * @throws `INVALID_ARGUMENT` - the saved revision is so high that no cluster can have reached it, and too few revisions
  *   would remain after it.
