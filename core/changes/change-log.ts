@@ -18,8 +18,8 @@
  * 4. Reading. `read` creates a reader (reader.ts), which goes forward from a revision and then follows new changes.
  *    `search` and `lastBatch` look backward from a revision.
  *
- * The main rule is that a reader never misses a change without noticing. If its next changes are gone, for whatever
- * reason, it fails with the error `COMPACTED`.
+ * The main rule is that a reader never misses a change without noticing. If its next changes are no longer kept, it
+ * fails with the error `COMPACTED`.
  *
  * A crash can lose the blocks that were not written yet. The node records them again when it replays its Raft log after
  * the restart. A snapshot deletes the entries for that replay, so it first waits until the blocks are written
@@ -27,7 +27,8 @@
  *
  * Concord can also keep its log of entries in PostgreSQL, where a failover may lose the newest entries. Clients may
  * have seen the revisions of those entries, so Concord jumps ahead instead of using the numbers again. The range that
- * it jumps over is a "skip". Unlike a gap, a skip has no changes that could be fetched.
+ * it jumps over is a "skip". Unlike a gap, a skip has no changes that could be fetched. A restore that replaces
+ * nothing, and only raises the revision, also leaves a skip.
  */
 import { TimeSlice } from '../base/time.ts'
 import { Writer } from '../codec/bytes.ts'
@@ -108,12 +109,12 @@ export class NodeChangeLog implements ChangeLog {
   #newestBatch: LastBatch | undefined
   /**
    * The most recent skips. The revisions strictly between `before` and `after` were jumped over. A client that asks for
-   * one of them must have got it from a write that the failover has lost.
+   * one of them has got it from a write that the store has lost, as in a failover.
    */
   #skips: readonly (readonly [before: number, after: number])[] = []
   /** The changes of the gap after this revision can be fetched on demand. See `offerMissing`. */
   #offeredAfter = Infinity
-  /** The lowest revision from which a reader or a search has wanted changes that lie in the gap. See `awaitedGap`. */
+  /** The changes of the gap after this revision are wanted by a reader or a search. See `awaitedGap`. */
   #awaitedAfter = Infinity
   /**
    * The time at which searches stop waiting for the next block of `gap`. Each fetched block replaces the gap with a new
@@ -154,7 +155,8 @@ export class NodeChangeLog implements ChangeLog {
   }
 
   /**
-   * Loads the blocks that were recorded before the node restarted. Missing changes become a gap, to be fetched later.
+   * Loads the blocks that were recorded before the node restarted. Missing changes normally become a gap, to be
+   * fetched later.
    */
   async recover(found: Recovered): Promise<void> {
     const { machine, snapshot } = found
@@ -204,7 +206,7 @@ export class NodeChangeLog implements ChangeLog {
 
   /**
    * Records that the restore of a backup has replaced the keys under `prefix`, at this revision. The node calls this
-   * before it applies the other commands of the entry.
+   * before it applies the other commands of the entry. Does nothing if the entry was recorded before a restart.
    *
    * A restore is not recorded key by key. If it has replaced all keys, the whole history is dropped. Otherwise a new
    * block begins with a "restore mark", a record that names the prefix. A reader that reaches the mark fails if it
@@ -302,8 +304,8 @@ export class NodeChangeLog implements ChangeLog {
   }
 
   /**
-   * Resolves when all changes recorded before the last `close` are on stable storage. Rejects if the `ChangeStore`
-   * has failed.
+   * Resolves when all changes recorded before the last `close` are on stable storage, or have been dropped, as on a
+   * full disk. Rejects if the `ChangeStore` has failed.
    */
   flush(): Promise<void> {
     return this.#writer.flush()
@@ -422,7 +424,7 @@ export class NodeChangeLog implements ChangeLog {
   /**
    * Adds a fetched block, which must contain the newest missing change. If the gap is 101 to 500, a block with the
    * changes 401 to 520 shrinks it to 101 to 400. Only the missing changes of the block are used. Resolves when readers
-   * can read them.
+   * can read them. The block is discarded if `gap` is no longer the current gap.
    */
   async fill(gap: ChangeGap, block: ChangeBlock, bytes: Uint8Array): Promise<void> {
     await this.#blocks.fill(gap, block, bytes)
@@ -441,10 +443,9 @@ export class NodeChangeLog implements ChangeLog {
   }
 
   /**
-   * Returns the whole block that contains the last change up to the revision `through`, so that other members can fill
-   * their gaps with it.
+   * Returns the whole block that covers the revision `through`, so that other members can fill their gaps with it.
    *
-   * @throws `COMPACTED` if this node has dropped that change, or `NOT_READY` if it does not have the change yet.
+   * @throws `COMPACTED` if this node has dropped that revision, or `NOT_READY` if it does not have the revision yet.
    */
   async blockWith(through: number): Promise<{ readonly block: ChangeBlock; readonly bytes: Buffer }> {
     if (through > this.#revision) throw notYet(through)
@@ -641,7 +642,7 @@ export class NodeChangeLog implements ChangeLog {
     })
   }
 
-  /** Stops the background work. Readers fail with `STOPPED`. */
+  /** Stops the background work. A reader fails with `STOPPED` when it next asks for a block. */
   async stop(): Promise<void> {
     this.#failure ??= new ConcordError('STOPPED', 'the node has stopped')
     this.#wake()

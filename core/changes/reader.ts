@@ -29,9 +29,10 @@
  * - `batchLimit`. All readers together may take only a limited number of batches in one turn of the event loop, so that
  *   they cannot block the node.
  *
- * A reader fails with `COMPACTED` rather than miss a change. That happens if its next changes were dropped as too old,
- * or were deleted by `db.compactHistory` (a "compaction"). It also happens when the reader reaches the restore of a
- * backup that has replaced keys which it needs, because the log does not record a restore key by key.
+ * A reader fails with `COMPACTED` rather than miss a change. That happens if its next changes are gone, for example
+ * because they were dropped as too old, or deleted by `db.compactHistory` (a "compaction"). It also happens when the
+ * reader reaches the restore of a backup that has replaced keys which it needs, because the log does not record a
+ * restore key by key.
  */
 import { AbortError, ConcordError } from '../errors.ts'
 import type { ChangeBatch, ChangeReading, ChangeSelection } from './types.ts'
@@ -418,7 +419,7 @@ export class ChangeReader implements ChangeReading, PrefixReader {
       if (this.#block === block) {
         this.#bytes = bytes
         // No bytes means that the log has dropped the block. Forget it, so that `#findBlock` asks the log, which
-        // throws.
+        // throws if the changes are gone.
         if (bytes === undefined) this.#block = undefined
       }
     } catch (error) {

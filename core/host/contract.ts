@@ -2,8 +2,8 @@
  * The types with which a plugin describes itself to Concord. Begin reading at `PluginDefinition`, near the end: an
  * author passes such an object to `definePlugin`, and gets a `Plugin` back. Most other types let TypeScript derive the
  * types of a plugin's options, service and methods. `BuiltinPlugin` describes a plugin that ships with Concord and is
- * loaded on demand. `core/plugin.ts` exports all these types. The type of `ctx`, which `setup` receives, is in
- * context-types.ts.
+ * loaded on demand. `core/plugin.ts` makes the exports of this file public. The type of `ctx`, which `setup` receives,
+ * is in context-types.ts.
  *
  * The comments use these terms:
  * - A node is one running instance of Concord, and a member is a node that belongs to a cluster. A client is a process
