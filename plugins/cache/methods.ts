@@ -1,11 +1,11 @@
 /**
  * The methods of the object that `db.cache(name)` returns: `get`, `set`, `getOrSet` and so on. They run in the caller's
  * process, which may be a client of a remote node. They check their arguments, call the node's operations (`db.caches`,
- * carried out by items.ts), and deal with outages. Clients load only this module and caller/.
+ * carried out by items.ts), and deal with outages. A client loads this module and its imports, but not the node's code.
  *
- * A read returns a ticket, which tells the revision of the store at that moment. After a miss, the caller loads the
- * value, say from its database, and passes the ticket to its set. The node refuses that set if the key was invalidated
- * meanwhile. An empty ticket means that the loaded value cannot be stored.
+ * With its answer to a read, the node sends a ticket, which tells the revision of the store at that moment. After a
+ * miss, the caller loads the value, say from its database, and passes the ticket to its set. The node refuses that set
+ * if the key was invalidated meanwhile. An empty ticket means that the loaded value cannot be stored.
  *
  * If a removal (a delete, an invalidation or a clear) fails during an outage, the process keeps it in a backlog and
  * repeats it in the background. Each such attempt is a round. Until a round succeeds, the store may still hold the
@@ -36,7 +36,7 @@ const NO_TICKET: Read = { ticket: '' }
 const NO_DEFAULTS: CacheDefaults = {}
 
 /**
- * Wraps an error of the user's `load` function, so that `cache` rethrows it unchanged. Other errors are reworded by
+ * Wraps an error of the user's `load` function, so that `cache` rethrows it unchanged. Other errors may be reworded by
  * `errorOfCall`.
  */
 class LoadFailure extends Error {}
@@ -124,8 +124,8 @@ async function getOrSet(call: CacheCall, key: unknown, load: unknown, options: u
     try {
       if (value !== undefined) await storeValue(call, { ...shared, ttl, ticket: found.ticket }, value)
     } catch (error) {
-      // Return the value even if it could not be stored for one of two reasons. The caller that began the load was
-      // aborted, which must not fail the callers that share the load. Or the auth token may only read.
+      // Still return the value after two kinds of errors. One is an abort of the caller that began the load, which must
+      // not fail the callers that share the load. The other is the refusal of an auth token that may only read.
       if (!(error instanceof AbortError) && !hasCode(error, 'FORBIDDEN')) throw error
     }
     return value

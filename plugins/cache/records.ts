@@ -35,8 +35,8 @@ import type { Revision } from '../../core/plugin.ts'
 
 export type State = readonly [
   /**
-   * A number that each ticket carries. A ticket of another epoch is refused. The epoch differs after a restore, and
-   * between stores.
+   * A number that each ticket carries. A ticket of another epoch is refused. The epoch comes from the wall clock, so it
+   * normally differs after a restore, and between stores.
    */
   epoch: number,
   /**
@@ -143,8 +143,8 @@ export const idIn = (ref: string): string => ref.slice(ref.indexOf('/') + 1)
 export const SMALL_BYTES = 4096
 
 /**
- * Returns the key of the record that holds an item's value. A value goes below `v/` if it is small and contains no
- * Buffer. A read can return such a value without looking up the size and the `byteKinds` in its `Item`.
+ * Returns the key of the record that holds an item's value. A value goes below `v/` if its item is small and contains
+ * no Buffer. A read can return such a value without looking up the size and the `byteKinds` in its `Item`.
  */
 export function valueKey(ref: string, item: Item): string {
   const isSmall = item[ITEM.bytes] <= SMALL_BYTES && !item[ITEM.byteKinds].includes('b')

@@ -4,12 +4,12 @@
  * by-prefix.ts build the commands.
  *
  * A limit allows a number of units in a window of time, and a counter holds the units that a key has used. One command
- * reads the counter, decides, and writes the counter together with its TTL. Because that is one atomic step, no count
- * is carried into the next window, and no counter is left without an expiry.
+ * reads the counter, decides, and writes the counter together with its TTL. Because that is one atomic step, the
+ * counter cannot expire between the read and the write, and is never left without an expiry.
  *
  * A command can ask for two extras:
  *
- * - A block (`blockMs`) is a penalty. Once a call is refused, further calls on the counter are refused for that long.
+ * - A block (`blockMs`) is a penalty. Once a call is refused, the counter gives out no more units for that long.
  * - A hold (`holdMs`) is for units that are taken in advance, and will be used within that time. They count for longer.
  *
  * algorithms.ts has the arithmetic, and records.ts has the stored form of a counter. refusals.ts uses `mayRefuse` and
@@ -63,8 +63,9 @@ export const slice: Slice<LimitCommand, LimitAnswer> = {
   baseVersion: 1,
   applyVersion: 6,
   // The settings are empty, but a slice that has settings becomes active as soon as all members have it. From then on,
-  // rate limits need only a quorum. So do writes with a single guard, which need the `applyVersion` above.
-  // runtime/open/unmarked-slices.ts relies on these settings, and on version 1 having no `change` or `configure`.
+  // the commands of version 1 need only a quorum. So do writes with a single guard, which need the `applyVersion`
+  // above. runtime/open/unmarked-slices.ts relies on these settings, and on version 1 having no `change` or
+  // `configure`.
   settings: () => ({}),
   apply(space, command, { clusterTime }) {
     if (!Array.isArray(command) || typeof command[1] !== 'string') return undefined

@@ -49,8 +49,8 @@ export interface LimitOptions extends WriteOptions {
    */
   readonly cost?: number | undefined
   /**
-   * Adds a penalty for exceeding the limit. Once a call is refused, every call on the same counter is refused for this
-   * many seconds (up to 100 years), even if the window ends earlier. The default is 0, which means no block.
+   * Adds a penalty for exceeding the limit. Once a call is refused, the counter gives out no more units for this many
+   * seconds (up to 100 years), even if the window ends earlier. The default is 0, which means no block.
    *
    * Calls during the block do not extend it, and a call with `cost: 0` never starts a block. `db.resetLimit` ends a
    * block early.
@@ -235,7 +235,7 @@ export interface LimitPage {
   readonly next: string | null
 }
 
-/** What the plugin `coordination` adds to the store for rate limits. The caller needs `write` for the key `limits/KEY`. */
+/** What the plugin `coordination` adds to the store for rate limits. Their permissions start with `limits/`. */
 export interface LimitMethods {
   /**
    * Checks a rate limit that all processes and nodes share, and counts this call if it is allowed.

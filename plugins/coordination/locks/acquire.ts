@@ -3,11 +3,12 @@
  * that acquires a lock all use `acquire`.
  *
  * Each lock has a queue. A caller joins it by writing a ticket, which is a key with a TTL, and the tickets at the front
- * hold the lock. A `Claim` is the object that looks after one ticket and renews its TTL. A ticket is lost if its key is
- * removed, or if it cannot be renewed in time.
+ * hold the lock. A `Claim` is the object that looks after one ticket and renews its TTL. A ticket can be lost, for
+ * example if its key is removed, or if it cannot be renewed in time.
  *
  * A waiter that loses its ticket normally joins again with a new claim, at the end of the queue. It gives up instead if
- * a renewal was refused for good, if it chose the ticket's id itself, or after `MAX_EARLY_LOSSES`.
+ * the store has closed, if a renewal was refused for good, if it chose the ticket's id itself, or after
+ * `MAX_EARLY_LOSSES`.
  */
 import { keepAlive } from '../../../core/base/keep-alive.ts'
 import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'

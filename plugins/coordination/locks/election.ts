@@ -4,8 +4,8 @@
  *
  * An election is a lock with the election's name. Each candidate waits in the lock's queue, with a ticket that a
  * `Claim` keeps alive (see claim.ts). The candidate that holds the lock is the leader, and its `onLeader` function is
- * called. It leads until it loses the lock, `onLeader` fails, or the candidacy is closed. It keeps leading if
- * `onLeader` merely returns. Unless the candidacy is closed, the candidate then joins the queue again.
+ * called. It keeps leading if `onLeader` merely returns. It leads until it loses the lock, `onLeader` fails, or the
+ * candidacy is closed. In the first two cases, the candidate then joins the queue again.
  *
  * A run is one call of `onLeader`. When a leadership ends, the run's signal aborts, but the run may take a while to
  * stop. The candidate waits for up to the lock's TTL before it releases the lock. A handle (one opened store or client)
@@ -198,7 +198,8 @@ class Candidate {
         }
       } catch (error) {
         const { aborted, reason } = leadership.signal
-        // This is no failure: an `onLeader` that passes its signal to other calls rejects with the signal's reason.
+        // This is no failure: an `onLeader` that passes its signal to other calls rejects with the signal's reason, or
+        // with an error that has this reason as its cause.
         if (aborted && (error === reason || (error as Error | undefined)?.cause === reason)) return
         hasFailed = true
         end(lockLost(name, 'onLeader has failed', error))
