@@ -20,7 +20,7 @@
  * allows. A run is "lost" if its run key is gone and no end was recorded. An "attempt" is one try to run the job for a
  * time. The record lists in `attempts` the runs that may be retried or were requested by hand.
  *
- * The rest of this file deals with wrong clocks, writes whose answer was lost, and stores that have gone back to older
+ * Much of this file deals with wrong clocks, writes whose answer was lost, and stores that have gone back to older
  * data.
  */
 import type { Timetable } from '../../../core/plugin.ts'
@@ -41,7 +41,7 @@ import {
 
 /**
  * The record lists a missed time for this long. A process that was only cut off from the store can then still run the
- * time, and take it out of the count of missed times.
+ * time, and take it out of the count of missed times. The latest missed time stays listed even if it is older.
  */
 const LISTED_MS = 3_600_000
 /**
@@ -76,7 +76,7 @@ export interface ProcessState {
   readonly isNew: boolean
   /** The record's `noted` after the process's last step. It is put back if the record was deleted or restored. */
   readonly noted: readonly Span[]
-  /** The planned times that the process knows to have run: it has called the job, or seen the end in the record. */
+  /** Recent planned times that the process knows to have run: it has called the job, or seen the end in the record. */
   readonly ran: ReadonlySet<number>
   /**
    * The id for the process's next run. No job has been called under this id. The store may have a claim with it
@@ -103,7 +103,7 @@ export interface Step {
   readonly claimed: StoredRun | undefined
   /** The run key must be deleted. It belongs to this process, whose run has ended or was never started. */
   readonly releases: boolean
-  /** The number of planned times and retries that this step drops from a full backlog. */
+  /** The number of planned times and retries that this step drops from a full backlog. Always 0 during a pause. */
   readonly skipped: number
   /** The planned times that this step counts as missed. */
   readonly missed: readonly number[]
@@ -265,7 +265,7 @@ interface Passed extends Pick<Step, 'record' | 'missed'> {
 
 /**
  * Enters the planned times that have passed on this process's clock into the record. The times that the process saw
- * pass are queued. Earlier times that no process has noted count as missed.
+ * pass are queued. Earlier times that no process has noted count as missed. Times in a pause are skipped instead.
  *
  * For example, an hourly schedule's last process stops at 9:30, and a new one starts at 12:30. Then 10:00, 11:00 and
  * 12:00 are missed. With the option `catchUp`, 12:00 is queued, and only the other two are missed.
@@ -317,9 +317,9 @@ function withPassedTimes(record: ScheduleRecord, plan: Plan, own: ProcessState):
 }
 
 /**
- * Returns the times that may have been missed. They reach from the record's next time to the moment when this process
- * opened the schedule, or to which its clock jumped. If the record has another cron expression than this process
- * (`isSame` is false), only the record's next time is returned.
+ * Returns the times that may have been missed, or the latest `MAX_COUNTED` of them. They reach from the record's next
+ * time to `handledMs`, which for a new process is the moment when it opened the schedule. If the record has another
+ * cron expression or time zone than this process (`isSame` is false), only the record's next time is considered.
  */
 function gapOf(
   { nextMs }: ScheduleRecord,

@@ -28,7 +28,7 @@ export interface Walk {
   /** The newest revision to look at. */
   readonly through: Revision
   readonly signal: AbortSignal
-  /** The walk ends when it has searched this many bytes of the change log. Default: no limit. */
+  /** The walk begins no further block once it has searched this many bytes of the change log. Default: no limit. */
   readonly maxBytes?: number
   /** Lets the caller wait for memory for its results. Awaited when the walk has got its slot, before it searches. */
   readonly room?: () => Promise<void> | undefined
@@ -54,7 +54,7 @@ export interface WalkEnd {
    * other members in time.
    */
   readonly missingThrough?: Revision
-  /** Set if the walk has ended at this revision because a restore replaced or removed the key there. */
+  /** Set if the walk has ended at this revision because a restore there may have replaced or removed the key. */
   readonly restoredAt?: Revision
 }
 

@@ -13,8 +13,8 @@
  * surplus.
  *
  * A store that has lost writes uses their revisions again, and so has "another history". To notice that, the feed
- * passes a "mark" back to the node when it reopens the stream. A mark is a fingerprint of the last write up to a
- * position.
+ * passes its latest "mark" back to the node when it reopens the stream, unless all subscribers are past that mark. A
+ * mark is a fingerprint of the last write up to a position.
  *
  * A client resumes a stream by itself after a lost connection. The feed's loop is for the errors that end a stream,
  * which also happen with a node in this process.

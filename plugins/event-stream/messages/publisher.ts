@@ -238,8 +238,8 @@ class Publisher {
   }
 
   /**
-   * Whether sending again may help. It does not if the store itself was closed, or if `CANNOT_CONNECT` is not
-   * retryable, which means that the client has found another cluster.
+   * Whether sending again may help. It may for the codes in `TEMPORARY`, unless the store itself was closed or
+   * `CANNOT_CONNECT` is not retryable, as when the client has found another cluster.
    */
   #isTemporary(error: ConcordError): boolean {
     if (!TEMPORARY.has(error.code)) return false
@@ -307,8 +307,8 @@ const notInTime = (): ConcordError =>
   })
 
 /**
- * Gives an error the outcome `unknown`. The error may say that nothing was applied, but another attempt, earlier or
- * still in flight, may have committed the message.
+ * Gives a `ConcordError` or `AbortError` the outcome `unknown`. The error may say that nothing was applied, but another
+ * attempt, earlier or still in flight, may have committed the message.
  */
 function inDoubt(error: unknown): unknown {
   if (error instanceof AbortError) return new AbortError(error.cause, 'unknown')

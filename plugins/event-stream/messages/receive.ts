@@ -7,12 +7,12 @@
  * found only in the change log, where the node keeps recent changes by their revision (the store's counter of writes).
  * This file reads messages with the machinery of `db.watch`: it opens a `WatchStream` that selects these puts.
  *
- * A stream of messages differs from a watch in two ways:
+ * A stream of messages differs from a watch mainly in two ways:
  *
  * - A watch yields one batch for each revision, and so for each message. Here the batches that are ready are joined
  *   into one "record", the item that the stream yields.
- * - A watch fails if the changes that it needs are no longer kept. Here the stream goes on after the gap, and sets
- *   `isMissed` on its next record.
+ * - A watch without the option `snapshot` fails if the changes that it needs are no longer kept. Here the stream goes
+ *   on after the gap, and sets `isMissed` on its next record.
  *
  * A "mark" is a fingerprint of the last write up to a revision. A reader passes it back when it resumes, so that the
  * node can tell whether the store has lost writes and used their revisions again (../marks.ts).
@@ -297,8 +297,8 @@ class MessageSelection implements Selected {
   async compile(): Promise<void> {}
 
   /**
-   * A watch fails when a prefix that overlaps its keys is restored from a backup. Such a partial restore removes no
-   * message, so no prefix overlaps.
+   * A watch is interrupted when a prefix that overlaps its keys is restored from a backup. Such a partial restore
+   * removes no message, so no prefix overlaps.
    */
   readonly overlaps = (): boolean => false
 

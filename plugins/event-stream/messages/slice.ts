@@ -34,7 +34,7 @@ export const slice: Slice<null, undefined> = {
   apply: () => undefined,
   change(space, { type, key }) {
     const id = type === 'put' ? parseMessageKey(key) : undefined
-    // Accept everything but the put of a numbered message. HTTP and the command line publish with the number 0.
+    // Only the put of a numbered message is checked. HTTP and the command line publish with the number 0.
     if (id === undefined || id.number === 0) return undefined
     const last = space.get<number>(publisherKey(id.publisher)) ?? 0
     if (id.number <= last) return REPEATED
