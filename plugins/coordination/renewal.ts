@@ -42,7 +42,7 @@ const TRANSIENT: ReadonlySet<string> = new Set(['TIMEOUT', 'STOPPED'])
 const LACKS_OPERATION: ReadonlySet<string> = new Set(['UNSUPPORTED', 'PLUGIN_NOT_ENABLED'])
 
 /**
- * A moment on both clocks. The wall clock is needed because the monotonic one stands still while the machine sleeps.
+ * A moment on both clocks. The wall clock is needed because the monotonic one may stand still while the machine sleeps.
  */
 export interface Stamp {
   readonly monotonicMs: number
@@ -203,9 +203,9 @@ export class Renewal {
   }
 
   /**
-   * The timeout for the next attempt. A client switches away from a silent node only 3 s after a call has timed out
-   * there. So the first attempt is short, which leaves time to renew at another node. Later attempts wait longer, in
-   * case the cluster is merely slow.
+   * The timeout for the next attempt. After a call has timed out at a silent node, a client may need another 3 s to
+   * switch away from it. So the first attempt is short, which leaves time to renew at another node. Later attempts wait
+   * longer, in case the cluster is merely slow.
    */
   get #timeoutMs(): number {
     const longestMs = RENEW_AT * this.#ttlMs

@@ -4,9 +4,9 @@
  * caller releases it.
  *
  * Each caller has a ticket, which is a key with a TTL that marks its place in the queue of the lock. A `Claim` is the
- * object that looks after one ticket: it renews the TTL, and deletes the key at the release. The lock is lost if the
- * key is removed, if the TTL cannot be renewed in time, or if the store closes. `claim.loss` is then the error that
- * says why.
+ * object that looks after one ticket: it renews the TTL, and deletes the key at the release. The lock can be lost, for
+ * example if the key is removed, if the TTL cannot be renewed in time, or if the store closes. `claim.loss` is then the
+ * error that says why.
  */
 import { keepAlive } from '../../../core/base/keep-alive.ts'
 import { invalidArgument, type MethodContext } from '../../../core/plugin.ts'

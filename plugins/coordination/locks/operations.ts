@@ -4,11 +4,12 @@
  *
  * Each lock has a queue. A caller's entry in it is a ticket: the key `locks/NAME/ID` with a TTL. The revision at which
  * the key was created is the ticket's fencing token, and gives its place in the queue. The first ticket holds the lock,
- * or the first few if `permits` allows several holders. The operations look up a ticket's state in the table, which is
- * the node's copy of all queues in memory (table.ts).
+ * or the first few if `permits` allows several holders. `enqueue`, `wait` and `renew` look up a ticket's state in the
+ * table, which is the node's copy of all queues in memory (table.ts).
  *
- * `db.lock` takes four steps from the caller's process (claim.ts): `enqueue` writes the ticket, `wait` reports when it
- * holds the lock, `renew` restarts its TTL, and `release` deletes it. The fifth operation, `list`, shows the queues.
+ * `db.lock` takes up to four steps from the caller's process (claim.ts): `enqueue` writes the ticket, `wait` reports
+ * when it holds the lock, `renew` restarts its TTL, and `release` deletes it. The fifth operation, `list`, shows the
+ * queues.
  *
  * Each operation is safe to repeat, also at another node. None keeps renewing a ticket on behalf of its caller. So if
  * the caller's process dies, its ticket expires and the lock passes on.
@@ -159,7 +160,7 @@ const enqueue = operation({
     const placed = await (input.isTry === true ? tries.take(call, { name, key, permits }, place) : place())
     const { token, state: found } = placed ?? REFUSED
     const state = found === 'waiting' && isFull() ? 'full' : found
-    // Concurrent callers have filled the queue since the first check, so take the ticket back.
+    // The queue is full after all, for example because of concurrent callers, so take the ticket back.
     if (state === 'full') await call.store.delete(key)
     requests.add(1, { result: state })
     return { token, state, permits: table.queues?.get(name)?.tickets[0]?.permits ?? permits }

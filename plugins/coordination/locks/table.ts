@@ -106,8 +106,8 @@ export class LockTable {
 
   /**
    * Waits until `find` returns something other than undefined, and resolves with that. `find` is called at once, and
-   * again whenever the state of the ticket `key` may have changed. Rejects if the call's signal aborts, or if the table
-   * cannot be read.
+   * again whenever the state of the ticket `key` may have changed. Rejects if the call's signal aborts, or if reading
+   * the queues fails with an error that is not temporary.
    */
   until<T>(key: Key, find: () => T | undefined, call: { readonly signal: AbortSignal }): Promise<T> {
     const known = find()

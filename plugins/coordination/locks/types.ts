@@ -79,8 +79,8 @@ export interface Lock extends HeldLock, AsyncDisposable {
   /**
    * Releases the lock, so that the next waiter can take it. If the lock is already lost, the call resolves at once.
    *
-   * The call never rejects. If the release fails, Concord repeats it in the background until the lock's TTL has run
-   * out.
+   * The call never rejects. If the release fails for a temporary reason, Concord repeats it in the background until the
+   * lock's TTL has run out.
    */
   release(): Promise<void>
 }

@@ -9,7 +9,7 @@
  * of holders bypass it.
  *
  * The calls that join a lock's queue are limited in the same way, because thousands of them at once would keep the
- * event loop of a node busy for seconds.
+ * event loop of a node busy for seconds. A caller with `waitMs: 0` bypasses that limit.
  */
 
 /**

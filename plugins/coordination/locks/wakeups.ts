@@ -1,6 +1,6 @@
 /**
  * Tells a caller that waits for a lock when it has got the lock, or has lost its place in the queue. This code runs in
- * the caller's process, and claim.ts adds the waiters.
+ * the caller's process, or on the node for `POST /locks/acquire`. claim.ts adds the waiters.
  *
  * A caller's place is a ticket: a key with a TTL, whose `token` is the revision at which it was created. The node
  * reports the state of tickets on the stream `locks.wait`. Each stream costs the node memory and heartbeats, so two
@@ -18,8 +18,8 @@ export const TICKETS_PER_STREAM = 256
 /** After this long without a report, the node sends an empty record to show that it is alive. */
 export const HEARTBEAT_MS = 5000
 /**
- * The pause before another attempt after a node has refused `untilLost`. A node of an earlier version refuses that
- * option until it is upgraded. COMPAT(wire, a02cb9ec)
+ * The longest pause before another attempt after a node has refused `untilLost`. A node of an earlier version refuses
+ * that option until it is upgraded. COMPAT(wire, a02cb9ec)
  */
 const RETRY_REFUSED_MS = 30_000
 
@@ -56,7 +56,8 @@ class TicketStream {
       pausesMs: [25, 400],
       keepAlive: false,
       read: (signal) => this.#read(signal),
-      // Errors are not reported here. A lasting failure also fails the renewals, which report it to each subscriber.
+      // Errors are not reported here. A lasting failure, such as a revoked token, normally fails the renewals too, and
+      // they report it to each subscriber.
       onError(error) {
         const isRefused = input.untilLost && ConcordError.is(error) && error.code === 'INVALID_ARGUMENT'
         return isRefused ? { pauseMs: RETRY_REFUSED_MS } : {}

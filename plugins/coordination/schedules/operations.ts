@@ -1,7 +1,8 @@
 /**
  * The methods of `db.schedules`, with which operators list, trigger, pause, resume and remove schedules. They are
  * operations, which means that they run on a node, and that callers can also reach them through a client. `renew` is
- * not for operators: the process that runs a job calls it.
+ * not for operators: the process that runs a job calls it. `runAndWait` is only declared here, and runs in the caller's
+ * process (wait-for-run.ts).
  *
  * A schedule has two keys. Its record, `schedules/NAME/state`, says what has run and what is waiting. The run key,
  * `schedules/NAME/run`, has a TTL and exists while a run (one execution of the job) is in progress.
