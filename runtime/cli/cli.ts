@@ -93,7 +93,7 @@ export class Cli {
   /** Whether `--consistency` was on the command line. `CONCORD_CONSISTENCY` does not count. */
   readonly isConsistencyTyped: boolean
   readonly data: string | undefined
-  /** The URLs of the nodes to connect to. If undefined, the node is found through its data directory. */
+  /** The URLs of the nodes to connect to. If undefined, the node is found through `data` or the config. */
   readonly endpoints: readonly string[] | undefined
   readonly config: string | undefined
   /** The value of `--env` or its variable, such as production. It selects a section of the config. */
@@ -269,7 +269,7 @@ const variable = (name: string): string | undefined => process.env[name] || unde
 /**
  * Checks the path of a directory, and returns it unchanged.
  *
- * @throws `USAGE` - the path contains shell syntax that no shell has expanded, so it would name the wrong directory.
+ * @throws `USAGE` - the path does not exist and looks like a mistake, such as a `~` that no shell has expanded.
  */
 function directoryIn(path: string | undefined, source: string): string | undefined {
   const odd = path === undefined ? undefined : oddPath(path, process.cwd())
@@ -295,7 +295,7 @@ function oneOf(flag: string, found: string, allowed: readonly string[]): string 
 }
 
 /**
- * Returns the token without surrounding whitespace, after checking that it is a single word. The error describes what
+ * Returns the token without surrounding whitespace, after checking that it looks like a token. The error describes what
  * was found but never quotes it, because it may be a secret.
  *
  * @throws `USAGE`

@@ -18,7 +18,7 @@ import { AbortError, ConcordError, type ErrorCode } from '../../core/errors.ts'
 import { boundMessage } from '../../core/base/quote.ts'
 
 /**
- * How all messages spell the command. npx finds the command in a project that has the package installed. It also looks
+ * How the messages spell the command. npx finds the command in a project that has the package installed. It also looks
  * among npm's global commands, and the shipped images and the instructions for systemd link the command there. Anywhere
  * else, npx would ask the registry for it.
  */
@@ -42,7 +42,10 @@ export const EXIT = {
   lockLost: 76,
 } as const
 
-/** The exit codes of `start`, `fsck` and `recover`. They say what is wrong with the node, not why a call has failed. */
+/**
+ * Exit codes of the verbs that run a node or work on its files, such as `start` and `fsck`. They say what is wrong with
+ * the node, not why a call has failed.
+ */
 export const NODE_EXIT = { config: 2, corrupted: 3, storage: 4, locked: 5 } as const
 
 type CliCode =
@@ -195,8 +198,8 @@ const oneKey = (targetFlags: string, hasId: boolean, key: string): string =>
   hasId ? WITH_ID : `${COMMAND} get ${key}${targetFlags} ${WITHOUT_ID}`
 
 /**
- * The built-in verbs that write, each with the next step after a write whose outcome is unknown. `hasId` says whether
- * the write had a request id, which makes it safe to repeat.
+ * The built-in verbs that report a write whose outcome is unknown as such, each with its next step. `hasId` says
+ * whether the write had a request id, which makes it safe to repeat.
  *
  * A suggested command must name the same node as the failed command. A user who looked at another node might not find
  * the write there, and would then write twice.
@@ -220,8 +223,8 @@ const AFTER_UNKNOWN: Readonly<Record<string, (targetFlags: string, hasId: boolea
   }
 
 /**
- * Whether the verb may write. Every verb of a plugin counts as writing. It gets no next step after an unknown outcome,
- * because only the plugin knows what to do then.
+ * Whether the verb counts as writing: it is in `AFTER_UNKNOWN`, or belongs to a plugin. A plugin's verb gets no next
+ * step after an unknown outcome, because only the plugin knows what to do then.
  */
 const isWriting = (verb: string | undefined): boolean =>
   verb === undefined || Object.hasOwn(AFTER_UNKNOWN, verb)
@@ -239,7 +242,7 @@ const isElsewhere = (targetFlags: string): boolean => targetFlags.includes(' --e
 const pluginsOf = (targetFlags: string): string =>
   `${COMMAND} ${isElsewhere(targetFlags) ? 'status' : 'plugin list'}${targetFlags}`
 
-/** The next step for each error code, unless `nextStep` or `nextOfNode` has a more specific one. */
+/** The usual next steps, by error code. `nextStep` and `nextOfNode` handle the special cases first. */
 const NEXT: Readonly<Record<string, string | ((targetFlags: string) => string)>> = {
   CONFIG_INVALID: (targetFlags) => `${COMMAND} config validate${targetFlags}`,
   CONFIG_NOT_FOUND: `${COMMAND} init`,

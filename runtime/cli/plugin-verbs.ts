@@ -9,7 +9,7 @@
  * installed here. The test `'run' in verb` tells the two apart.
  *
  * A verb normally runs on the node. But a plugin can give it a function that runs in this process instead:
- * - `runHere` reads the plugin's own files, and is used unless the user gives `--endpoint`.
+ * - `runHere` reads the plugin's own files, and is used unless `--endpoint` or its variable selects the node.
  * - `runAtClient` has a connection to the node, and can read or write the user's files.
  * - `runStandalone` connects to a node only if it needs one.
  *
@@ -96,8 +96,8 @@ const isDefinition = (found: unknown): found is AnyDefinition =>
   typeof found === 'object' && found !== null && 'apiVersion' in found && 'setup' in found
 
 /**
- * The help text for each group of built-in verbs with the same first word, such as `token create` and `token revoke`. A
- * key consists of the plugin's name and that first word.
+ * Help texts for groups of verbs with the same first word, such as `token create` and `token revoke`. A key consists of
+ * the name of a built-in plugin and that first word.
  */
 const FAMILIES: ReadonlyMap<string, string> = new Map([
   ['audit-log audit', 'Search, verify and maintain the audit log.'],
@@ -301,8 +301,8 @@ function pluginOffError(error: unknown, { name, plugin }: PluginVerb): unknown {
 
 /**
  * Gives a better error than "unknown command" if the command belongs to a plugin that the config lists in `use`, but
- * does not turn on. Such a plugin is not imported, so its verbs are not known. Instead, the command's first word is
- * compared with the plugin's name, and with the first word of each of its operations.
+ * does not turn on. Such a plugin may not have been imported, so its verbs are not looked up. Instead, the command's
+ * first word is compared with the plugin's name, and with the first word of each of its known operations.
  *
  * @throws `PLUGIN_NOT_ENABLED` - `word` matches a plugin that is off.
  */

@@ -87,8 +87,8 @@ export type Command = MessageOf<
 export type LossNotice = Command & { readonly isLoss: true; readonly ends: LossEffect }
 
 /**
- * What happens to the sockets that lack a lost message. With `sessions`, they stay connected but can no longer be
- * recovered. With `connections`, their connections are closed too.
+ * What a server with recovery does to the sockets that lack a lost message. With `sessions`, they stay connected but
+ * can no longer be recovered. With `connections`, their connections are closed too.
  */
 export type LossEffect = 'sessions' | 'connections'
 

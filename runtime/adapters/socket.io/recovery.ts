@@ -200,7 +200,7 @@ export class Recovery {
 
   /**
    * Does steps 1 to 3: loads a session, takes it over and selects its missed events. Returns undefined if the session
-   * has ended, or if the client would miss an event.
+   * cannot be recovered, for example because it has ended, or because the client would miss an event.
    *
    * @param pid the private id of the session, which the client has sent.
    * @param dropSocket closes the client's old socket, if this server still has it.
@@ -259,8 +259,8 @@ export class Recovery {
   /**
    * Returns the events for the socket that come after the positions in `seen`, each as its arguments plus its offset.
    *
-   * Returns undefined if some events are lost, or if they exceed the limits. It also does so if the socket has missed a
-   * command, because the socket might otherwise stay in a room that it was told to leave.
+   * Returns undefined if this server may lack some of them, or if they exceed the limits. It also does so if the socket
+   * has missed a command, because the socket might otherwise stay in a room that it was told to leave.
    */
   #replay(
     tracked: Tracked,

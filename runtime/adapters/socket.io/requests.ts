@@ -9,6 +9,7 @@
  * The servers that must answer are those that had subscribed before the request was published. A request is complete
  * when each of them has answered or has closed. For a broadcast, a server first answers with the number of its
  * recipients, and then forwards each client's acknowledgement. The request waits for these acknowledgements too.
+ * A `fetchSockets` also stops waiting for a server that has died.
  */
 import { CallsInProgress } from '../../../core/base/calls-in-progress.ts'
 import { systemPorts } from '../../system/system-ports.ts'

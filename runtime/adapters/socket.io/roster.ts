@@ -8,7 +8,7 @@
  * - It publishes heartbeat messages. These get through even when the store is too full for new keys. The roster also
  *   remembers them when an outage or a restore has removed the keys.
  *
- * Both can fail together, so a roster may be incomplete in these cases:
+ * Both can fail together, so a roster may be incomplete, for example in these cases:
  * - This server has started while the store was full.
  * - It finds the long-lived key `started/ID` of a server whose key `servers/ID` has expired.
  * - It has been out of touch with the store for so long that keys may have expired.
@@ -74,7 +74,7 @@ export class Roster {
    *
    * If the previous call was more than half of `#ttlMs` ago, this server was out of touch, and the silence of the
    * others proves nothing. Their time then starts anew, and a roll call is made. If it was more than `#ttlMs` ago, keys
-   * may have expired, so requests also wait for the replies.
+   * may have expired, so requests also wait for the replies. After `requestRollCall`, all of this happens in any case.
    *
    * @param sentMs when this server sent the message that has just come back.
    * @returns whether to make a roll call.
@@ -110,7 +110,7 @@ export class Roster {
 
   /**
    * Returns the keys `started/ID` of the other servers that have no key `servers/ID`. These servers have stopped
-   * renewing their keys without closing: they were killed, or the store was down.
+   * renewing their keys without closing, for example because they were killed or the store was down.
    */
   async lapsedKeys(db: Store): Promise<string[]> {
     const prefix = `${this.#prefix}started/`

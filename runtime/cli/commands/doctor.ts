@@ -1,7 +1,7 @@
 /**
  * The command `concord doctor`, which helps an operator to find out why a node does not start or is not healthy. It
  * checks what a node depends on: the config, packages, certificates, PostgreSQL, the port, the disk and the plugins. If
- * the node is running, the command also asks it about its own state and about the other members of its cluster.
+ * the command can reach the node, it also asks the node about its own state and about the other members of its cluster.
  *
  * Each check reports a result, what was found, what was expected and what to do. The command fails if a check has the
  * result `failed`, but not for a warning. It changes nothing, except that it writes and removes small files to try the
@@ -228,7 +228,7 @@ async function nodeStatus(cli: Cli): Promise<Running | ConcordError> {
   }
 }
 
-/** Whether no node is running. A node that refuses the caller is not absent: it is running, and holds its ports. */
+/** Whether no node can be reached. A node that refuses the caller is not absent: it is running, and holds its ports. */
 const isAbsent = (running: Running | ConcordError): boolean =>
   running instanceof Error && running.code === 'CANNOT_CONNECT'
 
@@ -374,7 +374,10 @@ async function checkPort({ cluster, sources }: ResolvedConfig): Promise<Check[]>
   ]
 }
 
-/** Checks the free space for the data directory. If the directory exists, also measures how fast its disk syncs. */
+/**
+ * Checks the free space for the data directory. If the directory exists and a snapshot still fits, also measures how
+ * fast its disk syncs.
+ */
 async function checkDisk(
   cli: Cli,
   dir: string,
@@ -478,8 +481,8 @@ async function volumeOf(dir: string): Promise<{ readonly place: string; readonly
 }
 
 /**
- * Times a series of writes to a temporary file in the data directory, each followed by fdatasync. Each write is as
- * small as the smallest write of the Raft log. Returns the durations in ms, in ascending order.
+ * Times a series of small writes to a temporary file in the data directory, each followed by fdatasync. Returns the
+ * durations in ms, in ascending order.
  */
 async function fsyncTimes(dir: string): Promise<number[]> {
   const path = join(dir, `.doctor-${process.pid}.tmp`)

@@ -122,16 +122,13 @@ async function printEntries(cli: Cli, entries: AsyncIterable<Entry>, keysOnly: b
   }
 }
 
-/**
- * The characters at which a script may split its input into lines. This is the set of Python's `splitlines`, which
- * knows the most.
- */
+/** The characters at which a script may split its input into lines. This is the wide set of Python's `splitlines`. */
 // oxlint-disable-next-line no-control-regex
 const LINE_BREAK = /[\n-\r\x1c-\x1e\x85\u2028\u2029]/
 
 /**
  * Prints each value, or each key, unformatted and followed by a newline. A key that contains a line break is printed as
- * JSON, because a script would otherwise take its lines for several keys. Values are never changed. In both cases a
+ * JSON, because a script would otherwise take its lines for several keys. A value keeps its lines. In both cases a
  * hint names the first entry with a line break.
  */
 async function printRaw(cli: Cli, entries: AsyncIterable<Entry>, keysOnly: boolean): Promise<void> {
@@ -239,7 +236,7 @@ export async function del(cli: Cli, keys: readonly string[], flags: DelFlags): P
 
 /**
  * Lists the keys with the prefix in one consistent read, asks for confirmation, and deletes those keys in batches. Each
- * batch is atomic, but the whole deletion is not.
+ * batch is atomic, but the whole deletion is not. With `--dry-run`, it only checks the deletion and prints the keys.
  */
 async function delPrefix(cli: Cli, node: RemoteStore, prefix: string, flags: DelFlags): Promise<void> {
   const keys: string[] = []
