@@ -3,16 +3,16 @@
  * tables, and the stored functions that append to the log and read it. schema.ts creates them, and log-table.ts calls
  * them. They are part of the stored format, which docs/internals/postgres-format.md describes.
  *
- * An entry is a row of the table `log`, with a batch of commands. Appends take the store's advisory lock ("the lock"),
- * so entries get consecutive indexes. The last entry is the "head". Further terms:
+ * An entry is a row of the table `log`, with a batch of commands or none. Appends take the store's advisory lock ("the
+ * lock"), so entries get consecutive indexes. The last entry is the "head". Further terms:
  * - An "origin" is the unique id that a process gives its entry. An origin is appended only once, so a process can
  *   safely resend an entry after a lost answer.
  * - A "position" names the last entry that the caller has received (`p_after`, `p_after_origin`, `p_after_epoch`).
  *   Reads and appends check it, because the server may have lost entries in a crash or a failover.
  * - An "epoch" is a period in which the server has run without interruption. After a restart, a failover or a restore,
  *   these functions serve no read or append until `begin_epoch` has started the next epoch.
- * - "Cluster time" (`cluster_ms`) is the store's clock. It follows the server's clock, but never runs backwards from
- *   one entry to the next.
+ * - "Cluster time" (`cluster_ms`) is the store's clock. It advances with the server's clock, but never runs backwards
+ *   from one entry to the next.
  * - A "standby" is a replica of the server. A durable commit waits until the synchronous standbys have it. If that wait
  *   is canceled, PostgreSQL makes the commit visible anyway, although a failover could still lose it.
  *
@@ -64,7 +64,7 @@ const awaitStandbys = (s: string): string => `perform setval(${body(`${s}.standb
 /** The SQL that creates the log's tables and functions. */
 export const logTables = (s: string): string => `${tables(s)}\n${logFunctions(s, 'create')}`
 
-/** The SQL that creates or replaces the functions whose bodies contain the schema's name. */
+/** The SQL that creates or replaces the log's functions, except `now_ms`, which does not use the schema's name. */
 export const logFunctions = (s: string, create: 'create' | 'create or replace'): string =>
   [waitForLock, openStore, beginEpoch, readLog, placeEntry, append]
     .map((part) => `${create} ${part(s)}`)
@@ -85,8 +85,8 @@ export const hasOwnFunctions = (s: string): string =>
  * those functions. As part of the call, they also run on the same server as the function.
  *
  * - The argument becomes null if the functions would use another schema's tables. No store has null as its id or name.
- * - The expression sets `lock_timeout`, so that the server gives up a long wait for a lock. This also works behind a
- *   connection pooler, where the session has none of our settings.
+ * - The expression sets `lock_timeout` for the transaction, so that the server gives up a long wait for a lock. This
+ *   also works behind a connection pooler, where the session has none of our settings.
  */
 export const checkedArgument = ({ schema: s, lockTimeoutMs }: Database, argument: string): string => `case
   when ${hasOwnFunctions(s)} and pg_catalog.set_config('lock_timeout', '${lockTimeoutMs}', true) is not null
@@ -209,7 +209,7 @@ const beginEpoch = (s: string): string => `
   end`)};`
 
 /**
- * Returns the entries after the caller's position, with one of these values in `status`:
+ * Returns the entries after the caller's position, as many as fit one response, with one of these values in `status`:
  * - `ok`: the position is in the log. `entries` is null if nothing follows it.
  * - `compacted`: the position was deleted as too old, so the caller must load a snapshot.
  * - `forked`: the position is not in this log's history, so the database has lost entries that the caller has seen.
@@ -319,9 +319,9 @@ const placeEntry = (s: string): string => `
  * Appends an entry, and then returns what `read_log` would. It is a procedure so that it can commit before it responds.
  * The lock is therefore never held while the server waits for a client.
  *
- * If the lock is taken, the entry is first put into the table `inbox`. A session that gets the lock after waiting also
- * appends the later entries of `inbox`, so that they share one commit (a "group commit"). The status is `busy` if the
- * lock was not free in time.
+ * If another session holds the lock, the entry is first put into the table `inbox`. A session that gets the lock after
+ * waiting also appends the later entries of `inbox`, so that they share one commit (a "group commit"). The status is
+ * `busy` if the lock was not free in time.
  */
 const append = (s: string): string => `
   procedure ${s}.append(

@@ -49,11 +49,11 @@ import type { StoreRow } from './schema.ts'
 import { ROW_BYTE_US, type SharedSnapshots } from './shared-snapshots.ts'
 import { unsafeSettings } from './unsafe-settings.ts'
 
-/** There is no real leader. While the database answers, the status and events name this id as the leader. */
+/** There is no real leader. The status and events name this id in its place. See `#reportLeader`. */
 const LEADER = 'postgres'
 /**
- * The oldest process deletes a due key at once. Each other process first waits for a random time in this range, so that
- * usually only one process writes the command that deletes the key.
+ * The oldest live process deletes a due key at once. Each other process first waits for a random time in this range, so
+ * that usually only one process writes the command that deletes the key. A key that a read waits for is not delayed.
  */
 const EXPIRY_DELAY = { leastMs: 250, mostMs: 1000 } as const
 /** The interval at which the server's settings are checked for unsafe values. */
@@ -83,7 +83,8 @@ export class PostgresNode extends Node implements ManagedLog {
   readonly database: Database
   /**
    * When the store was created. Each new epoch skips revisions, so that the revisions of lost entries are not used
-   * again. An epoch's number is the store's age in seconds, so that age limits the sum of all skips.
+   * again. An epoch's number is normally the store's age in seconds when it began, so the sum of all skips can be
+   * estimated from that age.
    */
   readonly skipsSinceMs: number
 
@@ -282,8 +283,8 @@ export class PostgresNode extends Node implements ManagedLog {
 
   get isIdle(): boolean {
     const { proposals, expiry } = this
-    // Do not wait for the deletion of an expired key on a read-only server. The server would refuse the deletion until
-    // it times out, and reads on such a server do not wait for it.
+    // Do not wait for the deletion of an expired key on a read-only server. The server would refuse it until the
+    // command times out, and reads on such a server do not wait for it.
     const isOnlyExpiring = this.isReadOnly && expiry.isUnderWay && proposals.awaitedCount === 1
     return (proposals.isIdle || isOnlyExpiring) && this.reader.isIdle
   }
@@ -350,7 +351,10 @@ export class PostgresNode extends Node implements ManagedLog {
     return this.hasCaughtUp ? this.leader.id !== null : this.availability.isAvailable
   }
 
-  /** Whether the entries that were read at the start are applied. They include all that was committed before it. */
+  /**
+   * Whether the entries that were read at the start are applied. The machine then has every write that was committed
+   * before the start.
+   */
   get hasCaughtUp(): boolean {
     return this.applier.hasAppliedOwnLog
   }

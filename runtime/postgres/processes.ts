@@ -1,13 +1,13 @@
 /**
- * Keeps track of the processes that share a store in PostgreSQL. They never talk to each other. Instead, each process
- * has a row in a table of processes, which it rewrites every 5 s (a "heartbeat"). The row holds its "report": where it
- * runs, what its code supports, its status, and hashes of its state. From these rows, `PostgresNode` (node.ts) gets the
- * list of members, and notices if its state differs from the other processes' state.
+ * Keeps track of the processes that share a store in PostgreSQL. They have no connections to each other. Instead, each
+ * process has a row in a table of processes, which it rewrites every 5 s or sooner (a "heartbeat"). The row holds its
+ * "report": where it runs, what its code supports, its status, and hashes of its state. From these rows, `PostgresNode`
+ * (node.ts) gets the list of members, and notices if its state differs from the other processes' state.
  *
  * The main use is to protect running processes during a rolling deploy. A process stops when it meets a log entry that
  * it does not support, such as a new setting or a new version of a "slice" (a plugin's part of the state machine). So
  * before a process writes such an entry, it asks a "question": does every other process support this? Each report that
- * says no is an "objection".
+ * says no, or cannot be read, is an "objection".
  *
  * A process could start between that check and the write. So the writer "announces" the question in its own row, and
  * then reads the table again. A starting process writes its row first, then reads the table, and waits while something
@@ -45,7 +45,10 @@ import type { Place, ProcessRow, Report } from './process-table.ts'
 import type { StoreRow } from './schema.ts'
 import { StateHashes } from './state-hashes.ts'
 
-/** The short interval of heartbeats. It is used for a while after the report has changed, or a heartbeat has failed. */
+/**
+ * The short interval of heartbeats. It is used for a while after events such as joining, an announcement or a failed
+ * heartbeat.
+ */
 const SOON_MS = 1000
 /**
  * After a slice has failed, heartbeats use the short interval for this long. The failure leads to a snapshot, so the
@@ -109,7 +112,7 @@ export class Processes implements OtherMembers {
   #needs: Needs = {}
   /** Since when this process has tried in vain to reach the database. */
   #awaySinceMs = Infinity
-  /** The database is back after an outage, and this process has not sent a successful heartbeat since. */
+  /** The database is back after an outage longer than `HEARTBEAT_MS`, and no heartbeat has succeeded since. */
   #hasSeenOutage = false
   #beatAtMs = -Infinity
   /** Until this time, heartbeats use the short interval. */
@@ -160,11 +163,11 @@ export class Processes implements OtherMembers {
     this.#beatOftenFor(2 * SOON_MS)
   }
 
-  /** Starts an upkeep if one is due. Called at every tick of the node's regular timer. */
+  /** Starts an upkeep if one is due. Called at the ticks of the node's regular timer, while the database answers. */
   tick(): void {
     if (this.#phase !== 'joined' || this.#isInUpkeep) return
     const nowMs = this.#node.nowMs()
-    // Report a compaction at once, because a caller of `compactHistory` waits until every process has reported it.
+    // Report a compaction at once, because a caller of `compactHistory` waits until every live process reports it.
     const compacted = this.#node.ports.changeLog?.compaction.erasedThrough ?? 0
     if (compacted > this.#compacted) this.#upkeepAtMs = -Infinity
     this.#compacted = compacted
@@ -349,7 +352,10 @@ export class Processes implements OtherMembers {
 
   // ------------------------------------------------------------------------------------- the table
 
-  /** Waits for `work` for at most `ANSWER_MS`, or half the time until the deadline. Ignores a failure or a timeout. */
+  /**
+   * Waits for `work` for at most `ANSWER_MS`, and at most half the time until the deadline. Ignores a failure or a
+   * timeout.
+   */
   async #waitBriefly(work: Promise<void>, { deadlineMs }: CallDeadline): Promise<void> {
     const nowMs = this.#node.nowMs()
     const deadline = { deadlineMs: nowMs + Math.min(ANSWER_MS, (deadlineMs - nowMs) / 2) }

@@ -1,13 +1,14 @@
 /**
  * Sends a process's writes to the log in PostgreSQL, and fetches the entries of all processes from it. This happens in
- * "rounds", one at a time. A round appends the commands that have accumulated, if any, as one entry. Its answer
- * contains the entries that this process lacks. It also serves as the "barrier" for consistent reads that began before
+ * "rounds", one at a time. A round appends a batch of the waiting commands, if any, as one entry. Its answer contains
+ * the next entries that this process lacks. A round also serves as the "barrier" for consistent reads that began before
  * it was sent: it tells them up to which index the process must apply the log. `PostgresNode` (node.ts) calls `advance`
  * in every "turn", which is one run of its main loop.
  *
  * An answer can get lost, and the process then does not know whether its entry was appended. So each entry has a unique
  * id, its "origin", and the database appends an origin only once. The process resends the entry until it receives the
- * entry's row, and only then sends the next entry. So the process learns the outcome, and its writes keep their order.
+ * entry's row, and only then sends the next entry. So the process normally learns the outcome, and its writes keep
+ * their order.
  *
  * After an append, a process sends the others a "hint": a notification with the new index, which makes them start a
  * round. Hints can get lost, so idle processes also poll.
@@ -69,7 +70,10 @@ interface PendingEntry {
 export class Rounds {
   /** The last entry that has been received. */
   position: Position
-  /** The index of the last entry that the database is known to have. It is never below `position.index`. */
+  /**
+   * The index of the last entry that the database is known to have, not counting the rows that `#receivable` holds
+   * back. It is never below `position.index`.
+   */
   headIndex: number
   /** The last answer came from a read-only server. */
   isReadOnly = false
@@ -90,7 +94,10 @@ export class Rounds {
   #sentAtMs = -Infinity
   /** When this process was last known to have all entries: the time at which the round that showed it was sent. */
   #currentAtMs = -Infinity
-  /** The cluster time (the store's clock, which the server keeps) in the last answer, and when that answer arrived. */
+  /**
+   * The cluster time (the store's clock, which the server keeps) in the last successful round, and when its answer
+   * arrived.
+   */
   #stamp = { clusterTime: 0, atMs: Infinity }
   /** Reads and appends back off separately, because a database that refuses appends may still serve reads. */
   readonly #reads = { backoff: new Backoff(RETRY.firstMs, RETRY.maxMs), notBeforeMs: -Infinity }
@@ -114,7 +121,10 @@ export class Rounds {
     })
   }
 
-  /** The cluster time of the last answer. No later entry has an earlier time, unless the server's clock is set back. */
+  /**
+   * The cluster time of the last successful round. No later entry has an earlier time, unless the server's clock is set
+   * back.
+   */
   get confirmedTime(): number {
     return this.#stamp.clusterTime
   }
@@ -186,7 +196,10 @@ export class Rounds {
     )
   }
 
-  /** Sends a hint of this process's last entry, unless that has been done. The others also poll, so it may be lost. */
+  /**
+   * Sends a hint of this process's last entry, unless that has been done. A lost hint only causes a delay, because the
+   * others also poll.
+   */
   announce(): void {
     if (this.#unannouncedIndex === 0) return
     const gapMs = Math.max(HINT.leastMs, HINT.perProcessMs * this.#node.processes.members.length)
