@@ -174,7 +174,10 @@ class ConcordProvider {
     return this.#resolve(flag, fallback, 'object')
   }
 
-  /** Opens a mirror, and a new one after each failure, until the signal aborts. Never rejects. */
+  /**
+   * Opens a mirror, and a new one after each failure, until the signal aborts. Gives up if the store itself fails to
+   * open. Never rejects.
+   */
   async #run(signal: AbortSignal): Promise<void> {
     let db: Store
     try {
@@ -212,7 +215,7 @@ class ConcordProvider {
     this.#failure = undefined
     flags.on('change', ({ changes }) => this.#announce(changes.map(({ key }) => key)))
     flags.on('stale', () => {
-      // A mirror that has failed also emits `stale`. In that case the provider's status should be the error instead.
+      // A mirror that fails may also emit `stale`. In that case the provider's status should be the error instead.
       if (flags.error === undefined) events.emit('PROVIDER_STALE')
     })
     flags.on('fresh', () => events.emit('PROVIDER_READY'))

@@ -23,8 +23,8 @@ import type { Found } from './shared-cache.ts'
 /** Takes the place of the built page if the result during the build was a 404. */
 const NOT_FOUND: Entry = { value: null, lastModified: 0 }
 /**
- * During an outage, a built page is still served for this long after it was last found fresh. That is better than a new
- * render, which would lack the variables that were set during the build.
+ * During an outage, a built page may still be served for this long after it was last found fresh. That is better than a
+ * new render, which would lack the variables that were set during the build.
  */
 const OUTAGE_GRACE_MS = 60_000
 
@@ -108,8 +108,8 @@ export class PageCache {
     if (!hasFailed) request.shared.triedShells.delete(key)
     const label = `the page ${JSON.stringify(pathOf(key))}`
     const isStored = await request.set(itemKey, value, context, { tags: [pageTag(key), ...tags], label })
-    // Retire the built page, so that it does not come back when the new item is evicted. The exceptions are a 404 for a
-    // page that was a 404 in the build too, and a failed render that has stored nothing.
+    // Retire the built page, so that it does not come back when the new item is evicted. Keep it if the request has no
+    // ticket, if the page is a 404 as it was in the build, or if a failed render has stored nothing.
     const isAsBuilt = value === null ? this.#build.notFound.has(pathOf(key)) : hasFailed && !isStored
     if (request.ticket && !isAsBuilt && this.#replacesBuilt.delete(key))
       await request.shared.replaceBuilt(this.#build, itemKey)
@@ -166,7 +166,7 @@ export class PageCache {
    * builds and in renders that are in progress. This method expires the page for those too.
    *
    * It runs after the render, so that until then visitors get the old page, and start no render from the old data.
-   * Resolves with false if another revalidation has made this render outdated.
+   * Resolves with false if another revalidation has made this render outdated, or if an outage leaves that unknown.
    */
   async #supersedeOthers(key: string, tags: readonly string[]): Promise<boolean> {
     const { shared, ticket, written } = this.#request

@@ -3,10 +3,10 @@
  * `io.to(room).emit()` reach the sockets of all servers that share a store. Socket.IO creates one adapter for each
  * namespace, through the factory that `createAdapter` returns.
  *
- * The adapter runs a call on this server's sockets at once, as Socket.IO's in-memory adapter does. It also publishes
- * the call through the link, which is the server's connection to the others, shared by all its namespaces. When a call
- * arrives from another server, the adapter delivers a plain event itself. It leaves the other calls to its base class,
- * Socket.IO's `ClusterAdapter`, which runs and answers them.
+ * The adapter runs a call on this server's sockets at once, as Socket.IO's in-memory adapter does. Unless the call has
+ * the flag `local`, the adapter also publishes it through the link, which is the server's connection to the others,
+ * shared by all its namespaces. When a call arrives from another server, the adapter delivers a plain event itself. It
+ * leaves the other calls to its base class, Socket.IO's `ClusterAdapter`, which runs them and sends any answers.
  *
  * A command is a call that makes sockets join rooms, leave rooms or disconnect. A request is a call that the other
  * servers answer, such as `fetchSockets`.

@@ -59,7 +59,7 @@ const MAX_BYTES = 64 * 1024 * 1024
 const ITEM_BYTES = 400
 const ROOM_BYTES = 100
 /**
- * Items are kept this much longer than the time that a client has to recover. That time begins when the server notices
+ * Items expire this much later than the time that a client has to recover. That time begins when the server notices
  * the lost connection, which may be only at its ping timeout.
  */
 const GRACE_MS = 60_000

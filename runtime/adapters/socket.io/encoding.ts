@@ -2,8 +2,8 @@
  * Encodes the messages that Socket.IO servers send each other, and their saved sessions, before they go into the store.
  *
  * A client should receive the same data whichever server it is connected to. The store's own encoding would break this,
- * because it refuses class instances and ignores `toJSON`. So this file does what Socket.IO's parser does: it writes
- * JSON, and keeps binary data in a list beside the JSON.
+ * because it refuses instances of most classes and ignores `toJSON`. So this file does what Socket.IO's parser does: it
+ * writes JSON, and keeps binary data in a list beside the JSON.
  */
 import { randomUUID } from 'node:crypto'
 import { isAnyArrayBuffer } from 'node:util/types'
@@ -64,6 +64,6 @@ export function decode<T>({ json, marker, buffers }: Encoded): T {
   ) as T
 }
 
-/** An upper bound of the bytes that the JSON and the buffers of an encoded value take in the store. */
+/** The bytes of an encoded value's JSON and buffers, plus an allowance for storing the length of each buffer. */
 export const encodedBytes = ({ json, buffers }: Encoded): number =>
   buffers.reduce((sum, { length }) => sum + length + 12, Buffer.byteLength(json))

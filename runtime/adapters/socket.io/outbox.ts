@@ -133,7 +133,7 @@ export class Outbox {
 
   /**
    * Prepares for the shutdown, which the longer deadline would delay. Later messages get the store's normal timeout.
-   * Messages that are already being retried are aborted with `reason` when that timeout has passed from now.
+   * Messages that already have the longer deadline are aborted with `reason` when that timeout has passed from now.
    */
   beginClose(reason: Error): void {
     this.#isClosing = true
@@ -157,9 +157,9 @@ export class Outbox {
   }
 
   /**
-   * Runs `write` with the store. If the store is open, `write` is called synchronously, so that a `db.close()` right
-   * afterwards waits for it. Never rejects: on an error, it reports the error with the text `failure`, and resolves
-   * with the error.
+   * Runs `write` with the store. Once the source given to `use` is ready, `write` is called synchronously, so that a
+   * `db.close()` right afterwards waits for it. Never rejects: on an error, it reports the error with the text
+   * `failure`, and resolves with the error.
    */
   write(failure: string, write: (db: Store) => Promise<unknown>, bytes = 0): Promise<Error | undefined> {
     const ended = (error?: Error): Error | undefined => {
@@ -242,8 +242,8 @@ export class Outbox {
 
   /** Publishes a loss notice. A failure is not reported, because the failure of the lost message already was. */
   async #sendNotice(namespace: string, rooms: readonly string[], ends: LossEffect): Promise<unknown> {
-    // A closing server sends the notice with `pubsub.publish`, which would overtake the messages in progress. So wait
-    // for them first.
+    // A closing server normally sends the notice with `pubsub.publish`, which would overtake the messages in progress.
+    // So wait for them first.
     if (this.#isClosing) await this.settled()
     const notice = lossNotice(this.id, namespace, rooms, ends)
     const sent = this.prepare(notice)
