@@ -2,7 +2,7 @@
  * The table of the built-in plugins, `builtins`. It maps each name to a function that imports the plugin, so that a
  * plugin that is off in the config need not be loaded. `plugins.<name>` in a config, `db.plugin(name)` and the
  * `concord` command look names up here. A name that is neither here nor among the application's own plugins (the
- * config's `use`) gives the error `PLUGIN_UNKNOWN`.
+ * config's `use`) is refused.
  *
  * If a plugin adds something to the store, its function has properties that tell what, without loading the plugin. For
  * example, while `auth` is off, the error of `db.tokens.list()` can then name the plugin to turn on. These are the main

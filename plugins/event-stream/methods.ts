@@ -36,7 +36,8 @@ export interface WatchSelection {
 export interface WatchOptions extends CallOptions {
   /**
    * Watches only the keys that start with this text, which may have up to 2048 characters. If it is left out or
-   * undefined, all keys are watched. The caller needs the permission `read` on the prefix.
+   * undefined, all keys are watched. The caller needs the permission `read` on the prefix, unless `key`, `keys` or
+   * `glob` narrows the watch.
    */
   readonly prefix?: string | undefined
   /**
@@ -65,8 +66,8 @@ export interface WatchOptions extends CallOptions {
    */
   readonly regex?: string | RegExp | undefined
   /**
-   * Another name for `glob`, with the same limit of 2048 characters. Prefer `glob`, because in queries `pattern` means
-   * a regular expression instead.
+   * Another name for `glob`, with the same limit of 2048 characters. Unlike `glob`, it does not narrow the prefix that
+   * the caller must be allowed to read. Prefer `glob`, because in queries `pattern` means a regular expression instead.
    */
   readonly pattern?: string | undefined
   /**
@@ -174,7 +175,7 @@ export interface WatchedChange<T = unknown> {
   readonly ttl?: number | null
   /** Revision at which the key was created. */
   readonly createRevision: Revision
-  /** How many times the key has been changed since it was created. The write that creates the key has version 1. */
+  /** Counts the changes of the key, starting with 1 for its creation. A deletion or expiry does not raise it. */
   readonly version: number
   /** The caller that made the change, if a plugin such as auth identified it. */
   readonly actor?: string | undefined
@@ -201,8 +202,8 @@ export interface WatchedChange<T = unknown> {
  */
 export interface WatchBatch<T = unknown> {
   /**
-   * The revision that the watch has reached. Pass it as `after` to resume the watch later. It increases from batch to
-   * batch, except that all batches of a snapshot have the same revision.
+   * The revision that the watch has reached. Pass it as `after` to resume the watch later. Several batches in a row may
+   * have the same revision, such as heartbeats, or the batches of a snapshot.
    */
   readonly revision: Revision
   // COMPAT(wire, e996b295): nodes of that build do not send it.
@@ -222,8 +223,8 @@ export interface WatchBatch<T = unknown> {
   /** When the changes were committed, in ms since 1970 UTC by the leader's wall clock. Only normal batches have it. */
   readonly wallTime?: number | undefined
   /**
-   * The changes, in the order in which they were made. An empty list means that no selected key has changed up to
-   * `revision`.
+   * The changes, in the order in which they were made. Outside a snapshot, an empty list means that you have received
+   * all selected changes up to `revision`.
    */
   readonly changes: readonly WatchedChange<T>[]
   /**

@@ -4,9 +4,9 @@
  * creates a `SelectedReading` once it has delivered the start of the watch, such as a snapshot.
  *
  * Many watches may select the same changes. These "equal watches" can share one reader of the change log
- * (`EqualWatches`), so that each key is matched only once. A watch that has caught up closes its own reader, and
- * subscribes to the shared reader. If it is not waiting when the next batch is offered, it opens a reader of its own
- * again. So a slow watch never holds up the others.
+ * (`EqualWatches`), so that each key is matched only once. A watch that has caught up, and has an equal watch, closes
+ * its own reader and subscribes to the shared reader. If it is not waiting when the next batch is offered, it opens a
+ * reader of its own again. So a slow watch never holds up the others.
  *
  * A batch can be large, so matching may pause in the middle of it, for two reasons:
  *

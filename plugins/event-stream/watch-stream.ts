@@ -250,7 +250,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
    * Handles an error from the beginning or the change log. If the watch has the option `snapshot`, and the error says
    * that the data it needs is no longer available, the watch starts over with a new snapshot.
    *
-   * @throws the error that ends the watch, in all other cases.
+   * @throws the error that ends the watch, in all other cases, and after `MAX_INTERRUPTED` failed snapshots in a row.
    */
   #restartOrThrow(error: unknown): void {
     const { watching, options, snapshot } = this.#parts

@@ -3,8 +3,8 @@
  * `db.query`, `db.count` and `db.deleteWhere` that resolve with a plain array or number. They suit short results, and
  * applications that were migrated from a store with such calls.
  *
- * `db.query` streams its results, so their total size is not limited. An array is built in memory, so the methods here
- * fail if it would take more than `MAX_KEPT_BYTES`.
+ * `db.query` streams results in key order, so their total size is not limited. An array is built in memory, so the
+ * methods here fail if it would take more than `MAX_KEPT_BYTES`.
  *
  * A "selection" is the argument that says which keys a query matches, for example by a prefix or by their values.
  */

@@ -59,8 +59,8 @@ const KEYS_PER_MS = 500
 const MAX_DELAY_MS = 3_600_000
 
 /**
- * These errors end the mirror, because a new watch would fail in the same way. The mirror retries after the other codes
- * (see `isTemporary`), so no list of temporary errors is needed.
+ * These errors end the mirror, because a new watch would fail in the same way. Other codes normally count as
+ * temporary (see `isTemporary`), so no list of temporary errors is needed.
  */
 const FINAL: ReadonlySet<ErrorCode> = new Set([
   'UNAUTHORIZED',
@@ -324,7 +324,10 @@ class LiveMirror<T> implements Mirror<T> {
     this.#hasOldOffset = false
   }
 
-  /** Makes a collected update visible, notes how current the content is, and tells the waiters and listeners. */
+  /**
+   * Makes a collected update visible, notes how current the content is, and tells the waiters and listeners. A batch
+   * that reports a lost connection is ignored.
+   */
   #apply(update: Update<T>, { revision, clusterTime, leaderlessMs, disconnectedMs = 0 }: WatchBatch): void {
     if (disconnectedMs > 0) return
     const changes = this.#content.commit(update, this.#expiryTime)

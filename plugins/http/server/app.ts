@@ -3,9 +3,10 @@
  * plugins. A route (`Route`) is Concord's own description of an endpoint: its method, path, schemas, permission and
  * handler. The "owner" is the object through which server.ts supplies the config, the store and the other shared parts.
  *
- * fastify does the routing, reads the bodies and limits their size. Its option `trustProxy` stays off. The steps that
- * all routes have in common are in `addRoute`: validate the request against the route's schemas, check the token,
- * redirect to the leader if the request asks for that, run the handler, and send its result.
+ * fastify does the routing, and reads the bodies up to a size limit, except for streamed uploads. Its option
+ * `trustProxy` stays off. The steps that routes have in common are in `addRoute`: validate the request against the
+ * route's schemas, check the token if the route asks for that, redirect to the leader if the request asks for that, run
+ * the handler, and send its result.
  *
  * Results are sent by `sendResult` and errors by `sendError`. So the routes share one JSON format, except where they
  * answer with raw bytes or a stream. Of the errors of a request, only internal ones are logged.
@@ -121,7 +122,7 @@ export async function createApp(owner: AppOwner, offered: readonly OfferedRoute[
     sendError(owner, notFound(request.method, request.url), request, reply)
   })
   const streams = new Streams(config.streams, owner.requestEvents.limited, owner.clock)
-  // A streamed response may stay open for long. So it counts towards the limit on streams instead of the limit on
+  // A stream that is opened here may last long. So it counts towards the limit on streams instead of the limit on
   // requests, and the tracing span of its request ends when the stream opens.
   const openStream = (request: FastifyRequest, reply: FastifyReply): OpenStream => {
     return ({ type, body, reader }) => {

@@ -138,7 +138,7 @@ export class Server {
     return this.#idOf !== undefined
   }
 
-  /** Refuses a config in which other machines could reach the server without a token, unless it sets `insecure`. */
+  /** Refuses to listen on a host other than loopback while `auth` is off, unless the config sets `insecure`. */
   #checkExposure(): void {
     const { host, listen, insecure } = this.#config
     if (this.#hasAuth || !listen || isLoopback(host)) return
