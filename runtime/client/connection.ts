@@ -7,9 +7,9 @@
  * aborts, or when the connection is lost. If there was no answer, the error's `outcome` says whether the request may
  * have taken effect: `unknown` for a write that the node may have started, and otherwise `not-applied`.
  *
- * A window limits the bytes of the requests that are sent but not answered, and queues further requests until there is
- * room. Reads, writes and urgent operations (such as the renewal of a lock) each have their own window, so that none
- * waits behind a burst of the others.
+ * Most requests pass through a window, which limits the bytes of the requests that are sent but not answered, and
+ * queues further requests until there is room. Reads, writes and urgent operations (such as the renewal of a lock) each
+ * have their own window, so that none waits behind a burst of the others.
  *
  * An iterator is a cursor on the node, from which the client reads a long result page by page. It can be read only over
  * the connection that opened it. So when the client "leaves" this connection for another one, the socket stays open
@@ -62,8 +62,8 @@ import { addAbortListener, removeAbortListener } from '../../core/base/abort-lis
 /** How long the client waits, after it has cancelled a write, for the node to report whether the write takes effect. */
 const ABORT_TIMEOUT_MS = 1000
 /**
- * The request that serves as a ping. It closes an iterator that does not exist, which has no effect. Every node answers
- * it at once, and demands no token for it.
+ * The request that serves as a ping. It closes an iterator that does not exist, which has no effect. A node normally
+ * answers it at once, and demands no token for it.
  */
 const PING_REQUEST = { method: 'close', iterator: 0 }
 /**
@@ -542,7 +542,8 @@ export class Connection implements Link {
 
   /**
    * Handles a socket that has failed or that the node has closed. The owner of a shared node announces it when it
-   * closes its store. If there was no announcement, the owner has probably crashed, and the errors of the calls say so.
+   * closes its store. If there was no announcement, the owner has probably crashed, and the errors of the writes in
+   * flight say so.
    */
   #dropped(error: Error): void {
     this.#end(error, this.#isToOwner && this.#closing === undefined ? lostOwner : lostConnection)
@@ -581,7 +582,7 @@ function failureOf({ request, isRecalled }: Pending, head: unknown): Error {
 export function cannotConnect(error: Error): ConcordError {
   if (ConcordError.is(error)) return error
   return new ConcordError('CANNOT_CONNECT', `connected, but the handshake failed: ${error.message}`, {
-    // A malformed answer means that some other program listens at this address, so trying again would not help.
+    // A malformed answer suggests that some other program listens at this address, so trying again would not help.
     retryable: !(error instanceof MalformedError),
     cause: error,
   })

@@ -38,8 +38,8 @@ export const UNAVAILABLE = codesOf(['noLeader', 'nodeUnavailable'], {
   also: ['UNSUPPORTED'],
 })
 /**
- * The errors which say that the call was lost on its way, or that its node stopped in the middle of it. `TIMEOUT` is
- * not among them, because it leaves no time to send the call again.
+ * The errors which say that the call was lost on its way, or that its node stopped or the leader changed in the middle
+ * of it. `TIMEOUT` is not among them, because it leaves no time to send the call again.
  */
 export const LOST = codesOf(['connectionLost'], { also: ['STOPPED'] })
 
@@ -126,7 +126,7 @@ function mayContinue(
   const { code, outcome, retryable } = error
   if (outcome === 'unknown') return LOST.has(code) && (!request.isWrite || request.hasRequestId === true)
   if (code === 'CANNOT_CONNECT') return retryable
-  // Waiting does not cure this error, so each endpoint is tried only once.
+  // Waiting does not cure this error, so there are at most as many attempts as endpoints.
   if (code === 'UNSUPPORTED') return failures < links.alternatives
   return UNAVAILABLE.has(code) || LOST.has(code)
 }

@@ -10,7 +10,7 @@
  * Most requests go through `sendWithFailover`, which repeats a failed request if that is safe. Reads with the
  * consistency `eventual` may instead be spread over all of the client's nodes.
  *
- * This file also encodes the requests of transactions and decodes their results, for all code that sends them.
+ * For remote-transactions.ts, this file also sends `txn` requests and decodes their results.
  */
 import { copyArgument } from '../../core/codec/copy-argument.ts'
 import { type Call, type CallRules, checkCall, checkDefaults } from '../../core/store/call-options.ts'
@@ -89,7 +89,7 @@ export class RemoteCalls {
     this.defaults = defaults
   }
 
-  /** Checks the options as a node does, so that an invalid call is not sent. */
+  /** Checks the options as a node does, so that a call with invalid options is not sent. */
   check(options: object | undefined, allowed: ReadonlySet<string>): Call {
     let call: Call
     try {

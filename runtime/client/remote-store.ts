@@ -1,9 +1,10 @@
 /**
- * The store that `connect()` returns. It has the same methods as an in-process store, but the data lives on a node in
- * another process, so this file turns calls into requests to that node. `EndpointClient` owns the connection, and
- * `RemoteCalls` sends the requests. Processes that share a data directory (`shared`) use this class too.
+ * The store that `connect()` returns. It has the same methods as an in-process store, but the data lives on a node
+ * elsewhere, usually in another process, so this file turns calls into requests to that node. `EndpointClient` owns the
+ * connection, and `RemoteCalls` sends the requests. Stores that are opened with `shared` or `thread` use this class
+ * too.
  *
- * There are three kinds of calls:
+ * Most calls are of one of three kinds:
  * - A built-in operation, such as `get` or `put`, arrives at `[INVOKE]`. Its declaration, a `StoreOperation`, says how
  *   to encode the arguments and decode the result. Most of these calls are one request. A function of the caller, such
  *   as a `condition` or a transaction function, cannot be sent. It runs here, and its reads and writes become requests.
@@ -13,7 +14,7 @@
  *   node through this store.
  *
  * The "hello" is what a node tells a client that connects: its limits, its defaults and the operations of its plugins.
- * With the hello, this store checks the options of a call as the node would, so that it does not send invalid calls.
+ * With the hello, this store checks the options of a call as the node would, before it sends anything.
  */
 import { isRegExp } from 'node:util/types'
 import { firstBatchMs } from '../../core/base/first-batch.ts'
@@ -107,8 +108,8 @@ export class RemoteStore extends StoreMethods implements Remote {
   override readonly with: (defaults: StoreDefaults) => RemoteStore
 
   /**
-   * @param hello is used as long as the client has no `knownHello`. That field is the hello of the first node,
-   *   with the plugins of all later nodes added.
+   * @param hello the hello of the node. A client may reconnect to other nodes, and collect their plugins in its
+   * `knownHello`. If it has a `knownHello`, the store uses that instead.
    */
   constructor(
     client: EndpointClient,
@@ -151,12 +152,14 @@ export class RemoteStore extends StoreMethods implements Remote {
     return this.#current.calls
   }
 
-  /** The maximum number of keys in one call, as set in the config of the node. */
+  /** The maximum number of keys in one call, as the node has announced it in its hello. */
   get [BATCH_LIMIT](): number {
     return this.#hello.batch
   }
 
-  /** The id of the node's cluster. It is undefined until the node belongs to a cluster. */
+  /**
+   * The id of the cluster, from the store's hello. Undefined if the node had no cluster yet when it sent that hello.
+   */
   get [CLUSTER_ID](): string | undefined {
     return this.#hello.clusterId
   }
@@ -223,8 +226,8 @@ export class RemoteStore extends StoreMethods implements Remote {
       const options = given[arity] as object | undefined
       const remote = this.#calls
       const checked = remote.check(options, operation.options)
-      // `status` obeys a `consistency` that the call itself passes, but ignores the store's default. Do not send the
-      // default, because the node could not tell the two apart.
+      // `db.status()` obeys a `consistency` that the call itself passes, but ignores the store's default. Do not send
+      // the default, because the node would take it for the call's own option.
       const isDefaultIgnored = operation.options === OPTIONS.status && checked.ownConsistency === undefined
       const call = isDefaultIgnored ? withoutOption(checked, 'consistency') : checked
       if (operation === runTxn)
@@ -304,8 +307,8 @@ export class RemoteStore extends StoreMethods implements Remote {
       return this.#afterConnecting().invokePlugin(name, method, given)
     if (this.#methods?.order.mustWait === true && isOrdered(this.#operations?.[name]))
       return this.#afterMethods(this.#methods).invokePlugin(name, method, given)
-    // The hello takes precedence over `method` on whether the operation is a stream. All stores of a process share
-    // their plugin methods, so `method` may describe an operation of the same name that another node has.
+    // Ask the hello first whether the operation is a stream. `method` describes the function `db[name]`, which all
+    // stores of a process share, so it may stem from another node's operation of the same name.
     if (!(this.#operations?.[name] ?? method).isStream)
       return mayTrace()
         ? this.#traced(name, undefined, () => this.#result(name, method, given))
@@ -362,9 +365,9 @@ export class RemoteStore extends StoreMethods implements Remote {
   }
 
   /**
-   * Asks the node for its current revision, so that a stream that is first read later still begins at the time of its
-   * call. Returns undefined if the stream is not resumable (see `ResumableStream`), or if the caller has said where it
-   * begins.
+   * Asks the node for its current revision. A stream is opened only at its first read, and this revision lets it
+   * include the changes since its call. Returns undefined if the stream is not resumable (see `ResumableStream`), if
+   * the caller has said where it begins, or if the request cannot be built.
    */
   #revisionOf(name: string, method: PluginMethod, given: unknown): CallRevision | undefined {
     if (this.#operations?.[name]?.isResumable !== true) return undefined
@@ -486,7 +489,7 @@ export class RemoteStore extends StoreMethods implements Remote {
 }
 
 /**
- * Whether calls of a plugin's operation must stay in order with the other writes of their store. That holds for a write
+ * Whether a call of a plugin's operation must not overtake the earlier calls of plugin methods. That holds for a write
  * with one result, unless its operation is declared to overtake all waiting calls (`passes`).
  */
 export const isOrdered = (offered: OfferedOperation | undefined): boolean =>
@@ -508,9 +511,9 @@ type Limits = Pick<NodeHello, 'frameBytes' | 'valueBytes'>
  * Adds the key to the error of a call, so that a call that the client has refused fails as it would on the node. For an
  * invalid or oversized value, this encodes the call's values again, one by one, to find the key at fault.
  *
- * A value that is too large for the connection is reported with the node's limit for values, `valueBytes`, which is
- * lower. The client does not check `valueBytes` before it sends, because that limit may have been raised since the
- * hello.
+ * If a value is too large for the connection, the error names the node's limit for values, `valueBytes`, because that
+ * is the limit which the caller has to meet. The client does not check `valueBytes` before it sends, because that limit
+ * may have been raised since the hello.
  *
  * @param given the arguments of the call.
  */

@@ -1,8 +1,8 @@
 /**
  * Protects a client's requests from later changes to the caller's objects. After `db.put('k', user)`, the request may
  * wait for a connection, or be sent again after a failure. If the caller changes `user` meanwhile, the node must still
- * get the original. So values are encoded to bytes as soon as the call is made. Each client has one `RequestValues` for
- * this, which also limits the memory that those bytes take.
+ * get the original. So objects are encoded to bytes as soon as the call is made. Each client has one `RequestValues`
+ * for this, which also limits the memory that those bytes take.
  *
  * At the time of the call, it is not known which node will get the request, so values are encoded in the newest
  * formats. A node may lack two of these:
@@ -79,7 +79,8 @@ export class RequestValues {
    * Calls `send`, and counts the encoded bytes in `values` as held until its promise has settled. The limit is checked
    * before these bytes are added, so one request can exceed it.
    *
-   * @throws `OVERLOADED` - earlier requests hold more than `limitBytes`. In that case `send` is not called.
+   * @throws `OVERLOADED` - `values` has encoded bytes, and earlier requests hold more than `limitBytes`. In that case
+   * `send` is not called.
    */
   holdDuring<R>(values: readonly unknown[], limitBytes: number, send: () => Promise<R>): Promise<R> {
     let bytes = 0
