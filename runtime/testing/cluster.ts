@@ -8,7 +8,7 @@
  *
  * The nodes' timers use simulated time, except for a few time limits (`stepClock` in computer.ts). Simulated time
  * passes while the test waits, for example for a call on a node or for `advance`. The random numbers of the simulation
- * come from one seed, so the same seed replays a run exactly.
+ * come from one seed, so the same seed replays a run exactly, unless the run depends on something real, such as I/O.
  *
  * To "found" a cluster is to form it for the first time, and the "founders" are the nodes that it starts with.
  */
@@ -110,7 +110,7 @@ const PATIENCE_MS = 60_000
 const POLL_MS = 10
 /**
  * The size of one file of the Raft log, used instead of `storage.segmentBytes`. It is small because simulated files are
- * kept in memory, and so that a few hundred writes already fill more than one file.
+ * kept in memory, and so that a few hundred writes of 1 KiB already fill more than one file.
  */
 const SEGMENT_BYTES = 256 * 1024
 /** The usual `cluster.expect` with `discovery`: how many nodes must find each other before they found the cluster. */
@@ -365,7 +365,8 @@ export class TestCluster implements AsyncDisposable {
 
   /**
    * Ends the node's process at once, as SIGKILL does. With `power: true`, it also cuts the power of the
-   * node's computer, so any data that was not fsynced may be lost. It has no effect on a node that is down.
+   * node's computer, so any data that was not fsynced may be lost. If the node is already down, only the power cut has
+   * an effect.
    *
    * @throws `INVALID_ARGUMENT` - there is no node of that name.
    */
@@ -515,7 +516,10 @@ export class TestCluster implements AsyncDisposable {
     return computer
   }
 
-  /** Returns the address of the removed node `predecessor`. Throws if the address is taken, or without `discovery`. */
+  /**
+   * Returns the address of the removed node `predecessor`. Throws if there is no such node, if its address is taken, or
+   * if the cluster has no `discovery`.
+   */
   #freeAddress(predecessor: string): string {
     const address = this.#removed.get(predecessor)
     const isFree = address !== undefined && this.#removed.has(this.#nameOf(address))

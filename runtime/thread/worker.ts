@@ -55,7 +55,7 @@ function end(closed: { reason: Closed['reason']; error?: unknown }): void {
  * This thread should keep the process alive only as long as its node would on the main thread, for example while the
  * node runs an HTTP server. To find out, it unrefs the port to its parent, so that its event loop can run empty. The
  * handler of `beforeExit` below then refs the port again, so that the thread goes on running, and posts `idle`. The
- * application's thread reacts by unrefing the worker.
+ * application's thread reacts by unrefing the worker, unless it is waiting for a `close` or a `reconfigure`.
  */
 function reportWhenIdle(): void {
   if (isStarted) parent.unref()

@@ -253,8 +253,8 @@ export class ListeningHandshake implements FramedSocketOwner {
 }
 
 /**
- * Builds the message for an untrusted certificate. Both sides get the same text, so it names the node that owns the
- * certificate and the node that distrusts it.
+ * Builds the message for an untrusted certificate. Both sides get the same text, so it says whose certificate it is
+ * and which node distrusts it.
  */
 const notTrusted = (owner: string, by: NodeId, problem: string): string =>
   `${by} does not trust the certificate of ${owner}: ${problem}`

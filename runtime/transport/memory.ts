@@ -204,7 +204,10 @@ class MemoryTransport implements Transport, MemoryEndpoint {
     })
   }
 
-  /** The network calls this when a session has ended. Fails its calls, and dials the peer again if it is wanted. */
+  /**
+   * The network calls this when a session has ended. Fails the calls that this node has made on it. If this node had
+   * dialled the session and still wants the peer, it dials again.
+   */
   ended(session: MemorySession): void {
     if (session.closedBy !== undefined) this.#calls.get(session)?.otherSideCloses(session.closedBy.lastCallId)
     this.#calls.get(session)?.closed(cannotReach(otherEnd(session, this).id))

@@ -193,7 +193,10 @@ export function readMessage(reader: Reader, known?: readonly TermStart[]): Messa
   return termStarts === undefined ? message : Object.assign(message, { termStarts })
 }
 
-/** Reads the term starts at the end of a leader's message. The last of them must be for the message's own term. */
+/**
+ * Reads the term starts at the end of a leader's message. The last of them must be for the message's own term. If the
+ * message omits them, returns `known`, provided that it ends with that term.
+ */
 function readStartsOf(
   reader: Reader,
   term: Term,

@@ -6,7 +6,7 @@
  *   are no certificates. A peer that presents one has not proved that it knows the secret, so it is refused, whichever
  *   authority has signed the certificate.
  * - With `cluster.tls`, the nodes use mutual TLS. Each node both dials and accepts, so its certificate must allow both
- *   client and server authentication. A certificate that was issued for a mere client of the cluster therefore admits
+ *   client and server authentication. A certificate that allows only one of them, such as that of a client, admits
  *   no peer. A certificate must also name its node (see `isForNode`), so that a stolen one can impersonate only the
  *   nodes that it names. A wildcard name counts for all nodes.
  * - With neither, the nodes use plain TCP. That is allowed only on loopback addresses, or if the config says
@@ -148,8 +148,8 @@ function withSecrets(secrets: readonly string[], clusterName: string): Secured {
     /**
      * Dials with the offer at the position `at`.
      *
-     * @param refusal the error with which an earlier untagged offer was refused. It is reported instead of the error of
-     * a tagged offer, because it shows whether the peer has another secret or belongs to another cluster.
+     * @param refusal the error with which an earlier untagged offer was refused. If a tagged offer is refused too,
+     * this error is reported, because it shows whether the peer has another secret or belongs to another cluster.
      */
     const offer = (at: number, refusal?: Error): Socket => {
       const options = {
