@@ -6,9 +6,9 @@
  * requests, each with an id, and the node ends each request with an answer or a failure. The two sides may run
  * different versions of Concord, which is why many fields are optional.
  *
- * A message has a "head", an object with the fields of the protocol, and a list of "values", which are the user's data.
- * Each value is encoded separately ("set aside"), and the head refers to it by its index. For example, an entry with
- * the value 'Ada' travels as `{ key, value: 0, … }` in the head, with the values `['Ada']`.
+ * A message has a "head", which holds the fields of the protocol, and a list of "values", which are the user's data.
+ * Each value is encoded separately ("set aside"), and the head normally refers to it by its index. For example, an
+ * entry with the value 'Ada' travels as `{ key, value: 0, … }` in the head, with the values `['Ada']`.
  *
  * An "operation" is a method that a plugin adds to the store (but a `TxnOperation` is one step of a transaction). A
  * long result, or a stream such as a watch, stays on the node as an "iterator". The client reads its items, the
@@ -34,7 +34,7 @@ export interface ClientHello {
   readonly buffers?: boolean | undefined
   /**
    * Whether the client decodes the record format of frames.ts, which may exceed the size limits of a value. It then
-   * accepts pages up to the node's `recordBytes`. Absent in versions that do not. COMPAT(wire, 1d2f6fa6)
+   * accepts records up to the node's `recordBytes`. Absent in versions that do not. COMPAT(wire, 1d2f6fa6)
    */
   readonly records?: boolean | undefined
 }
@@ -45,7 +45,7 @@ export interface NodeCluster {
   readonly clusterId?: string | undefined
   /** True while the node serves no calls yet, and does not know whether its cluster was created from a backup. */
   readonly awaitsState?: boolean | undefined
-  /** Present if the cluster was created from a backup. */
+  /** Present if the cluster was created from a backup, unless `awaitsState` is set. */
   readonly restoredFrom?: RestoredFrom | undefined
 }
 
@@ -183,7 +183,10 @@ export interface TraceFields {
 /** The head of a request. The parameters of the method are further fields. */
 export interface RequestHead extends TraceFields {
   readonly method: string
-  /** The time that the call had left when the request was sent. Absent if it has no deadline. */
+  /**
+   * The time that the node gets for the call. It is a little less than the call had left when the request was sent, so
+   * that the node's answer arrives before the client gives up. Absent if the call has no deadline.
+   */
   readonly timeoutMs?: number | undefined
   /**
    * How long a write by a plugin's operation has waited in the client before it was sent (client/send-window.ts).
@@ -218,8 +221,8 @@ export interface Page {
   /** The id with which the client requests the next page. Absent on the last page. */
   readonly iterator?: number | undefined
   /**
-   * For entries, the revision of the store at which they were read. In the answer that opens a stream, the revision at
-   * the moment when the stream was called.
+   * For entries, the revision of the store at which they were read. In the answer that opens an operation's stream, the
+   * revision at which it was called, if the node knows that yet (see `OperationCall.calledAt`).
    */
   readonly revision?: Revision | undefined
   /** For a stream from one consistent view: its revision. Absent on nodes of earlier versions. COMPAT(wire, 1d2f6fa6) */

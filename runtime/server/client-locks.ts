@@ -1,6 +1,6 @@
 /**
- * Lets the transactions of one client take locks on keys at the node. methods.ts passes their reads and commits through
- * this class.
+ * Lets the transactions of one client take locks on keys at the node. methods.ts passes a read or a commit through
+ * this class if the request names its transaction.
  *
  * A transaction function runs in the client. It reads keys, and then commits only if those keys are unchanged.
  * Otherwise it runs again. So that transactions on the same key do not keep making each other run again, they queue for
@@ -45,7 +45,10 @@ export class ClientLocks {
     this.#clock = clock
   }
 
-  /** Reads `keys` and takes their locks. If it has to wait for a lock, it reads the keys again afterwards. */
+  /**
+   * Reads `keys` and takes their locks, unless `MAX_TRANSACTIONS` or `MAX_WAITING` is reached. If it has to wait for a
+   * lock, it reads the keys again afterwards.
+   */
   async read(transaction: unknown, keys: readonly Key[], send: Send, limits: CallLimits): Promise<TxnResult> {
     const { timeoutMs = Infinity, signal } = limits
     const deadlineMs = this.#clock.monotonicMs() + timeoutMs

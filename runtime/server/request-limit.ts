@@ -20,7 +20,7 @@ export class RequestLimit {
   readonly #waiting = new Set<() => void>()
   readonly #busyWaiting = new Set<() => void>()
   #inFlight = 0
-  /** The memory of the requests that wait in the queues of all clients. The queues keep this sum up to date. */
+  /** The memory of the requests that wait in the queues that share this limit. The queues keep this sum up to date. */
   waitingBytes = 0
 
   constructor(max: number) {
