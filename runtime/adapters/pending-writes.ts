@@ -45,6 +45,8 @@ export async function readAfterWrites<R>(
   if (end === undefined) return read(store)
   const { clock } = systemPorts
   const startedMs = clock.monotonicMs()
+  // A lazy client learns its deadline from its first node. This extra read waits for that node, or fails in time.
+  if (limitsOf(store).isProvisional === true) await read(store)
   const { timeoutMs, signal } = limitsOf(store)
   const leftMs = (): number => Math.max(1, Math.floor(startedMs + timeoutMs - clock.monotonicMs()))
   const late = (): never => {

@@ -147,6 +147,7 @@ class LazyClientStore extends StoreMethods {
     report?.({
       timeoutMs: this.#defaults.timeoutMs ?? this.#startup.parts.timeoutMs,
       signal: this.#defaults.signal,
+      isProvisional: this.#defaults.timeoutMs === undefined,
     })
     const changed = copyOptions(given)
     // `withoutGuards` passes no option, but a mark for the store that takes the calls.

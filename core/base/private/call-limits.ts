@@ -11,6 +11,8 @@
 export interface CallLimits {
   readonly timeoutMs: number
   readonly signal: AbortSignal | undefined
+  /** True if `timeoutMs` holds only until a lazy client has connected. A call may then get the node's longer timeout. */
+  readonly isProvisional?: boolean
 }
 
 /**

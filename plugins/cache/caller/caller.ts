@@ -130,7 +130,9 @@ export function awaitRound(
   round: Promise<unknown>,
 ): Promise<unknown> {
   const limits = limitsOf(ctx.store)
-  const { timeoutMs = limits.timeoutMs, signal = limits.signal } = input
+  // A lazy client does not know its default timeout before its first connection. The round has a deadline of its own.
+  const defaultMs = limits.isProvisional === true ? 2 ** 31 - 1 : limits.timeoutMs
+  const { timeoutMs = defaultMs, signal = limits.signal } = input
   const late = (): never => {
     const text = `cache.${method}: earlier values were not removed within ${timeoutMs} ms`
     throw new ConcordError('TIMEOUT', text, { outcome: 'unknown' })

@@ -27,7 +27,7 @@ function sessionsOn(db: Store) {
   }
 }
 
-async function clientOf(t: TestContext, dir: string, options: { lazy?: boolean } = {}) {
+async function clientOf(t: TestContext, dir: string, options: { lazy?: boolean; timeoutMs?: number } = {}) {
   const client = await connect(join(dir, 'data'), options)
   atEnd(t, () => client.close())
   return client
@@ -169,4 +169,24 @@ test('a read follows a save on a lazy client whose node has yet to start', async
   const sessions = sessionsOn(await clientOf(t, dir, { lazy: true }))
   const calls = [sessions.set('a', { user: 'ann' }), sessions.get('a'), fileNode(t, dir)]
   assert.deepEqual((await Promise.all(calls))[1], { user: 'ann' })
+})
+
+test("the time for a lazy client's first connection does not limit a read that waits for a write", async (t) => {
+  const clock = stopSystemClock(t)
+  const dir = await temporary(t)
+  await fileNode(t, dir)
+  const db = await clientOf(t, dir, { lazy: true, timeoutMs: 500 })
+  const released = Promise.withResolvers<void>()
+  const put = db.put.bind(db)
+  const held = Object.create(db, {
+    put: { value: (...given: Parameters<typeof put>) => released.promise.then(() => put(...given)) },
+    getEntry: { value: db.getEntry.bind(db) },
+    with: { value: db.with.bind(db) },
+  }) as Store
+  const keyv = keyvStore(held)
+  const calls = Promise.allSettled([keyv.set('a', 1), keyv.get('a')])
+  await db.get('connected')
+  await clock.advance(800)
+  released.resolve()
+  assert.deepEqual((await calls)[1], { status: 'fulfilled', value: 1 })
 })
