@@ -153,7 +153,10 @@ export interface VolumePlan {
    * node slows writes down accordingly.
    */
   readonly lag: number
-  /** If space is short, the plan asks for a snapshot once the log has grown by this much. Otherwise it is Infinity. */
+  /**
+   * If space is short, the plan asks for a snapshot once the log has grown by this much. The value is
+   * `Number.MAX_SAFE_INTEGER` if that snapshot cannot fit, and Infinity if space is not short.
+   */
   readonly earlySnapshotBytes: number
   /**
    * The free space for the change log. `firstChangesBytes` applies while the change log is smaller than one segment. It

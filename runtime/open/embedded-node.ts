@@ -176,8 +176,9 @@ export interface NodeControl {
   /** The store for plugins. It still takes calls while the node closes, so that plugins can finish their work. */
   readonly forPlugins: Kv
   /**
-   * The store for plugins that make calls on behalf of the application, with only its permissions. It serves many
-   * callers, so its writes do not wait for each other's operations.
+   * The store for plugins that make calls on behalf of the application, with only its permissions. In the application's
+   * own store, a write waits for the earlier calls of plugins' operations, so that it cannot overtake their writes. This
+   * store keeps no such order, because it serves many unrelated callers.
    */
   readonly asApplication: Kv
   readonly orderWarnings: OrderWarnings
@@ -202,7 +203,10 @@ export interface NodeControl {
   readonly telemetry: Telemetry
   /** Whether the operation of a plugin is a stream that can continue after a revision. */
   isResumable(operation: string): boolean
-  /** Like `close`. Also closes the runner of a handle's plugin methods, such as locks, together with the node's own. */
+  /**
+   * Like `close`, but for a handle. Plugins add methods such as `db.lock` to a store, and a handle runs these in a
+   * `MethodRunner` of its own, which outlives each node. That runner is closed together with the node's.
+   */
   closeWith(methods: MethodRunner | undefined): Promise<void>
   /** Adds the sessions of clients, which close with the node. */
   attach(sessions: Sessions): void
@@ -320,7 +324,8 @@ export class OpenNode extends Kv implements Concord {
       unfinished,
       onStopping: (why) => {
         if (parts.run?.stopping(this, why) !== true) return false
-        // With `shared`, the handles hear of a restart through this event. A `Restarter` emits an event of its own.
+        // The node will be replaced. If several processes share it (the option `shared`), this event tells the handles.
+        // Otherwise the class that restarts the node, `Restarter`, gives its handle an event of its own.
         const reason = restartReasonOf(config, why.error)
         if (reason !== undefined) this.#listeners.emitLater('restart', { reason, error: why.error! })
         return true

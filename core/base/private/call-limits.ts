@@ -11,7 +11,7 @@
 export interface CallLimits {
   readonly timeoutMs: number
   readonly signal: AbortSignal | undefined
-  /** True if `timeoutMs` holds only until a lazy client has connected. A call may then get the node's longer timeout. */
+  /** True if the store is a client that has yet to learn its default timeout from its first node. See `limitsOf`. */
   readonly isProvisional?: boolean
 }
 

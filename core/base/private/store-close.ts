@@ -15,9 +15,11 @@ export const ON_STORE_CLOSE = Symbol.for('concord.onStoreClose')
 
 export interface StoreCloseSource {
   /**
-   * Registers `fn` to run during `close()`, while the store still accepts calls. The optional second function,
-   * `finish`, ends work in progress. It is called before `fn`, which waits for it for a limited time. Returns a
-   * function that undoes the registration.
+   * Registers `fn` to run during `close()`, while the store still accepts calls. Returns a function that undoes the
+   * registration.
+   *
+   * Pass `finish` if work in progress must end before `fn` runs. The store calls `finish` first, and calls `fn` when the
+   * promise of `finish` has settled, or after `shutdownMs` at the latest.
    */
   readonly [ON_STORE_CLOSE]?: (fn: () => unknown, finish?: () => unknown) => () => void
 }

@@ -58,7 +58,7 @@ const accessToPrefix =
 /**
  * Whether a call gives back more than one unit. By default, the audit log treats an allowed call like a read (see
  * `isCount`). Giving back several units amounts to a reset, so it is treated as a write. Giving back one unit is
- * routine: express-rate-limit does that with options such as `skipFailedRequests`.
+ * routine: express-rate-limit does that if it is told not to count failed requests.
  */
 const isLikeReset = (units: number): boolean => units < -1
 
