@@ -9,7 +9,9 @@ import { keyvStore } from '../../../runtime/adapters/keyv.ts'
 import mountedDriver, { storageDriver } from '../../../runtime/adapters/unstorage.ts'
 import { type Cache, connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
+import { stopSystemClock } from '../../support/clock.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { outcome } from '../../support/outcome.ts'
 import { freePorts } from '../../support/ports.ts'
 import { rounds } from '../../support/repeats.ts'
 import { until } from '../../support/until.ts'
@@ -198,6 +200,18 @@ test('calls in a known outage let the event loop run', async (t) => {
   setImmediate(() => (hasRun = true))
   await cache.get('k')
   assert.ok(hasRun)
+})
+
+test('a burst of sets on a lazy client that finds no node rejects with that cause', async (t) => {
+  const clock = stopSystemClock(t)
+  const db = await connect(join(await temporary(t), 'data'), { lazy: true, timeoutMs: 200 })
+  const cache = db.cache('a')
+  // The cache sends only the first few hundred sets. It skips the others, which wait for a shared deletion.
+  const sets = names(600).map((key) => outcome(cache.set(key, 'x'.repeat(20_000))))
+  await clock.advanceUntil('all sets have ended', () => sets.every((set) => Object.keys(set).length > 0), 500)
+  assert.deepEqual([...new Set(sets.map((set) => set.error?.code))], ['CANNOT_CONNECT'])
+  const closed = outcome(db.close())
+  await clock.advanceUntil('the client has closed', () => Object.keys(closed).length > 0, 500)
 })
 
 /** The directory of a stopped node whose cache `a` has one item. */
