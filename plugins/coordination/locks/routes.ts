@@ -1,6 +1,6 @@
 /** Acquire and renew over plain HTTP. The node waits in the queue for as long as the request is open. */
-import { objectWith } from '../../../core/base/object-schema.ts'
 import { randomUUID } from 'node:crypto'
+import { objectWith } from '../../../core/base/object-schema.ts'
 import { fromJson, operationRoute, type Context, type Route, type RouteCall } from '../../../core/plugin.ts'
 import { acquire } from './acquire.ts'
 import type { Claim } from './claim.ts'
