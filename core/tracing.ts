@@ -6,7 +6,7 @@
  * One plugin registers a `Tracer` with `ctx.telemetry.trace`. The node asks that tracer when a call or an HTTP request
  * begins. It leaves out a few, such as watches and the requests of probes. To trace a call or a request, the tracer
  * returns a `FollowedCall` or a `FollowedRequest`. The node does the work inside that object's `run`, and reports the
- * outcome to its `ended`. If there is no tracer, or the tracer returns undefined, tracing has no further cost.
+ * outcome to its `ended`. Without a tracer, or if the tracer returns undefined, the node runs the work directly.
  *
  * A traceparent is the W3C text form of a trace id and a span id. This file has only types, which core/plugin.ts
  * exports to plugins.

@@ -424,7 +424,7 @@ export class NodeChangeLog implements ChangeLog {
   /**
    * Adds a fetched block, which must contain the newest missing change. If the gap is 101 to 500, a block with the
    * changes 401 to 520 shrinks it to 101 to 400. Only the missing changes of the block are used. Resolves when readers
-   * can read them. The block is discarded if `gap` is no longer the current gap.
+   * can read them. If the node's gap has changed or closed since the caller read `gap`, the node discards the block.
    */
   async fill(gap: ChangeGap, block: ChangeBlock, bytes: Uint8Array): Promise<void> {
     await this.#blocks.fill(gap, block, bytes)
@@ -491,7 +491,7 @@ export class NodeChangeLog implements ChangeLog {
 
   /**
    * Finds the changes of one key in the block that contains the revision `through`. To go further back, the caller
-   * calls again with the result's `after`. Resolves with undefined if the revision is no longer kept.
+   * calls again with the result's `after`. Resolves with undefined if the node has dropped or compacted that revision.
    */
   async search({ key, through: wanted, signal }: ChangeSearch): Promise<FoundChanges | undefined> {
     checkRevision('through', wanted)
@@ -590,8 +590,8 @@ export class NodeChangeLog implements ChangeLog {
   }
 
   /**
-   * Returns the block that covers the revisions right after `after`, for a reader. Returns undefined if the reader has
-   * to wait, because there is no later revision yet, or because its next changes lie in the gap.
+   * Returns the block that a reader needs next, if it has read through the revision `after`. Returns undefined if the
+   * reader must wait: either it has read all changes, or the node must first fetch the next ones from another member.
    *
    * @param isCompacted true if a compaction forbids the reader to get these changes, even if they are not erased yet.
    * @throws `COMPACTED`, `REVISION_UNKNOWN`, `STOPPED`

@@ -93,7 +93,7 @@ export interface Call {
   readonly fingerprint?: string | undefined
   /** The options of the caller, merged over the store's defaults. */
   readonly options: CopiedOptions
-  /** Collects what events such as `call.finished` report about the call. May be undefined if nobody listens. */
+  /** Collects what events such as `call.finished` report about the call. Optional if they have no listener. */
   readonly record?: CallRecord | undefined
   /** The call will change nothing. The `authorize` hooks are told so in `CallRequest`. */
   readonly isDryRun?: boolean | undefined

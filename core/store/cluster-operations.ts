@@ -194,8 +194,8 @@ export const clusterOperations: readonly StoreOperation[] = [
 
 /**
  * Runs `attempt`, and repeats it whenever it fails without effect because the caller's rights have changed since the
- * authorization. The leader or the state machine detects that. Before each repeat, the call is authorized again on a
- * current state, which throws if it is no longer allowed.
+ * authorization. The leader or the state machine detects that. Before each repeat, the node catches up with the leader
+ * and authorizes the call again. If the caller has lost the permission, this function rejects with that refusal.
  */
 async function withCurrentRights<R>(
   { log, admission }: Backend,

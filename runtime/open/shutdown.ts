@@ -184,8 +184,9 @@ export class Shutdown {
     if (finishing !== undefined) {
       const fromMs = clock.monotonicMs()
       await finishing
-      // Subtract the time used, but keep a reserve for the next steps: a quarter of `leftMs`, at most 2 s. It is only a
-      // quarter because a slow cleanup may have used up the time limit, so that `leftMs` is already an extension.
+      // Subtract the time used, but keep a reserve for the next steps: a quarter of `leftMs`, which `timeLeft` caps at
+      // 2 s. A larger reserve could overrun `shutdownMs` by too much, because `leftMs` may itself be the 2 s that the
+      // node grants after a slow cleanup has used up `shutdownMs`.
       leftMs = Math.max(
         leftMs - Math.floor(clock.monotonicMs() - fromMs),
         timeLeft(Math.floor(leftMs / 4), leftMs),

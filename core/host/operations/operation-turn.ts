@@ -67,7 +67,8 @@ export class OperationTurn implements Steps {
   #repeatable = 0
 
   /**
-   * Adds the call to its caller's queue, `order`, unless it is a dry run. Whoever creates the turn must call `end`.
+   * Adds the call to its caller's queue, `order`, unless it is a dry run. `OperationCalls` creates the turn, and
+   * must call `end` on it, or later calls would keep waiting for this one.
    *
    * @throws if the operation's function `touches` or `order` throws, or returns an invalid result.
    */
@@ -81,8 +82,9 @@ export class OperationTurn implements Steps {
   }
 
   /**
-   * Tells the queue that the call has already waited for `waitedMs` in its client. If calls of this undeclared
-   * operation have piled up and lost their order during that time, this call loses its order too.
+   * Tells the queue that the call has already waited for `waitedMs` in its client. When calls of an undeclared
+   * operation pile up for too long, the queue makes them "unordered": later writes then wait only for their start. If
+   * the queue did that to this operation during `waitedMs`, it makes this call unordered too.
    */
   joinBacklog(waitedMs: number): void {
     this.#order.joinBacklog(this.#turn, waitedMs)
@@ -189,8 +191,8 @@ export class OperationTurn implements Steps {
   }
 
   writeProposed(write: Write, result: Promise<unknown> | undefined): void {
-    // The queue normally awaits the latest result before it counts time against a call, so that a slow log is not taken
-    // for a slow call.
+    // The queue limits how long a call may hold up later calls. Give it the promise of this write, so that it can tell a
+    // slow call from one that is only waiting for the log.
     if (result !== undefined && this.#turn.state !== 'proposed') this.#order.wrote(result)
     if (write.isProposed) return
     write.isProposed = true

@@ -198,8 +198,8 @@ class Candidate {
         }
       } catch (error) {
         const { aborted, reason } = leadership.signal
-        // This is no failure: an `onLeader` that passes its signal to other calls rejects with the signal's reason, or
-        // with an error that has this reason as its cause.
+        // When the leadership ends, its signal aborts the calls to which `onLeader` passed it. `onLeader` then rejects
+        // with the signal's reason, or with an error caused by that reason. The election treats that as a normal end.
         if (aborted && (error === reason || (error as Error | undefined)?.cause === reason)) return
         hasFailed = true
         end(lockLost(name, 'onLeader has failed', error))
