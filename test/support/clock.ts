@@ -180,6 +180,28 @@ export function stopSystemClock(t: TestContext): ManualClock {
   return manual
 }
 
+/** Runs `work`, and resolves with its result. */
+export type SlowMotion = <T>(work: () => Promise<T>) => Promise<T>
+
+/** How many times slower the clock runs in slow motion. */
+const SLOWDOWN = 100
+
+/**
+ * Lets a test slow down the clock of everything that it opens from now on. While the returned function runs its `work`, a
+ * limit of 100 ms takes at least 10 real seconds to pass. Use it if a step must end within a limit of the product, but waits
+ * for another program, such as PostgreSQL. A stopped clock would not do, because the step may need a short timer.
+ */
+export function allowSlowMotion(t: TestContext): SlowMotion {
+  const clock = stopSystemClock(t)
+  let stepMs = 1
+  const running = setInterval(() => clock.tick(stepMs), 1)
+  atEnd(t, async () => clearInterval(running))
+  return (work) => {
+    stepMs = 1 / SLOWDOWN
+    return work().finally(() => (stepMs = 1))
+  }
+}
+
 /** Tests may run side by side. */
 let realClockUsers = 0
 

@@ -12,7 +12,7 @@ import {
   checkStall,
   hasCode,
 } from '../../../runtime/testing/conformance/call-promises.ts'
-import { useRealClock } from '../../support/clock.ts'
+import { type SlowMotion, allowSlowMotion, useRealClock } from '../../support/clock.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { ADD_DATA, builtinSamples } from './call-samples.ts'
@@ -23,6 +23,8 @@ type Closable = Store & { close(): Promise<void> }
 
 export interface StoreKind {
   readonly name: string
+  /** Whether the store waits for another program. Its tests run on the real clock, so a busy machine makes calls slow. */
+  readonly isExternal?: boolean
   /**
    * Opens a new, empty store of this kind.
    *
@@ -90,9 +92,12 @@ export function promiseTests(kinds: readonly StoreKind[]): void {
     })
 
     test(`every write keeps its order, and a full store refuses only new data: ${kind.name}`, async (t) => {
+      // Two timers must not fire while the order is checked. After 100 ms, the first use of a feature lets unrelated
+      // writes pass. After 15 s, the plugin `auth` records the token's use, which would look like a late write of a call.
+      const slowly: SlowMotion = kind.isExternal ? allowSlowMotion(t) : (work) => work()
       const subject = await subjectOf(t, kind, { memoryBytes: 2 ** 20 })
       const samples = await builtinSamples()
-      assertKept(await checkOrder(subject, samples))
+      assertKept(await slowly(() => checkOrder(subject, samples)))
       const refused = await checkFullStore(subject, samples)
       assertKept(
         refused.filter(({ call, error }) => !(ADD_DATA.includes(call) && hasCode(error, 'MEMORY_FULL'))),

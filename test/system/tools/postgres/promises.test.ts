@@ -13,6 +13,7 @@ after(() => server?.close())
 promiseTests([
   {
     name: 'PostgreSQL',
+    isExternal: true,
     open: (configIn) =>
       open({ ...configIn('node'), storage: { postgres: { url: server.url, name: `promises_${++stores}` } } }),
   },
