@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { type Config, open } from '../../../../runtime/index.ts'
 import { exampleNamed } from '../../../support/examples.ts'
-import { atEnd } from '../../../support/node.ts'
+import { atEnd, temporary } from '../../../support/node.ts'
 import { startPostgres } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'
 import { accept, startReceiver } from '../../../support/webhooks.ts'
@@ -28,6 +28,8 @@ test('one process sends the changes of all, and another takes over when it is ki
   const script = join(import.meta.dirname, 'webhooks-process.ts')
   const sender = spawn(process.execPath, [script, JSON.stringify(config)], {
     stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
+    // A killed node cannot remove the directory of its socket, so put it where the test cleans up.
+    env: { ...process.env, TMPDIR: await temporary(t) },
   })
   const exited = once(sender, 'exit')
   const kill = (): Promise<unknown> => (sender.kill('SIGKILL'), exited)
