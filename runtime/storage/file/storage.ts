@@ -449,7 +449,7 @@ class OpenStorage implements FileStorage {
     })
     // Draw no conclusion if a write has begun meanwhile, because the two files may then not match each other.
     if (content === undefined || writing !== this.#writing) return false
-    if (content?.run?.id !== this.runId) throw this.#watchdog!.lose(identityPath(dir), 'was replaced')
+    if (content?.run?.id !== this.runId) throw await this.#watchdog!.lose(identityPath(dir), 'was replaced')
     this.#identityStamp = stamp
     return false
   }

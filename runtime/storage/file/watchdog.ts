@@ -108,18 +108,26 @@ export class Watchdog {
     if (!lock.isFresh) await this.#renewLock(disk)
     const segment = current()
     const [root, file] = await Promise.all([stat(dir), segment && stat(segment.path)])
-    if (root?.id !== lock.id) throw this.lose(dir, fateOf(root))
+    if (root?.id !== lock.id) throw this.#fail(dir, fateOf(root))
     // A segment that is no longer the last one may have been compacted.
     if (segment !== undefined && file?.id !== segment.id && segment === current())
-      throw this.lose(segment.path, fateOf(file))
+      throw await this.lose(segment.path, fateOf(file), disk)
   }
 
   async #renewLock(disk: Disk): Promise<void> {
     const { dir, lock } = this.#options
-    if (await lock.renew(disk)) return
-    // A directory that was replaced has the holder file of another process, too.
-    const root = await (disk.stat ?? statFile)(dir)
-    throw this.lose(dir, root?.id === lock.id ? TAKEN : fateOf(root))
+    if (!(await lock.renew(disk))) throw await this.lose(dir, TAKEN, disk)
+  }
+
+  /**
+   * Fails the storage for what has happened to `path`. If the whole directory has been moved or replaced, which can happen
+   * in the middle of a check, all its files look lost or foreign. The error then names the directory, the real cause.
+   */
+  async lose(path: string, fate: string, { stat = statFile }: Disk = nodeDisk): Promise<ConcordError> {
+    const { dir, lock } = this.#options
+    // The storage must fail even if the directory cannot be examined.
+    const root = await stat(dir).catch(() => null)
+    return root === null || root?.id === lock.id ? this.#fail(path, fate) : this.#fail(dir, fateOf(root))
   }
 
   /**
@@ -167,7 +175,7 @@ export class Watchdog {
   }
 
   /** Fails the storage. Returns the error for the first loss. */
-  lose(file: string, fate: string): ConcordError {
+  #fail(file: string, fate: string): ConcordError {
     if (this.#loss !== undefined) return this.#loss
     const message = `${file} ${fate} while the node was running, so a restart would not find new writes. Keep storage.dir out of reach of builds, deployments and cleanup jobs, and stop the node before you change its files`
     this.#loss = new ConcordError('STORAGE_FAILED', message, { details: { file, action: 'check' } })
@@ -228,7 +236,7 @@ export class Watchdog {
       const isSame = found !== undefined && found.bytes === (this.#sizes.get(file) ?? found.bytes)
       if (isSame && !isGrowing) this.#sizes.set(file, found.bytes)
       // The node itself may have deleted the file in the meantime.
-      if (!isSame && files().includes(file)) throw this.lose(file.path, fateOf(found))
+      if (!isSame && files().includes(file)) throw await this.lose(file.path, fateOf(found))
     }
   }
 
@@ -247,7 +255,7 @@ export class Watchdog {
     try {
       const bytes = await read(offset)
       const isSame = last?.bytes.equals(last.offset === offset ? bytes : await read(last.offset)) ?? true
-      if (!isSame || bytes.every((byte) => byte === 0)) throw this.lose(segment.path, 'was overwritten')
+      if (!isSame || bytes.every((byte) => byte === 0)) throw await this.lose(segment.path, 'was overwritten')
       this.#sample = { segment, offset, bytes }
     } finally {
       await file.close()
@@ -262,7 +270,7 @@ export class Watchdog {
       this.#onRepair(part.name)
     } catch (error) {
       if (ConcordError.is(error) && error.code === 'DIRECTORY_LOCKED')
-        throw this.lose(this.#options.dir, TAKEN)
+        throw await this.lose(this.#options.dir, TAKEN)
       if (!this.#failing.has(part)) this.#onRepair(part.name, error)
       this.#failing.add(part)
     }

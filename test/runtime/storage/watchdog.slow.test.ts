@@ -222,6 +222,23 @@ suite('the storage of a running node', MOVES_DIRECTORY, () => {
   })
 })
 
+test('a node names its directory if that is moved during a check', MOVES_DIRECTORY, async (t) => {
+  const root = await temporary(t)
+  const dir = join(root, 'data')
+  const db = await fileNode(t, root)
+  // Creating these checks the directory, too. Afterwards only the periodic check finds the loss.
+  await until('the spare files exist', () => pathsOf(root, /\.zeros$/).length === 3)
+  await db.put('a', 1)
+  let looks = 0
+  t.mock.method(fs.promises, 'stat', async (path: string, options?: object) => {
+    // A check looks at the segment for the second time right after it has found the directory in its place.
+    if (path.endsWith('.log') && ++looks === 2) fs.renameSync(dir, `${dir}.old`)
+    return fs.statSync(path, options)
+  })
+  const { error } = await until('the node has stopped', () => db.closed)
+  assert.match(error!.message, /data was deleted or moved while the node was running/)
+})
+
 suite('a running node', { ...MOVES_DIRECTORY, concurrency: true }, () => {
   test('stops when its directory is replaced, and leaves the socket and lock of the new node', async (t) => {
     const root = await temporary(t)
