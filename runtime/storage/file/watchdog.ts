@@ -120,8 +120,12 @@ export class Watchdog {
   }
 
   /**
-   * Fails the storage for what has happened to `path`. If the whole directory has been moved or replaced, which can happen
-   * in the middle of a check, all its files look lost or foreign. The error then names the directory, the real cause.
+   * Fails the storage because `path` is lost, and resolves with the `STORAGE_FAILED` error for the caller to throw.
+   *
+   * The data directory may have been moved or replaced since the check began, which makes every file in it look lost.
+   * So this method looks at the directory again. If the directory is the cause, the error names it instead of `path`.
+   *
+   * @param fate the words that follow the path in the message, such as "was replaced".
    */
   async lose(path: string, fate: string, { stat = statFile }: Disk = nodeDisk): Promise<ConcordError> {
     const { dir, lock } = this.#options
