@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 /** The last released commit of `main`. RELEASING.md says when to change it. */
-export const PREVIOUS_BUILD = '24d8b6fd'
+export const PREVIOUS_BUILD = '9ecd9075'
 
 const root = join(import.meta.dirname, '..')
 const built = new Map<string, string>()

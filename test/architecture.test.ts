@@ -478,6 +478,7 @@ const builds = [
   '610fec7c',
   '426ee756',
   '24d8b6fd',
+  '9ecd9075',
 ]
 const MARK = new RegExp(`^COMPAT\\((?:wire|data), (?:${builds.join('|')})\\)$`)
 const EARLIER_BUILD = /\b(?:earlier|older)[\s*]+(?:version|build|node|client)s?\b/i
