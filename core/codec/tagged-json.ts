@@ -105,6 +105,20 @@ export function parseJson(text: string): unknown {
 }
 
 /**
+ * Reads a value that a user has typed: JSON is parsed, and any other text stays a string.
+ *
+ * @throws `INVALID_VALUE` - the text is JSON that `parseJson` refuses, such as an integer that would be rounded.
+ */
+export function parseJsonOrText(text: string): unknown {
+  try {
+    JSON.parse(text)
+  } catch {
+    return text
+  }
+  return parseJson(text)
+}
+
+/**
  * Parses JSON, and leaves the forms as they are. `fromJson` converts them to values.
  *
  * @throws `INVALID_VALUE` - invalid JSON, a number that JavaScript cannot represent exactly, a duplicate field, or

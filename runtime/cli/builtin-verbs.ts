@@ -141,6 +141,9 @@ function addNode(program: Command, run: Run): void {
     .action(run(async () => (await import('./commands/version.ts')).version))
 }
 
+/** Collects the values of an option that may be repeated. */
+export const gathered = (text: string, before: readonly string[] = []): string[] => [...before, text]
+
 const requestId = (): Option =>
   new Option(
     '--request-id <id>',
@@ -152,7 +155,7 @@ const guard = (): Option =>
   new Option(
     '--guard <revision:key>',
     'write only if the guard key still exists and was created at this revision; under concord lock, pass $CONCORD_LOCK_GUARD',
-  )
+  ).argParser(gathered)
 
 function addKeys(program: Command, run: Run): void {
   const data = () => import('./commands/keys.ts')

@@ -3,7 +3,7 @@
  * The verb is an ordinary command that calls the method of the store, so command lines of other versions can run it too.
  */
 import { secondsIn } from '../../base/hints.ts'
-import { parseJson } from '../../codec/tagged-json.ts'
+import { parseJsonOrText } from '../../codec/tagged-json.ts'
 import type { ClientCommandCall, CommandArgument, CommandOption, PluginCommand } from './plugin-command.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { type Field, type Operation, isRequired, kebab, remoteFields } from '../operations/operation.ts'
@@ -49,7 +49,9 @@ function verbOf(plugin: string, name: string, operation: Operation): PluginComma
   const { show, input: convert, ...shared } = verb
   const run = (call: ClientCommandCall): unknown => {
     addPluginMethod(name, { plugin, isStream: stream })
-    const given = { ...inputOf(fields, call), ...convert?.(call) }
+    const converted = convert?.(call) ?? {}
+    const others = fields.filter(([field]) => !Object.hasOwn(converted, field))
+    const given = { ...inputOf(others, call), ...converted }
     const { store, signal, timeoutMs } = call
     const result =
       callWaitingMethod(store, name, { ...given, signal, timeoutMs }) ??
@@ -93,10 +95,23 @@ const REQUEST_ID: CommandOption = {
   summary: 'makes it safe to run the same command again',
 }
 
+/** A flag that is derived from a field of an operation's input. */
+export interface DerivedOption extends CommandOption {
+  /** Set if the field has several items, so that the command line adds up the values of a repeated flag. */
+  readonly holds?: 'list' | 'map' | undefined
+}
+
+function holdsOf(field: Field): DerivedOption['holds'] {
+  const { type, additionalProperties } = (field.type === 'value' && field.schema) || {}
+  if (field.type === 'array' || type === 'array') return 'list'
+  return type === 'object' && additionalProperties ? 'map' : undefined
+}
+
 /** A boolean that defaults to true takes a value, so that `--wide false` can turn it off. */
-const flagOf = (name: string, field: Field): CommandOption => ({
+const flagOf = (name: string, field: Field): DerivedOption => ({
   type: field.type === 'boolean' && field.default === true ? 'string' : FLAGS[field.type],
   summary: `${field.description ?? name}${field.type === 'array' ? (field.items.type === 'object' ? ', as a JSON array' : ', with commas or as JSON') : ''}`,
+  ...(holdsOf(field) && { holds: holdsOf(field) }),
 })
 
 async function* shown(
@@ -130,19 +145,11 @@ function read(field: Field, found: unknown): unknown {
     return seconds ?? (found.trim() === '' ? found : Number(found))
   }
   if (field.type === 'boolean') return found === 'true' ? true : found === 'false' ? false : found
-  return field.type === 'value' ? jsonIn(found) : found
+  return field.type === 'value' ? parseJsonOrText(found) : found
 }
 
-/** Items that contain commas need the JSON form. */
-function itemsIn(text: string): readonly unknown[] {
-  const list = text.startsWith('[') ? jsonIn(text) : undefined
+/** Splits the text of a list into its items. Items that contain commas need the JSON form. */
+export function itemsIn(text: string): readonly unknown[] {
+  const list = text.startsWith('[') ? parseJsonOrText(text) : undefined
   return Array.isArray(list) ? list : text.split(',')
-}
-
-function jsonIn(text: string): unknown {
-  try {
-    return parseJson(text)
-  } catch {
-    return text
-  }
 }

@@ -1,16 +1,16 @@
 /** `concord txn`: runs a transaction that is given as JSON, in a file or on stdin. */
 import type { TxnRequest, TxnResult } from '../../../core/api/types.ts'
-import { parseGuard } from '../../../core/store/write/guard.ts'
 import type { Cli } from '../cli.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { jsonIn, readInput, textIn } from '../input.ts'
 import { withNode } from '../connection.ts'
 import { inCell } from '../text.ts'
+import { guardsIn } from './keys.ts'
 
 export interface TxnFlags {
   readonly file?: string | undefined
   readonly requestId?: string | undefined
-  readonly guard?: string | undefined
+  readonly guard?: readonly string[] | undefined
 }
 
 const EXAMPLE = `{"compare":[{"key":"a","revision":3}],"success":[{"op":"put","key":"a","value":1}],"failure":[{"op":"get","key":"a"}]}`
@@ -29,7 +29,7 @@ export async function txn(cli: Cli, { file, requestId, guard }: TxnFlags): Promi
   const source = isStdin ? 'stdin' : file
   // The store validates it and reports what is wrong.
   const request = jsonIn(textIn(bytes, source), source) as TxnRequest
-  const result = await withNode(cli, (node) => node.txn(request, { requestId, guard: parseGuard(guard) }))
+  const result = await withNode(cli, (node) => node.txn(request, { requestId, guard: guardsIn(guard) }))
   cli.show(result, () => describe(result))
   if (!result.succeeded) {
     throw new CliError(

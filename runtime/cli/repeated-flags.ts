@@ -1,0 +1,59 @@
+/**
+ * Says what it means if a flag of a plugin's verb is given several times. Lists, maps and conditions add up, because
+ * dropping one could make a verb do more than the user has asked for. For any other flag, the last value wins.
+ *
+ * The values are combined into one text that the user could also have typed. So the verb needs no code for repeats, and
+ * the node that runs it may be of any version.
+ */
+import { parseJsonOrText, toJson } from '../../core/codec/tagged-json.ts'
+import { isNonArrayObject } from '../../core/host/definition-checks.ts'
+import { type DerivedOption, itemsIn } from '../../core/host/verbs/operation-verb.ts'
+import { CliError, invalidValue } from './failure.ts'
+
+/** Combines the two or more values that were given for `flag`, such as `--where`, into one. */
+type Combine = (texts: readonly string[], flag: string) => string
+
+const jsonText = (value: unknown): string => JSON.stringify(toJson(value))
+
+const list: Combine = (texts) => jsonText(texts.flatMap(itemsIn))
+
+const map: Combine = (texts, flag) => {
+  const fields = texts.flatMap((text) => {
+    const found = parseJsonOrText(text)
+    if (isNonArrayObject(found)) return Object.entries(found)
+    throw invalidValue(flag, text, 'a JSON object')
+  })
+  return jsonText(Object.fromEntries(fields))
+}
+
+/** For a condition of which the operation takes only one, in a verb that would delete more if it lost the others. */
+const onlyOne: Combine = (texts, flag) => {
+  if (new Set(texts).size === 1) return texts[0]!
+  const found = texts.map((text) => JSON.stringify(text)).join(' and ')
+  throw new CliError('USAGE', `${flag}: found ${found}, expected only one`, 'one --regex that covers both')
+}
+
+/** The flags whose type does not say that they add up. A key begins with the name of a verb, or of a plugin. */
+const BUILT_IN = new Map<string, Combine>([
+  ['token create --role', (texts) => texts.join(',')],
+  ['token create --grant', (texts) => texts.join(' ')],
+  ['query --where', (texts) => jsonText({ and: texts.map(parseJsonOrText) })],
+  ...['suffix', 'contains', 'glob', 'regex', 'pattern'].map(
+    (name) => [`delete-where --${name}`, onlyOne] as const,
+  ),
+])
+
+/**
+ * Returns the function that commander calls with each value of a text flag. It returns the flag's value so far, and
+ * throws `USAGE` or `INVALID_VALUE` if the values cannot be combined.
+ */
+export function textParser(
+  verb: { readonly name: string; readonly plugin: string },
+  flag: string,
+  { holds }: DerivedOption,
+): (text: string) => string {
+  const builtIn = BUILT_IN.get(`${verb.name} ${flag}`) ?? BUILT_IN.get(`${verb.plugin} ${flag}`)
+  const combine = holds === undefined ? builtIn : { list, map }[holds]
+  const texts: string[] = []
+  return (text) => (texts.push(text) > 1 && combine !== undefined ? combine(texts, flag) : text)
+}
