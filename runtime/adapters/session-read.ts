@@ -7,7 +7,8 @@ export interface SessionLike {
   readonly cookie?: {
     readonly maxAge?: unknown
     readonly originalMaxAge?: number | null
-    readonly expires?: Date | string | null
+    /** `false`, like `null`, means that the cookie lasts until the browser closes. */
+    readonly expires?: Date | string | null | false
   }
   readonly save?: unknown
 }

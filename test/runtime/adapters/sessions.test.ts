@@ -55,6 +55,7 @@ class Actions {
     if (action.startsWith('remember')) data.cookie.maxAge = 1000 * HOUR_MS
     if (action.startsWith('view')) data.recent = action === 'view-a' ? { b: 1, a: 1 } : { a: 1, b: 1 }
     if (action === 'extend') data.cookie.maxAge = HOUR_MS + 30_000
+    if (action.startsWith('transient')) data.cookie.expires = false as never
     if (action === 'expose') data.cookie.httpOnly = false
     if (action === 'logout') await new Promise<void>((resolve) => void data.destroy(resolve))
     if (action.includes('regenerate')) await new Promise<void>((resolve) => void data.regenerate(resolve))
@@ -243,6 +244,18 @@ for (const [name, start] of Object.entries({
       await browser(await start(t, { db, cookie: {} }))('count')
       assert.equal(await hoursLeft(db), 24)
     })
+
+    for (const actions of [['transient-count'], ['count', 'transient']]) {
+      test(`a session outlives cookie.expires = false (${actions.join(', ')})`, async (t) => {
+        const db = await memoryNode(t)
+        // @fastify/session would restore a `maxAge` at the next request.
+        const cookie = name === 'express-session' ? { maxAge: HOUR_MS } : {}
+        const visit = browser(await start(t, { db, cookie, options: { touchAfter: 60 } }))
+        for (const action of actions) await visit(action)
+        assert.deepEqual([await visit('read'), await visit('count'), await visit('read')], ['1', '2', '2'])
+        assert.equal(await hoursLeft(db), 24)
+      })
+    }
 
     for (const late of ['slow', 'slow-count']) {
       test(`a request that ends after the logout does not revive the session (${late})`, async (t) => {
