@@ -106,6 +106,26 @@ test('an evaluation has the booleans, strings and numbers of flagMetadata', asyn
   }
 })
 
+test("a flag is switched off by flagd's state, and by any truthy disabled", async (t) => {
+  stopSystemClock(t)
+  const db = await memoryNode(t, config)
+  const metadata = { owner: 'web' }
+  const cases = [
+    [{ state: 'ENABLED' }, true, 'STATIC'],
+    [{ state: 'DISABLED' }, false, 'DISABLED'],
+    [{ state: 'disabled' }, false, 'DISABLED'],
+    [{ state: 'DISABLED', disabled: false }, false, 'DISABLED'],
+    [{ state: 'ENABLED', disabled: 1 }, false, 'DISABLED'],
+  ] as const
+  const flag = { variants: { on: true, off: false }, defaultVariant: 'on', metadata }
+  await db.putMany(cases.map(([fields], at) => ({ key: `flags/${at}`, value: { ...flag, ...fields } })))
+  const client = await clientOf(t, flagProvider(db))
+  for (const [at, [, ...expected]] of cases.entries()) {
+    const { value, reason, flagMetadata } = await client.getBooleanDetails(String(at), false)
+    assert.deepEqual([value, reason, flagMetadata], [...expected, metadata], `case ${at}`)
+  }
+})
+
 test('the change event names the flags of a transaction when they are readable', async (t) => {
   stopSystemClock(t)
   const db = await memoryNode(t, config)
