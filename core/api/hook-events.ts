@@ -13,13 +13,18 @@ import type { CallOptions, Closed, Key, Revision } from './types.ts'
  */
 export type Permission = 'read' | 'write' | 'delete' | 'admin'
 
-/** A permission that a call needs: for a key, for all keys with a prefix, or for the cluster. */
+/**
+ * A permission that a call needs: for a key, for all keys with a prefix, or for the cluster. Concord refuses an
+ * item with `PLUGIN_INVALID` if it has other fields, or both a key and a prefix. It also refuses an item whose
+ * only `key` or `prefix` is `undefined`.
+ */
 export interface Access {
   /** The permission that is needed. */
   readonly permission: Permission
   /**
    * The key for which the permission is needed. If both `key` and `prefix` are absent, the permission is
-   * needed for the cluster or the node.
+   * needed for the cluster or the node. For `read`, the permission on any one key is then enough, as it is for
+   * `db.status()`. To demand `read` on all keys, set `prefix: ''`.
    */
   readonly key?: Key | undefined
   /** The permission is needed for every key that starts with this prefix. `''` means all keys. */

@@ -13,6 +13,7 @@
  */
 import { ConcordError } from '../errors.ts'
 import type { Access, Caller } from '../api/hook-events.ts'
+import { checkAccessList } from './access-list.ts'
 import type { PluginTaps } from '../hooks/hooks.ts'
 import type { CallerState, WriteAuthority } from './state/space.ts'
 import type { StatusReader } from '../api/operations.ts'
@@ -192,8 +193,12 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
         return Promise.reject(new ConcordError('PLUGIN_INVALID', `plugin "${name}" has no slice`))
       },
     }),
-    authorize: (operation: string, access: readonly Access[], token: string | undefined) =>
-      ports.authorize(operation, access, token),
+    authorize: async (operation: string, access: readonly Access[], token: string | undefined) => {
+      // Under the name `entries`, a caller who may read only a part of a prefix is admitted, because the store then
+      // leaves out the other keys. The plugin would not leave them out.
+      const called = operation === 'entries' ? `${name}.entries` : operation
+      return ports.authorize(called, checkAccessList(name, 'ctx.authorize: access', access), token)
+    },
     asOperation: <R>(operation: string, call: ServiceCall, work: () => Promise<R>) =>
       runAsOperation(definition, operation, call, (called) => ports.begin(called, 'application'), work),
     contactMs: (options?: Parameters<Context['contactMs']>[0]) => ports.contactMs(options),

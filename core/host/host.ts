@@ -23,6 +23,7 @@ import { operationCalledBy, runCommand } from './operations/command-run.ts'
 import type { Access } from '../api/hook-events.ts'
 import { createHooks, type HookSet, type Hooks } from '../hooks/hooks.ts'
 import { widerRetention, contextOf, type HostPorts, type Installed, type Phase } from './context.ts'
+import { checkAccessList } from './access-list.ts'
 import { EMPTY_SLICE, gatedTaps } from './every-member.ts'
 import { LockedDirectories } from './locked-directories.ts'
 import { MetricRegistry } from './metrics/registry.ts'
@@ -249,7 +250,12 @@ export class PluginHost {
       const command = all.find((candidate) => candidate.name === name)
       if (command === undefined) continue
       const { permission = 'admin' } = command
-      const authorize = (wanted: readonly Access[]) => this.#options.ports.authorize(name, wanted, call.token)
+      const authorize = async (wanted: readonly Access[]) =>
+        this.#options.ports.authorize(
+          name,
+          checkAccessList(definition.name, 'call.authorize: access', wanted),
+          call.token,
+        )
       const access = accessFor(permission)
       const { actor, whileAuthorized } = access === undefined ? UNCHECKED : await authorize(access)
       const full = { ...call, isLocal: call.isLocal === true, actor, authorize, service }

@@ -5,7 +5,7 @@ import type { AnyDefinition } from '../definition.ts'
 import { checkInput } from './operation-input.ts'
 import { checkOrder, takesTurn } from './operation-order.ts'
 import { type Field, type Fields, isRequired, kebab } from './operation.ts'
-import { PERMISSIONS } from '../routes/routes.ts'
+import { checkAccessList } from '../access-list.ts'
 
 const FIELDS = [
   'summary',
@@ -191,8 +191,7 @@ const isWord = (field: Field): boolean =>
 
 function checkAccess(plugin: string, at: string, access: unknown): void {
   if (access === 'public' || access === 'store' || typeof access === 'function') return
-  const isSound = (one: unknown): boolean => isNonArrayObject(one) && PERMISSIONS.includes(one['permission'])
-  if (Array.isArray(access) && access.every(isSound)) return
+  if (Array.isArray(access)) return void checkAccessList(plugin, at, access)
   throw invalid(
     plugin,
     at,

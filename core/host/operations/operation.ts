@@ -172,6 +172,8 @@ export interface OperationCall<Service = unknown, Command = unknown, Result = un
    * Returns whether the caller may read this key, or all keys with this prefix, according to this node's
    * current state. Ask before a result or an error message reveals anything about a key that you did not read
    * through `call.store` or `call.scan`.
+   *
+   * @throws `PLUGIN_INVALID` - `keys` does not have exactly one of `key` and `prefix`, as a string.
    */
   mayRead(keys: { readonly key: Key } | { readonly prefix: string }): boolean
   /**
@@ -288,7 +290,8 @@ type Order = 'exclusive' | 'pipelined' | 'grouped'
  * - `'store'`: the operation needs no permission of its own, but each read and write through `call.store` is
  *   checked.
  * - A list: the caller needs every permission in the list.
- * - A function: it takes the input, and returns such a list.
+ * - A function: it takes the input, and returns such a list. It cannot be `async`. If it returns anything
+ *   else, the call fails with `PLUGIN_INVALID`, even while access control is off.
  */
 export type OperationAccess<Input> =
   | 'public'

@@ -1,0 +1,54 @@
+/**
+ * Checks the form of the permissions that a plugin demands of a caller: in an operation's `access`, or through
+ * `ctx.authorize`, `call.authorize` and `call.mayRead`.
+ *
+ * An `authorize` hook checks only what it finds in a demand, so a malformed demand would let callers in. A promise has
+ * no items to check, and `{ permission: 'read', keys: [...] }` names no key, so `read` on any key would satisfy it.
+ * The form is checked even while access control is off, so that a plugin's author sees the mistake at once.
+ *
+ * The store's own calls, such as `put` and `get`, build their demands from valid keys, and do not come through here.
+ */
+import type { Access, Permission } from '../api/hook-events.ts'
+import { discardPromise } from '../base/guards.ts'
+import { checkFields, invalid, isNonArrayObject } from './definition-checks.ts'
+
+// Written as the keys of an object, so that `satisfies` makes the compiler report a missing item.
+export const ACCESS_PERMISSIONS: readonly unknown[] = Object.keys({
+  read: true,
+  write: true,
+  delete: true,
+  admin: true,
+} satisfies Record<Permission, true>)
+const FIELDS = ['permission', 'key', 'prefix']
+
+/**
+ * Returns `access` if it is a list of well-formed items.
+ *
+ * @param at the name of the list in the error's message.
+ * @throws `PLUGIN_INVALID`
+ */
+export function checkAccessList(plugin: string, at: string, access: unknown): readonly Access[] {
+  if (!Array.isArray(access)) {
+    const hint = discardPromise(access) ? '. A function that returns it cannot be async' : ''
+    throw invalid(plugin, at, access, `a list of { permission, key or prefix }${hint}`)
+  }
+  for (let index = 0; index < access.length; index++)
+    checkAccessItem(plugin, `${at}[${index}]`, access[index])
+  return access as readonly Access[]
+}
+
+/** Like `checkAccessList`, for one item. */
+export function checkAccessItem(plugin: string, at: string, item: unknown): Access {
+  if (!isNonArrayObject(item)) throw invalid(plugin, at, item, '{ permission, key or prefix }')
+  const { permission, key, prefix } = item
+  if (!ACCESS_PERMISSIONS.includes(permission))
+    throw invalid(plugin, `${at}.permission`, permission, ACCESS_PERMISSIONS.join(', '))
+  checkFields(plugin, `${at}.`, item, FIELDS)
+  if (key !== undefined && prefix !== undefined)
+    throw invalid(plugin, `${at}.prefix`, prefix, 'either a key or a prefix, not both')
+  // Only an item that has neither field is about the cluster. `key: undefined` usually comes from a missing input.
+  const field = prefix === undefined && 'key' in item ? 'key' : 'prefix'
+  if (field in item && typeof item[field] !== 'string')
+    throw invalid(plugin, `${at}.${field}`, item[field], 'a string')
+  return item as unknown as Access
+}
