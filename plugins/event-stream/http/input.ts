@@ -1,9 +1,8 @@
 /** Reads the options of a watch over HTTP: from a JSON body, or from a query, in which lists are text. */
-import { ConcordError, describe, readJson, type JsonSchema, type RouteCall } from '../../../core/plugin.ts'
+import { describe, readJson, type JsonSchema, type RouteCall } from '../../../core/plugin.ts'
 import { invalidInput } from '../errors.ts'
 import type { WatchOptions } from '../methods.ts'
 import { MAX_KEYS } from '../selection.ts'
-import { watch } from '../watch.ts'
 
 /** Default interval of heartbeats, in milliseconds. Proxies close idle connections, many of them after 30 or 60 s. */
 const HEARTBEAT_MS = 15_000
@@ -61,15 +60,16 @@ export interface StreamRequest<Options> {
 }
 
 /**
- * @param from where the options are. A request with a body ignores unknown query parameters, but refuses an option of
- *   a watch in the query, because the watch would differ without it.
+ * @param from where the options are. A request with a body ignores unknown query parameters, but refuses
+ *   `lastEventId`, because the watch would begin elsewhere without it.
  * @throws `INVALID_ARGUMENT` - names the field, the value found and the value expected.
  */
 export function requestOf<Options = WatchOptions>(
   from: 'query' | 'body',
   call: Pick<RouteCall, 'query' | 'body' | 'headers'>,
 ): StreamRequest<Options> {
-  if (from === 'body') checkNoOptionsInQuery(call)
+  if (from === 'body' && call.query['lastEventId'] !== undefined)
+    throw invalidInput('lastEventId', 'it in the query of a POST', 'the header Last-Event-ID, or a GET')
   const given = Object.entries((call[from] ?? {}) as Readonly<Record<string, unknown>>)
   const own = Object.fromEntries(given.filter(([name]) => from === 'body' || !CALL_OPTIONS.has(name)))
   const { keys, types, selections, wait: waits, lastEventId, ticket, ...rest } = own
@@ -111,17 +111,6 @@ export function selectedBy(options: WatchOptions): string {
 
 /** Options that HTTP validates and passes to the store with every call. */
 const CALL_OPTIONS: ReadonlySet<string> = new Set(['timeout_ms', 'consistency', 'forward'])
-
-/** Ignoring one of these would change the watch. */
-const OPTIONS: readonly string[] = [...Object.keys(watch.input ?? {}), 'wait', 'lastEventId']
-
-function checkNoOptionsInQuery({ query, body }: Pick<RouteCall, 'query' | 'body'>): void {
-  const inBody = (body ?? {}) as Readonly<Record<string, unknown>>
-  const option = OPTIONS.find((name) => query[name] !== undefined && inBody[name] === undefined)
-  if (option === undefined) return
-  const text = `watch: ${option}: found in the query of a POST, expected in its body; a GET takes it in the query`
-  throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: option } })
-}
 
 /** Overrides `after`: a client reconnects with its original URL. */
 function positionOf(id: string | undefined): Pick<WatchOptions, 'after' | 'afterMark'> | undefined {

@@ -1,6 +1,7 @@
 /** Generates the OpenAPI 3.1 document from the routes and from the schemas that validate their requests. */
 import type { JsonSchema, OfferedRoute, Route, RouteResponse } from '../../../core/plugin.ts'
 import { EVENTS } from '../routes/event-source.ts'
+import { propertiesOf } from '../routes/field-places.ts'
 import { pageSchema } from '../routes/list-route.ts'
 import { urlOf } from '../server/not-found.ts'
 import { exactObject, object } from '../routes/schemas.ts'
@@ -138,12 +139,12 @@ function envelopeOf(data: JsonSchema | undefined, { path, method }: Route): Json
 }
 
 /** Responses that every route can return in addition to its own. */
-function commonResponses({ permission, responses, headers, query }: Route): Json {
+function commonResponses({ permission, responses, headers, query, body }: Route): Json {
   const all: Record<number, string> = {
     ...(responses[200]?.streams?.includes(EVENTS) && {
       204: 'For an `EventSource` that has received a permanent error: it stops reconnecting.',
     }),
-    ...(Object.hasOwn(query?.['properties'] ?? {}, 'forward') && {
+    ...('forward' in propertiesOf(query) && {
       307: 'With `forward=never`: the leader is at `Location`.',
     }),
     400: 'The request is invalid; the message names the field.',
@@ -152,6 +153,9 @@ function commonResponses({ permission, responses, headers, query }: Route): Json
       403: 'The token does not have the permission.',
     }),
     408: 'The deadline has passed; `outcome` says whether the request may have been applied.',
+    ...([query, body].some((schema) => 'guard' in propertiesOf(schema)) && {
+      409: 'The guard does not hold, or the write conflicts with the state of the store.',
+    }),
     413: 'The body, the value or the batch is too large.',
     415: 'The route does not accept the media type of the body.',
     ...(headers?.['idempotency-key'] && { 422: 'The Idempotency-Key belongs to another request.' }),

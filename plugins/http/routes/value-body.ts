@@ -10,6 +10,7 @@ import {
   UndecodableText,
 } from '../../../core/plugin.ts'
 import { HttpError } from '../problem.ts'
+import { checkSame } from './field-places.ts'
 import { mediaType } from './route-call.ts'
 
 const BYTES = 'application/octet-stream'
@@ -27,10 +28,8 @@ export function readPutBody(call: RouteCall): PutBody {
   if (call.bytes !== undefined) return { value: rawValue(call), ttl }
   if (call.body === undefined) throw new HttpError('INVALID_REQUEST', "Missing or invalid 'value' field")
   const body = call.body as { value: unknown; ttl?: number | null }
-  if (body.ttl !== undefined && ttl !== undefined) {
-    throw new HttpError('INVALID_REQUEST', 'ttl: expected in the body or in the query, found in both')
-  }
-  return { value: fromJson(body.value) as Value, ttl: body.ttl === undefined ? ttl : (body.ttl ?? undefined) }
+  if (body.ttl !== undefined && ttl !== undefined) checkSame('ttl', 'query and the body', ttl, body.ttl)
+  return { value: fromJson(body.value) as Value, ttl: body.ttl ?? ttl }
 }
 
 function rawValue({ bytes, contentType }: RouteCall): Value {

@@ -110,7 +110,7 @@ const READ_ALREADY =
 /** In the application's own server: the route would wait for the body forever. */
 const isReadAlready = (request: FastifyRequest): boolean => hasBody(request) && request.raw.readableEnded
 
-const hasBody = ({ headers }: FastifyRequest): boolean =>
+export const hasBody = ({ headers }: FastifyRequest): boolean =>
   headers['transfer-encoding'] !== undefined || Number(headers['content-length'] ?? 0) > 0
 
 const QUERY_NOT_ENCODED = 'the query is not percent-encoded UTF-8; a % itself is written %25'

@@ -70,8 +70,8 @@ test('GET and POST default to JSON lines', async (t) => {
     }
   }
   assert.deepEqual(keysOf(byPost), ['app/a', 'b', 'app/a', 'end'])
-  // With a body, parameters are ignored, both unknown ones and those that the body has, too.
-  const [, beside] = await linesOf(t, `${url}/api/v1/watch?utm=x&ticket=y&after=9`, {
+  // With a body, unknown parameters are ignored, and those that the body has too must agree with it.
+  const [, beside] = await linesOf(t, `${url}/api/v1/watch?utm=x&ticket=y&after=0`, {
     method: 'POST',
     body: JSON.stringify(body),
     headers: { 'content-type': 'application/json' },
@@ -119,11 +119,11 @@ test('watch errors have the usual status and name the field', async (t) => {
   }
   assert.equal((await call('POST', '/api/v1/watch', { body: { after: 1 } })).status, 410)
   assert.equal((await call('POST', '/api/v1/watch', { body: { wait: 5 } })).status, 400)
-  for (const option of ['prefix=a', 'after=1', 'wait=1s']) {
-    const answer = await call('POST', `/api/v1/watch?${option}`, { body: {} })
-    assert.equal(answer.status, 400, `${option} would be lost beside a body`)
-    assert.match(answer.body.error.message, /found in the query of a POST, expected in its body/)
-  }
+  assert.equal((await call('POST', '/api/v1/watch?after=1', { body: {} })).status, 410)
+  assert.equal((await call('POST', '/api/v1/watch?after=9', { body: { after: 1 } })).status, 400)
+  const resumed = await call('POST', '/api/v1/watch?lastEventId=1', { body: {} })
+  assert.equal(resumed.status, 400, 'the position would be lost beside a body')
+  assert.match(resumed.body.error.message, /lastEventId: found it in the query of a POST/)
 })
 
 test('a long poll returns new changes, and every response advances the position', async (t) => {
