@@ -291,8 +291,8 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * - If `db` has no token and access control is on, the calls reject with `UNAUTHORIZED`. They do so even if `db`
    *   itself has full access through `plugins.auth.embedded: 'trusted'`.
    *
-   * Likewise, `guard: undefined` does not remove a guard (a condition for every write) that `db` already has. Nor can a
-   * single call remove a token or a guard by passing `undefined`.
+   * Likewise, `undefined` does not remove any other default that `db` already has, such as its `signal` or its `guard`
+   * (a condition for every write). Nor can a single call remove a default by passing `undefined`.
    *
    * @throws `INVALID_OPTION` - An option is unknown, or has an invalid value.
    */

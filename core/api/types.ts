@@ -321,6 +321,9 @@ export interface TxnResult {
  * moment, and the writes are applied when the function returns. Calls on `tx` take effect in the order in which you
  * make them, whether you await them or not. If a call fails and your function does not handle the error, the whole
  * transaction rejects.
+ *
+ * The calls check their arguments as the same calls on `db` do, but take only the options that are named here. Pass
+ * `timeoutMs`, `signal`, `guard` and `token` to `db.txn` itself.
  */
 export interface Transaction {
   /**
@@ -337,13 +340,15 @@ export interface Transaction {
    * Sets `key` to `value`. The write is applied when the transaction function returns. The option `ttl` is the number
    * of seconds until the key expires.
    *
-   * @throws `INVALID_KEY`, `INVALID_VALUE`, `INVALID_OPTION` - An argument is invalid.
-   * @throws `INVALID_ARGUMENT` - The transaction function has already returned.
+   * @throws `INVALID_KEY`, `INVALID_VALUE`, `INVALID_TTL`, `INVALID_OPTION` - An argument is invalid.
+   * @throws `INVALID_ARGUMENT` - An option is unknown, or the transaction function has already returned.
    */
   put(key: Key, value: Value, options?: { readonly ttl?: number | null | undefined }): void
   /**
-   * Removes `key` when the transaction function returns, if the key exists at that time. Throws the same errors as
-   * `tx.put`.
+   * Removes `key` when the transaction function returns, if the key exists at that time. It takes no options.
+   *
+   * @throws `INVALID_KEY`, `INVALID_OPTION` - An argument is invalid.
+   * @throws `INVALID_ARGUMENT` - The transaction function has already returned.
    */
   delete(key: Key): void
   /**
@@ -353,7 +358,8 @@ export interface Transaction {
    * If the call rejects, what happens next depends on the error:
    *
    * - `INVALID_VALUE` means that the key does not hold a number or the sum overflows. If your function catches this
-   *   error, the transaction continues without the increment.
+   *   error, the transaction continues without the increment. The same holds for `INVALID_KEY`, `INVALID_OPTION` and
+   *   `INVALID_TTL`, which mean that an argument is invalid.
    * - After a conflict with another write, Concord runs your function again, even if you catch the error.
    * - After another temporary error, such as `NO_LEADER`, the whole transaction rejects, even if you catch the error.
    */

@@ -95,7 +95,7 @@ export interface PluginSpace {
   /**
    * Applies the puts and deletes in `success` atomically, provided that each key in `compare` has the given
    * revision. The revision 0 means that the key must be absent. `succeeded` in the result says whether the
-   * comparison held. Calls no hooks.
+   * comparison held. Otherwise it is like `store.txn` and rejects with the same errors, but calls no hooks.
    */
   txn(
     request: Pick<TxnRequest, 'compare' | 'success'>,
@@ -106,7 +106,8 @@ export interface PluginSpace {
   /**
    * Reads the plugin's keys in key order, page by page. It is as fresh as `get`, and rejects with the same
    * errors. It does not read from one snapshot, so it may include later writes, even writes that your own
-   * loop makes. An unknown option is logged.
+   * loop makes. Keys that have expired are skipped, and do not count towards `limit`. An unknown option is
+   * logged. A range of the wrong type, such as a string in place of the options, throws `INVALID_OPTION`.
    *
    * While plugins start or close, a scan of `ctx.space` has the consistency `eventual` by default. That holds
    * until all `onReady` functions have run, and again once the node is closing.

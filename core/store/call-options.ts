@@ -55,6 +55,7 @@ export const OPTIONS = {
   /** `status` ignores a default `consistency`, because a node without a leader must still report its status. */
   status: new Set([...CALL_OPTIONS, 'consistency']),
   read: new Set(READ_OPTIONS),
+  local: new Set(['consistency']),
   entries: new Set([...READ_OPTIONS, 'prefix', 'after', 'keysOnly']),
   write: new Set(WRITE_OPTIONS),
   put: new Set([...WRITE_OPTIONS, 'ttl']),
@@ -221,16 +222,16 @@ function checkGiven(
 }
 
 /**
- * Merges the options of a call over the defaults of its store. An explicit `undefined` never removes the default token
- * or guard. Otherwise a wrapper that passes on an optional argument could gain rights, or write without its lock.
+ * Merges the options of a call, or of `with`, over the defaults of its store. An explicit `undefined` never removes a
+ * default. Otherwise a wrapper that passes on an optional argument could gain rights, write without its lock, or miss
+ * the abort of its store's signal.
  */
 export function mergeOptions(defaults: StoreDefaults, given: object | undefined): CopiedOptions {
   // This also runs for calls with invalid options. If `given` is a string, spreading it would add a field per
   // character.
   const merged: Record<string, unknown> = { ...defaults, ...(typeof given === 'object' ? given : undefined) }
-  const { token, guard } = defaults as CopiedOptions
-  if (token !== undefined && merged['token'] === undefined) merged['token'] = token
-  if (guard !== undefined && merged['guard'] === undefined) merged['guard'] = guard
+  for (const name in defaults)
+    if (merged[name] === undefined) merged[name] = (defaults as CopiedOptions)[name]
   return merged
 }
 
@@ -243,10 +244,38 @@ function guardIn({ pluginOptions }: CallRules, given: unknown): Guards | undefin
   return pluginOptions.has('guard') && !('createRevision' in Object(given)) ? undefined : checkGuard(given)
 }
 
-function copyOf(options: object, allowed: ReadonlySet<string>): CopiedOptions {
+/** Copies the options. Throws `INVALID_OPTION` if they are no object, with a hint that depends on `allowed`. */
+export function copyOf(options: unknown, allowed: ReadonlySet<string>): CopiedOptions {
   if (typeof options === 'object' && options !== null && !Array.isArray(options)) return { ...options }
   const advice = dot(asOption(options, allowed))
   throw new ConcordError('INVALID_OPTION', `options: found ${describe(options)}, expected an object${advice}`)
+}
+
+/**
+ * Checks the options of a call that has no deadline, signal or token of its own, such as `tx.increment`, and returns a
+ * copy. The errors are those of `checkCall`.
+ *
+ * @param collection the argument after the options. In `keys.map(tx.get, tx)` the method is a callback, which gets a
+ *   position and the collection. That position is not taken for options.
+ */
+export function checkInnerCall(
+  options: unknown,
+  allowed: ReadonlySet<string>,
+  collection: unknown,
+): CopiedOptions {
+  if (options === undefined || (typeof collection === 'object' && Symbol.iterator in Object(collection)))
+    return {}
+  const given = copyOf(options, allowed)
+  for (const name of Object.keys(given)) if (!allowed.has(name)) throw unknownOption(name, allowed, undefined)
+  return given
+}
+
+/** Checks what follows the key of a synchronous read, as in `local.get`. A number is the position of a callback. */
+export function checkLocalRead(options: unknown, collection: unknown): void {
+  if (options === undefined || typeof options === 'number') return
+  const { consistency = 'eventual' } = checkInnerCall(options, OPTIONS.local, collection)
+  if (consistency !== 'eventual')
+    throw invalidOption('consistency', consistency, '"eventual" in a local read')
 }
 
 /**
@@ -284,7 +313,7 @@ function unknownOption(
     silent.length === 0 ? '' : `. It may belong to a plugin that is off here: ${silent.join(', ')}`
   return new ConcordError(
     'INVALID_OPTION',
-    `${option} is not an option of this call; it takes ${[...allowed].join(', ')}${perhaps || dot(didYouMeanOption(name, allowed)) || ofConditionalWrite(name, allowed)}`,
+    `${option} is not an option of this call; it takes ${[...allowed].join(', ') || 'none'}${perhaps || dot(didYouMeanOption(name, allowed)) || ofConditionalWrite(name, allowed)}`,
     { details: { option: abridge(name) } },
   )
 }

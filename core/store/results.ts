@@ -73,7 +73,8 @@ export function toMany(result: CommandResult): OpResult[] {
   return done.results as OpResult[]
 }
 
-function throwIfFailed({ failed }: BatchDone | TxnDone): void {
+/** Throws `INVALID_VALUE` if an increment was impossible, so that nothing was written. */
+export function throwIfFailed({ failed }: BatchDone | TxnDone): void {
   if (failed === undefined) return
   const { index, reason } = failed
   throw new ConcordError(
