@@ -2,7 +2,7 @@
  * Executes transactions: one command that compares revisions and writes, or, when there is nothing to write,
  * one linearizable read without an entry in the log. Transaction functions commit here too.
  */
-import type { CallRequest, Write } from '../../api/hook-events.ts'
+import type { Access, CallRequest, Write } from '../../api/hook-events.ts'
 import type { Effect } from '../../api/operations.ts'
 import type { Key, TxnRequest, TxnResult } from '../../api/types.ts'
 import { channelOfWrites } from '../../base/message-keys.ts'
@@ -105,17 +105,21 @@ function writeTxn(backend: Backend, operation: string, txn: CheckedTxn, call: Ca
       return rejectIfAuthorized(backend, operation, gets.map(keyOf), call, error)
     }
   }
-  // The result of an increment reveals the value.
-  const reads = [...txn.compares, ...gets, ...writes.filter(({ op }) => op === 'increment')]
   const map = (done: CommandResult, request: CallRequest): TxnResult => {
     const result = toTxn(done as TxnDone, (record) => appliedEntry(backend, record, request))
     if (call.record !== undefined) call.record.revision = revisionIn(result)
     return result
   }
-  const access = reads.map(({ key }) => readAccess(key))
+  const access = readsOf(txn)
   // A put and a delete in different branches are no message, and need the permissions on their key.
   if (txn.failure.length > 0 && channelOfWrites(writes) !== undefined) access.push(...writes.map(writeAccess))
   return write(backend, operation, writes, call, encodeRewritten(txn), map, access, checkLimits)
+}
+
+/** The read permissions that a transaction needs. An increment counts, because its result reveals the value. */
+export function readsOf({ compares, success, failure }: CheckedTxn): Access[] {
+  const reading = [...success, ...failure].filter(({ op }) => op === 'get' || op === 'increment')
+  return [...compares, ...reading].map(({ key }) => readAccess(key))
 }
 
 /** Encodes a transaction with the writes that hooks have returned in place of its own, in order. */

@@ -29,7 +29,8 @@ export class BufferRules {
 
   /** Whether the command just encoded has a `Buffer`, and first needs the members' responses or a fingerprint. */
   mustReencode(writer: Writer, call: Call): boolean {
-    if (!writer.metBuffer) return false
+    // A dry run must not ask, because the members' consent is written to the log.
+    if (!writer.metBuffer || call.isDryRun === true) return false
     return this.mustAsk || (call.requestId !== undefined && call.fingerprint === undefined && this.#areKept)
   }
 

@@ -237,24 +237,15 @@ function writeInOrder<R>(
     HELD_CALL_BYTES + valueBytes,
   )
   let isInTap = true
-  const compress = (admitted: Admitted, writes: readonly Write[]): Prepared | Promise<Prepared> => {
+  const afterHooks = (): boolean => {
     isInTap = false
     // If other writes are postponed, encode now to find out whether a value has a `Buffer` that the members must be
     // asked about. If only `propose` found it, this write would be postponed a second time, and lose its place in the
     // order.
-    const mayAskMembers = !postponedWrites.isIdle && buffers.mustAsk
-    if (!admission.compresses && !mayAskMembers) return { admitted, writes }
-    const bare = encodeBare(backend, writes, call, encode)
-    return 'ready' in bare
-      ? bare.ready.then((late) => ({ admitted, writes, bare: late }))
-      : { admitted, writes, bare }
+    return admission.compresses || (!postponedWrites.isIdle && buffers.mustAsk)
   }
-  const prepare = (admitted: Admitted): Prepared | Promise<Prepared> => {
-    const writes = admission.runWriteHooks(admitted.request, own)
-    return writes instanceof Promise
-      ? writes.then((late) => compress(admitted, late))
-      : compress(admitted, writes)
-  }
+  const prepare = (admitted: Admitted): Prepared | Promise<Prepared> =>
+    prepareWrite(backend, admitted, own, call, encode, afterHooks)
   return postponedWrites.inOrder(
     backend,
     pendingOf(given, reads, call, () => isInTap),
@@ -265,6 +256,32 @@ function writeInOrder<R>(
         ? propose(backend, admitted, writes, call, requested)
         : proposeBare(backend, admitted, bare, map),
   )
+}
+
+/**
+ * Runs the `write` hooks, and then encodes the command and compresses its values. A dry run builds its command here
+ * too (dry-run.ts).
+ *
+ * @param own copies of the caller's writes, because a hook may change them.
+ * @param afterHooks is called when the hooks have ended. If it returns false, the encoding is left to `propose`.
+ */
+export function prepareWrite(
+  backend: Backend,
+  admitted: Admitted,
+  own: readonly Write[],
+  call: Call,
+  encode: Encode,
+  afterHooks: () => boolean,
+): Prepared | Promise<Prepared> {
+  const compress = (writes: readonly Write[]): Prepared | Promise<Prepared> => {
+    if (!afterHooks()) return { admitted, writes }
+    const bare = encodeBare(backend, writes, call, encode)
+    return 'ready' in bare
+      ? bare.ready.then((late) => ({ admitted, writes, bare: late }))
+      : { admitted, writes, bare }
+  }
+  const writes = backend.admission.runWriteHooks(admitted.request, own)
+  return writes instanceof Promise ? writes.then(compress) : compress(writes)
 }
 
 /** Proposes admitted writes as one command. */
@@ -429,7 +446,7 @@ export const writeAccess = ({ op, key }: Write): Access => ({
 })
 
 /** Returns the permissions that a call needs for its writes and reads. */
-function accessOf(writes: readonly Write[], reads: readonly Access[]): readonly Access[] {
+export function accessOf(writes: readonly Write[], reads: readonly Access[]): readonly Access[] {
   const isOne = writes.length === 1 && reads.length === 0
   if (isOne) return [writeAccess(writes[0]!)]
   // A message is written as a put and a delete of an internal key. The caller needs the permission for the name of the

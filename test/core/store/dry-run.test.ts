@@ -48,6 +48,35 @@ test('the batches of a dry run count together towards the memory quota', async (
   await assert.rejects(db.put('b', value), { code: 'MEMORY_FULL' })
 })
 
+test('a dry run counts values as compressed, unless the real write would not compress them', async (t) => {
+  const db = await memoryNode(t, { limits: { memoryBytes: 1024 * 1024 }, plugins: { compression: true } })
+  const batches = ['a', 'b'].map((key) => putOf(key, 'x'.repeat(600_000)))
+  const dry = async (run: DryRun) => {
+    for (const batch of batches) await run.check(batch)
+  }
+  await dry(new DryRun(db))
+  await assert.rejects(dry(new DryRun(db.with({ compress: false }))), { code: 'MEMORY_FULL' })
+  for (const batch of batches) await db.txn(batch)
+})
+
+test('a dry run needs the permission to read what it gets or increments', async (t) => {
+  const db = await memoryNode(t, { plugins: { auth: { embedded: 'trusted' } } })
+  const grants = [{ permissions: ['write'], prefix: '' }] as const
+  const writer = db.with({ token: (await db.tokens.create({ name: 'writer', grants })).token })
+  for (const op of ['get', 'increment'] as const) {
+    const request = { success: [...putOf('a', 1).success, { op, key: 'b' }] }
+    await assert.rejects(writer.txn(request), { code: 'FORBIDDEN' })
+    await assert.rejects(new DryRun(writer).check(request), { code: 'FORBIDDEN' })
+  }
+})
+
+test('a dry run of a Buffer adds nothing to the log', async (t) => {
+  const db = await memoryNode(t)
+  const { appliedIndex } = await db.status()
+  await new DryRun(db).check(putOf('a', Buffer.from('x')))
+  assert.equal((await db.status()).appliedIndex, appliedIndex)
+})
+
 test('a unique violation does not name a key that the token may not read', async (t) => {
   const db = await memoryNode(t, { plugins: { auth: true, query: true } })
   const admin = db.with({ token: (await db.plugin('auth').bootstrap()).token })
