@@ -16,7 +16,7 @@ const MAX_WARNINGS = 16
 /** Checks the range of a scan outside a slice, and returns a copy of the options. */
 export function checkRange(options: ScanOptions = {}): ScanOptions {
   const range: ScanOptions = copyOf(options, RANGE)
-  const { prefix = '', after, limit } = range
+  const { prefix = '', after, limit } = range as Readonly<Record<string, unknown>>
   if (typeof prefix !== 'string') throw invalidOption('prefix', prefix, 'a string')
   if (typeof (after ?? '') !== 'string') throw invalidOption('after', after, 'a key')
   if (Number.isNaN(Number(limit ?? 0))) throw invalidOption('limit', limit, 'a number')

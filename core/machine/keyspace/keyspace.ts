@@ -8,14 +8,14 @@
  * as `valueAt`.
  *
  * A deadline is the time at which a key's TTL ends, or 0 without a TTL. It is in cluster time, the time that the leader
- * writes into log entries. A key whose deadline has passed is "due". Only `scanValues` hides due keys, so other callers
+ * writes into log entries. A key whose deadline has passed is "due". Only `scan` can hide due keys, so other callers
  * have to check `dueAt`.
  *
  * A space has several parts, which `Keyspace` lists. The functions in the section "changing" keep them consistent: each
  * key has one row in `columns` and one entry in `table`, counts once in `count` and in the hash, and is in `deadlines`
  * if it has a deadline. `order` may lag behind, and is brought up to date before it is read.
  */
-import { type Encoded, openStored, openedBytes, type Stored } from '../../codec/index.ts'
+import { type Encoded, openedBytes, type Stored } from '../../codec/index.ts'
 import type { Columns } from './columns.ts'
 import * as columns from './columns.ts'
 import { type Deadlines, collectSlots, createDeadlines, earliest, schedule } from './deadlines.ts'
@@ -170,12 +170,18 @@ const SCAN_KEYS = 128
  * Yields records in key order, each as it is at the moment when the scan reaches it. The space may change during the
  * scan. Even then no key is returned twice, and no key that exists throughout is missed. To read the keys as of one
  * moment, use view.ts.
+ *
+ * @param clusterTime the keys that are due at this time are skipped; by default none are. They do not count towards the
+ *   limit, because callers take a page that is shorter than the limit for the last one.
  */
 export function* scan(
   space: Keyspace,
-  range: Omit<ScanOptions, 'limit'> = {},
+  options: ScanOptions = {},
+  clusterTime = -Infinity,
 ): Generator<RecordView, void, undefined> {
-  const { prefix = '', after } = range
+  const { prefix = '', after } = options
+  let left = options.limit ?? Infinity
+  if (left <= 0) return
   let inclusive = after === undefined || !startsAfter(space, after, prefix)
   let bound = inclusive ? prefix : after!
   for (;;) {
@@ -184,33 +190,12 @@ export function* scan(
     for (const key of keys) {
       if (!key.startsWith(prefix)) return
       const slot = find(space, key)
-      if (slot >= 0) yield recordAt(space, slot)
+      if (slot < 0 || dueAt(space, slot, clusterTime)) continue
+      yield recordAt(space, slot)
+      if (--left <= 0) return
     }
     bound = keys.at(-1)!
     inclusive = false
-  }
-}
-
-/**
- * Like `scan`, but yields decoded values, and skips the keys that are due at `clusterTime`. Such keys do not count
- * towards the limit, because callers take a page that is shorter than the limit for the last one.
- *
- * @param beforeStep is called at the start, and each time the scan goes on after a key. It may throw.
- */
-export function* scanValues<T>(
-  space: Keyspace,
-  clusterTime: number,
-  options: ScanOptions = {},
-  beforeStep?: () => void,
-): Generator<{ key: string; value: T }, void, undefined> {
-  beforeStep?.()
-  let left = options.limit ?? Infinity
-  if (left <= 0) return
-  for (const { key, value, expiresAt: deadline } of scan(space, { ...options })) {
-    if (deadline !== 0 && deadline <= clusterTime) continue
-    yield { key, value: openStored(value) as T }
-    if (--left <= 0) return
-    beforeStep?.()
   }
 }
 

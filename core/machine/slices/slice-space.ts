@@ -2,10 +2,10 @@
 import { checkFields, invalidArgument } from '../../base/arguments.ts'
 import { MAX_TTL_SECONDS } from '../../base/time.ts'
 import { Writer } from '../../codec/bytes.ts'
-import { Encoded, checkKey, encodeValue } from '../../codec/index.ts'
+import { Encoded, checkKey, encodeValue, openStored } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
 import type { Keyspace, ScanOptions } from '../keyspace/keyspace.ts'
-import { dueAt, expiresAt, find, openAt, scanValues } from '../keyspace/keyspace.ts'
+import { dueAt, expiresAt, find, openAt, scan } from '../keyspace/keyspace.ts'
 import type { Machine } from '../machine.ts'
 import { SLICE_TTL_VERSION } from '../settings.ts'
 import { type SliceRun, checkRunning } from './slice-failure.ts'
@@ -91,7 +91,7 @@ export class OwnKeys {
 
   scan(options?: ScanOptions): Iterable<{ readonly key: string; readonly value: unknown }> {
     this.#run.machine.slices.get(this.#sliceRun.slice)?.checkScan?.(options)
-    return scanValues(this.#space, this.#run.machine.clusterTime, options, () => checkRunning(this.#sliceRun))
+    return scanValues(this.#space, this.#run.machine.clusterTime, this.#sliceRun, options)
   }
 
   #find(key: string): number {
@@ -119,9 +119,7 @@ export const usersKeys = ({ users, clusterTime, slices }: Machine, sliceRun: Sli
   get: <T>(key: string) => valueIn(users, clusterTime, sliceRun, key) as T | undefined,
   scan: <T>(options?: UsersScanOptions) => {
     slices.get(sliceRun.slice)?.checkScan?.(options, ['overdue'])
-    return scanValues<T>(users, options?.overdue === true ? -Infinity : clusterTime, options, () =>
-      checkRunning(sliceRun),
-    )
+    return scanValues<T>(users, options?.overdue === true ? -Infinity : clusterTime, sliceRun, options)
   },
 })
 
@@ -190,6 +188,19 @@ export function ttlMsOf(
   throw invalidArgument('ttlMs', ttlMs, `milliseconds, more than 0 and at most ${MAX_TTL_MS}`, {
     code: 'INVALID_TTL',
   })
+}
+
+function* scanValues<T>(
+  space: Keyspace,
+  clusterTime: number,
+  sliceRun: SliceRun,
+  options: ScanOptions = {},
+): Generator<{ key: string; value: T }, void, undefined> {
+  checkRunning(sliceRun)
+  for (const { key, value } of scan(space, options, clusterTime)) {
+    yield { key, value: openStored(value) as T }
+    checkRunning(sliceRun)
+  }
 }
 
 const SLAB_BYTES = 8192
