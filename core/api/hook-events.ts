@@ -15,8 +15,8 @@ export type Permission = 'read' | 'write' | 'delete' | 'admin'
 
 /**
  * A permission that a call needs: for a key, for all keys with a prefix, or for the cluster. Concord refuses an
- * item with `PLUGIN_INVALID` if it has other fields, or both a key and a prefix. It also refuses an item whose
- * only `key` or `prefix` is `undefined`.
+ * item with `PLUGIN_INVALID` if it has other fields, or both a key and a prefix. If an item's only `key` or
+ * `prefix` is `undefined`, the permission is needed for all keys.
  */
 export interface Access {
   /** The permission that is needed. */

@@ -22,7 +22,7 @@ export const ACCESS_PERMISSIONS: readonly unknown[] = Object.keys({
 const FIELDS = ['permission', 'key', 'prefix']
 
 /**
- * Returns `access` if it is a list of well-formed items.
+ * Returns the items of `access`, if it is a list and they are well-formed.
  *
  * @param at the name of the list in the error's message.
  * @throws `PLUGIN_INVALID`
@@ -32,12 +32,19 @@ export function checkAccessList(plugin: string, at: string, access: unknown): re
     const hint = discardPromise(access) ? '. A function that returns it cannot be async' : ''
     throw invalid(plugin, at, access, `a list of { permission, key or prefix }${hint}`)
   }
-  for (let index = 0; index < access.length; index++)
-    checkAccessItem(plugin, `${at}[${index}]`, access[index])
-  return access as readonly Access[]
+  return Array.from(access, (item, index) => checkAccessItem(plugin, `${at}[${index}]`, widened(item)))
 }
 
-/** Like `checkAccessList`, for one item. */
+/**
+ * Turns an item whose only key or prefix is `undefined` into a demand for all keys. Such an item usually comes from an
+ * optional input. If it were taken for an item without a key, `read` on any one key would satisfy it.
+ */
+function widened(item: unknown): unknown {
+  if (!isNonArrayObject(item) || item['key'] !== undefined || item['prefix'] !== undefined) return item
+  return 'key' in item || 'prefix' in item ? { ...item, prefix: '' } : item
+}
+
+/** Checks one item. Unlike `checkAccessList`, it refuses an item whose only key or prefix is `undefined`. */
 export function checkAccessItem(plugin: string, at: string, item: unknown): Access {
   if (!isNonArrayObject(item)) throw invalid(plugin, at, item, '{ permission, key or prefix }')
   const { permission, key, prefix } = item
@@ -46,7 +53,6 @@ export function checkAccessItem(plugin: string, at: string, item: unknown): Acce
   checkFields(plugin, `${at}.`, item, FIELDS)
   if (key !== undefined && prefix !== undefined)
     throw invalid(plugin, `${at}.prefix`, prefix, 'either a key or a prefix, not both')
-  // Only an item that has neither field is about the cluster. `key: undefined` usually comes from a missing input.
   const field = prefix === undefined && 'key' in item ? 'key' : 'prefix'
   if (field in item && typeof item[field] !== 'string')
     throw invalid(plugin, `${at}.${field}`, item[field], 'a string')

@@ -1,4 +1,4 @@
-/** The permissions that a plugin demands: a malformed demand admits nobody, and `read` on a route means all keys. */
+/** The permissions that a plugin demands: a malformed demand admits no caller, and `read` on a route means all keys. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import type { Access, Context, OperationCall, PluginCommand } from '../../../core/plugin.ts'
@@ -17,8 +17,6 @@ const MALFORMED_LISTS: readonly (readonly [unknown[], RegExp])[] = [
   [[{ permission: 'raed' }], /\[0\]\.permission: found "raed", expected read, write, delete, admin/],
   [[{ permission: 'token' }], /\[0\]\.permission: found "token"/],
   [[{ permission: 'read', keys: ['b/1'] }], /unknown field .*\[0\]\.keys/],
-  [[{ permission: 'read', key: undefined }], /\[0\]\.key: found undefined, expected a string/],
-  [[{ permission: 'read', prefix: undefined }], /\[0\]\.prefix: found undefined/],
   [[{ permission: 'read', key: 7 }], /\[0\]\.key: found 7/],
   [[{ permission: 'read', prefix: null }], /\[0\]\.prefix: found null/],
   [[{ permission: 'read', key: 'a/1', prefix: 'b/' }], /\[0\]\.prefix: found "b\/".*not both/],
@@ -114,8 +112,12 @@ test('a malformed demand refuses the call, wherever a plugin states it', async (
     [{ permission: 'read', key: undefined, prefix: 'a/' }],
   ])
     for (const way of ways) await way()
-  demand = [{ permission: 'read', key: 'b/1' }]
-  for (const way of ways) await fails(way(), 'FORBIDDEN')
+  const { token: viewer } = await db.tokens.create({ name: 'viewer', roles: ['viewer'] })
+  for (const keys of [{ key: 'b/1' }, { key: undefined }, { prefix: undefined }]) {
+    demand = [{ permission: 'read', ...keys }]
+    for (const way of ways) await fails(way(), 'FORBIDDEN')
+    assert.equal(await call(db.with({ token: viewer }), 'look'), 'secret')
+  }
 })
 
 test('an async access function is refused without access control too, even if it rejects', async (t) => {
@@ -123,7 +125,7 @@ test('an async access function is refused without access control too, even if it
   await fails(
     call(db, 'look'),
     'PLUGIN_INVALID',
-    /^plugin "sample": operations\.look\.access\(\): found a promise/,
+    /^plugin "sample": operations\.look\.access: found a promise/,
   )
 })
 
