@@ -15,6 +15,7 @@
  * notice its own removal and, if DNS takes the place of `cluster.members`, another cluster of the same name. An
  * "incarnation" is the id that a node gets whenever it starts without data, and a "run" is one start of a node.
  */
+import { stat } from 'node:fs/promises'
 import { type ResolvedConfig, filesIn } from '../config/index.ts'
 import { routableHosts } from '../config/instance-defaults.ts'
 import { DEFAULT_LISTEN } from '../config/peer-address.ts'
@@ -30,6 +31,7 @@ import { Peering } from '../../core/raft-node/peers/peering.ts'
 import { PeerFinder } from '../../core/raft-node/peers/peer-finder.ts'
 import type { NodeStorage } from './node-storage.ts'
 import { idOf, parseAddress } from '../../core/base/address.ts'
+import { followCertificates } from '../../core/base/certificate-files.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import type { Clock, Discovery, Transport, TransportNotice } from '../../core/ports.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
@@ -326,11 +328,13 @@ export async function keepCertificatesCurrent(
   { clock, log, telemetry }: { readonly clock: Clock; readonly log: Log; readonly telemetry: Telemetry },
 ): Promise<(() => void) | undefined> {
   if (cluster?.tls === undefined || transport.renewCertificates === undefined) return undefined
-  const { followCertificates } = await import('../transport/certificate-renewal.ts')
+  const { readCertificates } = await import('../transport/certificates.ts')
+  const files = cluster.tls
   return followCertificates({
     clock,
-    files: cluster.tls,
-    node: node.id,
+    files,
+    stat,
+    read: (isRenewal) => readCertificates(files, isRenewal ? node.id : undefined),
     use: ({ ca, cert, key, endsAtMs }, isRenewal) => {
       transport.renewCertificates?.({ ca, cert, key })
       telemetry.event('certificate.loaded').emit({ use: 'peers', endsAtMs })

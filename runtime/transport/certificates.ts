@@ -5,13 +5,13 @@
  * itself. A certificate that has expired, or is not valid yet, does not prevent the start: clocks may still
  * be corrected, and a single node needs no trust of peers.
  */
-import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { duplexPair } from 'node:stream'
 import tls from 'node:tls'
 
+import { checkedCertificate, wrongFile } from '../../core/base/certificate-files.ts'
 import { pemText } from '../../core/base/text.ts'
-import { ConcordError, messageOf } from '../../core/errors.ts'
+import { messageOf } from '../../core/errors.ts'
 import { namesOf, notForNode, ONLY_13, isForNode } from './security.ts'
 
 /** Paths, as `cluster.tls` has them. */
@@ -30,7 +30,6 @@ export interface Certificates extends CertificateFiles {
 }
 
 type Part = keyof CertificateFiles
-const PEM = /-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----.*?-----END (?:TRUSTED |X509 )?CERTIFICATE-----/gs
 const TIMES = new Set(['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID'])
 
 /**
@@ -42,54 +41,31 @@ export async function readCertificates(files: CertificateFiles, node?: string): 
     try {
       return pemText(await readFile(files[part]))
     } catch (error) {
-      throw wrong(part, `cannot read ${files[part]}: ${messageOf(error)}`, error)
+      throw wrongFile(`cluster.tls.${part}`, `cannot read ${files[part]}: ${messageOf(error)}`, error)
     }
   }
   const [ca, cert, key] = [await read('ca'), await read('cert'), await read('key')]
-  certificatesIn(ca, 'ca', files.ca)
-  const [own] = certificatesIn(cert, 'cert', files.cert)
-  if (!own!.checkPrivateKey(privateKeyIn(key, files.key))) {
-    throw wrong('key', `${files.key} is not the key of the certificate in ${files.cert}`)
-  }
+  const own = checkedCertificate('cluster.tls', files, { ca, cert, key })
   const names = namesOf(own)
   if (node !== undefined && !isForNode(names, node)) {
-    throw wrong('cert', `${files.cert}: ${notForNode(names, node)}`)
+    throw wrongFile('cluster.tls.cert', `${files.cert}: ${notForNode(names, node)}`)
   }
   const refusal = await refusalOf({ ca, cert, key })
   if (refusal !== undefined && !TIMES.has(refusal)) {
-    throw wrong('cert', `peers would refuse ${files.cert}: ${files.ca} has not signed it (${refusal})`)
+    throw wrongFile(
+      'cluster.tls.cert',
+      `peers would refuse ${files.cert}: ${files.ca} has not signed it (${refusal})`,
+    )
   }
   return {
     ca,
     cert,
     key,
-    endsAtMs: Date.parse(own!.validTo),
+    endsAtMs: Date.parse(own.validTo),
     notNow:
       refusal === undefined
         ? undefined
-        : `${files.cert} is valid from ${own!.validFrom} to ${own!.validTo}, and not now (${refusal})`,
-  }
-}
-
-/** Returns at least one. */
-function certificatesIn(text: string, part: Part, file: string): X509Certificate[] {
-  const found = text.match(PEM) ?? []
-  if (found.length === 0) throw wrong(part, `${file} holds no certificate, expected one in PEM`)
-  try {
-    return found.map((one) => new X509Certificate(one))
-  } catch (error) {
-    throw wrong(part, `${file} holds a certificate that cannot be read: ${messageOf(error)}`, error)
-  }
-}
-
-function privateKeyIn(text: string, file: string): KeyObject {
-  try {
-    return createPrivateKey(text)
-  } catch (error) {
-    const why = /ENCRYPTED/.test(text)
-      ? 'it needs a passphrase, which Concord does not take'
-      : messageOf(error)
-    throw wrong('key', `${file} holds no private key that can be used: ${why}`, error)
+        : `${files.cert} is valid from ${own.validFrom} to ${own.validTo}, and not now (${refusal})`,
   }
 }
 
@@ -123,8 +99,3 @@ async function refusalOf({ ca, cert, key }: CertificateFiles): Promise<string | 
 /** The types call it an error, Node.js gives the code. */
 const codeOf = (reason: Error | string): string =>
   typeof reason === 'string' ? reason : ((reason as NodeJS.ErrnoException).code ?? reason.message)
-
-function wrong(part: Part, message: string, cause?: unknown): ConcordError {
-  const field = `cluster.tls.${part}`
-  return new ConcordError('CONFIG_INVALID', `${field}: ${message}`, { cause, details: { field } })
-}

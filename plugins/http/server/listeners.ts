@@ -15,7 +15,7 @@ import { envelopeOf, HttpError, problemOf } from '../problem.ts'
 import { JSON_TYPE } from '../routes/reply.ts'
 import type { ConnectionLimit } from './connection-limit.ts'
 import { isLingering, linger } from './lingering-close.ts'
-import { readTls, type TlsOptions } from './tls.ts'
+import type { TlsOptions } from './tls.ts'
 import { isConnectUpgrade } from './upgrade.ts'
 
 const HEADER_BYTES = 8 * 1024
@@ -33,6 +33,8 @@ const LIMITS: ServerOptions & { readonly shouldUpgradeCallback: typeof isConnect
 
 export interface ListenersOwner {
   readonly config: HttpConfig
+  /** The certificate to begin with. Undefined for plain HTTP. */
+  readonly tls: TlsOptions | undefined
   readonly log: Log
   readonly connections: ConnectionLimit
   readonly upgrade: (request: Parameters<RequestListener>[0], socket: Duplex, head: Buffer) => void
@@ -56,13 +58,12 @@ export class Listeners {
   }
 
   #add(): HttpServer {
-    const { config, connections, upgrade, unreadable } = this.#owner
-    const { tls, keepAliveMs } = config
-    const options = { ...LIMITS, keepAliveTimeout: keepAliveMs }
+    const { config, tls, connections, upgrade, unreadable } = this.#owner
+    const options = { ...LIMITS, keepAliveTimeout: config.keepAliveMs }
     const server =
       tls === undefined
         ? createServer(options, this.#handler)
-        : createTlsServer({ ...options, ...readTls(tls) }, this.#handler)
+        : createTlsServer({ ...options, ...tls }, this.#handler)
     connections.watch(server, tls !== undefined)
     server.on('upgrade', upgrade)
     server.on('clientError', (error, socket) => unreadable(error, socket as Socket))
