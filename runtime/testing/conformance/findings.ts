@@ -9,7 +9,7 @@
  * - `options`: the schema of the options compiles, describes every option, refuses unknown options, and
  *   accepts its own defaults.
  * - `verbs`: each subcommand begins with the plugin's name, and has a summary.
- * - `routes`: each HTTP route is complete, and its schemas compile.
+ * - `routes`: each HTTP route is complete, and the plugin `http` can compile the schemas of its requests.
  * - `lifecycle`: `setup` and the functions for `onReady`, `onDrain` and `onClose` finish in time, and do not
  *   fail.
  * - `window`: no hook function that observes the node throws, returns a promise or is slow.

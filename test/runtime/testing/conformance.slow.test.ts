@@ -46,6 +46,29 @@ describe('plugins that follow their contract', () => {
     assert.deepEqual(findings, [])
   })
 
+  test('one whose route has the formats and annotations that the plugin http accepts', async () => {
+    const id = {
+      type: 'string',
+      format: 'uuid',
+      example: 'f81d4fae-7dec-11d0-a765-00a0c91e6bf6',
+      'x-order': 1,
+    }
+    const plugin = withSetup((ctx) =>
+      ctx.routes.add({
+        method: 'GET',
+        path: '/orders/:id',
+        summary: 'One.',
+        tag: 'orders',
+        permission: 'store',
+        params: { type: 'object', properties: { id } },
+        query: { type: 'object', properties: { from: { type: 'string', format: 'ipv4' } } },
+        responses: { 200: { description: 'It.', schema: { type: 'object', discriminator: {} } } },
+        handle: nothing,
+      }),
+    )
+    assert.deepEqual(await pluginConformance(plugin), [])
+  })
+
   test('one whose process was suspended in the middle of a hook', async () => {
     let isSuspended = false
     const plugin = withSetup((ctx) =>
