@@ -1,7 +1,14 @@
 /** Acquire and renew over plain HTTP. The node waits in the queue for as long as the request is open. */
 import { randomUUID } from 'node:crypto'
 import { objectWith } from '../../../core/base/object-schema.ts'
-import { fromJson, operationRoute, type Context, type Route, type RouteCall } from '../../../core/plugin.ts'
+import {
+  fromJson,
+  operationRoute,
+  type Context,
+  type Route,
+  type RouteCall,
+  type WriteOptions,
+} from '../../../core/plugin.ts'
 import { acquire } from './acquire.ts'
 import type { Claim } from './claim.ts'
 import { KEY_GONE, lockLost } from './errors.ts'
@@ -11,7 +18,7 @@ import { FIELDS, renew } from './operations.ts'
 import type { LockOptions } from './types.ts'
 
 type RouteContext = Pick<Context, 'name' | 'clock' | 'log'>
-type AcquireBody = LockOptions & { readonly name: string; readonly id?: string }
+type AcquireBody = LockOptions & Pick<WriteOptions, 'guard'> & { readonly name: string; readonly id?: string }
 type RenewBody = {
   readonly name: string
   readonly id: string
@@ -94,8 +101,8 @@ async function renewFor({ store }: RouteCall, input: RenewBody): Promise<number>
 }
 
 async function acquireFor({ clock, log }: RouteContext, call: RouteCall): Promise<object> {
-  const { name, id, value, ttl, permits, waitMs = 0 } = call.body as AcquireBody
-  const { store } = call
+  const { name, id, value, ttl, permits, waitMs = 0, guard: given } = call.body as AcquireBody
+  const store = given === undefined ? call.store : call.store.with({ guard: given })
   const signal = waitMs === 0 ? call.resultSignal : call.streamSignal
   const startedMs = clock.monotonicMs()
   const options = {

@@ -83,7 +83,7 @@ test('the routes for keys and queries take their fields from both places', async
 })
 
 test('a guard is checked in both places, and a condition that a route cannot check is refused', async (t) => {
-  const { db, call } = await api(t, {}, { plugins: { query: true } })
+  const { db, call } = await api(t, {}, { plugins: { query: true, coordination: true } })
   const { revision } = await db.put('lock', 1)
   await db.put('a', 1)
   const [held, lost] = [revision, revision + 7].map((createRevision) => ({ key: 'lock', createRevision }))
@@ -94,6 +94,8 @@ test('a guard is checked in both places, and a condition that a route cannot che
     body: { prefix: 'a' },
   })
   assert.equal(where.body.error?.code, 'GUARD_FAILED')
+  const lock = await call('POST', '/api/v1/locks/acquire', { body: { name: 'report', guard: lost } })
+  assert.equal(lock.body.error?.code, 'GUARD_FAILED')
   assertRefused(await remove(`guard=${revision}:lock`, { guard: lost }), /^guard: found different/)
   assertRefused(await remove('', { guard: { key: 'lock' } }), /^body\.guard: found an object/)
   assertRefused(await remove('', { ifRevision: 99 }), /^ifRevision: .*Use If-Match/)
