@@ -34,7 +34,7 @@ interface Plan extends Readonly<Record<'added' | 'changed' | 'removed' | 'expire
 const pathOf = ({ name }: Backup): string => `backups/${encodeURIComponent(name)}`
 
 async function create(): Promise<void> {
-  notify(`Created ${(await call<Backup>('POST', 'backups', { timeoutMs })).name}.`)
+  notify(`Created ${(await call<Backup>('POST', 'backups', { body: {}, timeoutMs })).name}.`)
 }
 
 async function verify(backup: Backup): Promise<void> {

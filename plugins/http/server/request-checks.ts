@@ -63,12 +63,29 @@ export function refuseCrossOriginPosts(app: FastifyInstance, { config, idOf }: A
   if (idOf !== undefined || config.corsOrigins.includes('*')) return
   const allowed = new Set(config.corsOrigins.map((each) => URL.parse(each)?.origin))
   app.addHook('onRequest', ({ method, headers }, _reply, done) => {
-    const { origin = 'null', 'sec-fetch-site': site, 'content-type': type = '' } = headers
-    const isCrossOrigin = site === 'cross-site' || site === 'same-site'
-    if (!isCrossOrigin || method !== 'POST' || allowed.has(origin) || !NO_PREFLIGHT.test(type)) return done()
-    const text = `Origin: found ${quote(origin)}, expected that of the API, or one in plugins.http.corsOrigins`
+    if (method !== 'POST' || !isCrossOrigin(headers)) return done()
+    const { origin = 'null', 'content-type': type = '' } = headers
+    if (allowed.has(origin) || !NO_PREFLIGHT.test(type)) return done()
+    const text = `Origin: found ${quote(origin)}, expected that of the API, or one in plugins.http.corsOrigins. A proxy must pass on Host, or set X-Forwarded-Host`
     done(new ConcordError('FORBIDDEN', text))
   })
+}
+
+/**
+ * Whether a browser has sent the request for a page of another origin. A browser sends `Sec-Fetch-Site` only over HTTPS
+ * and to localhost. Otherwise `Origin` is compared with the host that the browser has addressed, which a proxy passes on
+ * in `Host` or in `X-Forwarded-Host`. A page cannot set either header without a preflight.
+ */
+function isCrossOrigin(headers: FastifyRequest['headers']): boolean {
+  const { origin, host, 'sec-fetch-site': site, 'x-forwarded-host': forwarded = '' } = headers
+  if (site !== undefined) return site === 'cross-site' || site === 'same-site'
+  if (origin === undefined) return false
+  const page = URL.parse(origin)
+  if (page === null) return true
+  const hosts = [host ?? headers[':authority'], ...String(forwarded).split(',')]
+  // A proxy may leave out the port, as nginx does with `Host $host`, or add the default one.
+  const own = [page.host, page.hostname, `${page.host}:${page.protocol === 'https:' ? 443 : 80}`]
+  return !hosts.some((each) => own.includes(String(each).trim().toLowerCase()))
 }
 
 /** Requests of urgent routes that may be in progress beyond `plugins.http.requests`. */

@@ -3,9 +3,10 @@
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
+import { generateKeyPairSync } from 'node:crypto'
 import { once } from 'node:events'
-import { rmSync, symlinkSync, writeFileSync } from 'node:fs'
-import { createServer, get as plainGet, type IncomingMessage } from 'node:http'
+import { readFileSync, rmSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs'
+import { createServer, get as plainGet, type IncomingMessage, request } from 'node:http'
 import { get as secureGet } from 'node:https'
 import { type AddressInfo, connect } from 'node:net'
 import { join } from 'node:path'
@@ -152,6 +153,27 @@ describe('clients', () => {
       await status('cross-site', 'https://app.example.com', { 'content-type': 'application/json' }),
       200,
     )
+  })
+
+  test('of another origin are recognized by Origin if their browser sends no Sec-Fetch-Site', async (t) => {
+    const { url } = await api(t, { corsOrigins: ['http://shop.example.com'] }, { plugins: { query: true } })
+    const cases: [status: number, headers: Record<string, string>][] = [
+      [403, { origin: 'http://other.example.com' }],
+      [403, { origin: 'null' }],
+      [403, { origin: 'http://kv.example.com:3000', host: 'kv.example.com:4000' }],
+      [200, {}],
+      [200, { origin: url }],
+      [200, { origin: 'http://shop.example.com' }],
+      // Behind a proxy.
+      [200, { origin: 'http://kv.example.com:8080', host: 'KV.example.com' }],
+      [200, { origin: 'http://kv.example.com', 'x-forwarded-host': 'kv.example.com:80, inner' }],
+      [200, { origin: 'http://kv.example.com', 'content-type': 'application/json' }],
+    ]
+    for (const [status, headers] of cases) {
+      const sent = request(`${url}/api/v1/count`, { method: 'POST', headers, agent: false }).end()
+      const [response] = (await once(sent, 'response')) as [IncomingMessage]
+      assert.equal(response.resume().statusCode, status, JSON.stringify(headers))
+    }
   })
 })
 
@@ -354,6 +376,24 @@ describe('TLS', () => {
       await until('the certificate is read again', () => log.includes('certificate read again'))
     },
   )
+
+  test('a key of another type is refused, and refused files are read again although they look unchanged', async (t) => {
+    const { files } = await filesOf(t)
+    let log = ''
+    const logger = pino({ level: 'info' }, { write: (line: string) => void (log += line) })
+    await api(t, { tls: files }, { log: { logger } })
+    // Both keys get the same size and time, as a file keeps them when `chmod` makes it readable.
+    const install = (key: string): void => {
+      writeFileSync(files.key, key.padEnd(1000, '\n'))
+      utimesSync(files.key, 1000, 1000)
+    }
+    const right = readFileSync(files.key, 'utf8')
+    install(generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' }).toString())
+    await until('the files are examined', () => /the old one stays|certificate read again/.test(log))
+    assert.match(log, /n1\.key is not the key of the certificate/)
+    install(right)
+    await until('the certificate is read again', () => log.includes('certificate read again'))
+  })
 
   test('with an authority for clients refuses clients without a certificate of it', async (t) => {
     const { ca, files } = await filesOf(t)
