@@ -8,26 +8,23 @@ import { createReadStream } from 'node:fs'
 import { TextDecoder } from 'node:util'
 import type { RemoteStore } from '../../client/remote-store.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { escapeLine } from '../../../core/base/control-characters.ts'
 import { encodingOf } from '../../../core/base/text.ts'
 import { checkKey } from '../../../core/codec/index.ts'
 import { checkTtl } from '../../../core/store/call-options.ts'
 import type { TxnRequest } from '../../../core/api/types.ts'
 import { type Cli, seconds } from '../cli.ts'
-import { exitWhenPipeCloses } from '../exit.ts'
 import { type CheckWrites, withDryRun } from '../dry-run.ts'
 import { CliError, EXIT } from '../failure.ts'
-import { toJson } from '../../../core/codec/tagged-json.ts'
 import { BATCH_LIMIT } from '../../../core/store/internal.ts'
 import { confirmGuessedStore } from '../confirm.ts'
 import { withNode } from '../connection.ts'
 import { OtherExport, storeOf } from '../import/other-stores.ts'
 import { type Item, ownItems } from '../import/own-export.ts'
-import { inCell } from '../text.ts'
+import { inCell, jsonLine } from '../text.ts'
 
 /** Bound of the lines of one batch; far below the limit of one call. */
 const BATCH_CHARACTERS = 1024 * 1024
-/** Output is written in chunks of this size, so that the keys are never all in memory. */
+/** Output is written in chunks of this size, because a write for each small key would take half again as long. */
 const CHUNK_CHARACTERS = 64 * 1024
 
 // --------------------------------------------------------------------------------------------- export
@@ -37,19 +34,18 @@ export async function exportKeys(
   prefix: string | undefined,
   { after }: { readonly after?: string | undefined },
 ): Promise<void> {
-  exitWhenPipeCloses()
   await withNode(cli, async (node) => {
     let count = 0
     let chunk = ''
-    for await (const { key, value, ttl } of node.entries({ prefix, after })) {
-      chunk += `${escapeLine(JSON.stringify({ key, value: toJson(value), ...(ttl === null ? {} : { ttl }) }))}\n`
+    await cli.stream(node.entries({ prefix, after }), ({ key, value, ttl }) => {
+      chunk += `${jsonLine({ key, value, ...(ttl === null ? {} : { ttl }) })}\n`
       count++
-      if (chunk.length < CHUNK_CHARACTERS) continue
-      await cli.text(chunk)
+      if (chunk.length < CHUNK_CHARACTERS) return
+      cli.write(chunk)
       chunk = ''
       cli.progress(`exported ${count}`)
-    }
-    await cli.text(chunk)
+    })
+    cli.write(chunk)
     cli.progress()
     cli.hint(`exported ${count} ${count === 1 ? 'key' : 'keys'}`)
   })
