@@ -9,6 +9,7 @@ import { readFile, stat } from 'node:fs/promises'
 import { dirname, join, relative } from 'node:path'
 import { inShell } from '../../../core/base/hints.ts'
 import { makeDurableDirectory } from '../../../core/base/durable-files.ts'
+import { messageOf } from '../../../core/errors.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { replaceFiles } from '../../system/replace-file.ts'
 import { type Cli, whole } from '../cli.ts'
@@ -51,18 +52,46 @@ export async function issue(cli: Cli, name: string, flags: Flags): Promise<void>
     throw invalidValue('--san', san, 'a DNS name or an address')
   }
   const authority = await authorityIn(flags.dir)
-  const asked = validityOf(flags.days)
-  // Must not outlive its authority: peers refuse a certificate when its authority has expired.
-  const untilMs = Math.min(asked.untilMs, Date.parse(new X509Certificate(authority.cert).validTo))
+  const { issued, untilMs } = signedBy(authority, names, validityOf(flags.days), flags.dir)
   const files = filesOf(flags.dir, name)
   await mayWrite(cli, files, 'its certificate and its key would be replaced')
-  await write(files, sign(authority, [names[0], ...names.slice(1)], { fromMs: asked.fromMs, untilMs }))
+  await write(files, issued)
   printIssued(cli, files, { untilMs })
   const at = (file: string): string => JSON.stringify(relative(process.cwd(), file))
   const { cert, key } = files
   const ca = filesOf(flags.dir, AUTHORITY).cert
   cli.hint(`In a config, for peers: cluster: { tls: { ca: ${at(ca)}, cert: ${at(cert)}, key: ${at(key)} } }`)
   cli.hint(`         and for HTTP: plugins: { http: { tls: { cert: ${at(cert)}, key: ${at(key)} } } }`)
+}
+
+/**
+ * Issues a certificate, and checks that peers will accept it. x509.ts writes only the kind of name and signature that its
+ * own authorities have, so the check fails for most authorities that other tools have made.
+ *
+ * @throws `USAGE`
+ */
+function signedBy(
+  authority: Issued,
+  names: readonly [string, ...string[]],
+  asked: Validity,
+  dir: string,
+): { readonly issued: Issued; readonly untilMs: number } {
+  try {
+    const ca = new X509Certificate(authority.cert)
+    // Must not outlive its authority: peers refuse a certificate when its authority has expired.
+    const untilMs = Math.min(asked.untilMs, Date.parse(ca.validTo))
+    if (untilMs <= systemPorts.clock.wallMs()) throw new Error('it has expired')
+    const issued = sign(authority, names, { fromMs: asked.fromMs, untilMs })
+    const cert = new X509Certificate(issued.cert)
+    if (cert.checkIssued(ca) && cert.verify(ca.publicKey)) return { issued, untilMs }
+    throw new Error('the certificate would not verify')
+  } catch (error) {
+    throw new CliError(
+      'USAGE',
+      `the authority in ${dir} cannot be used: ${messageOf(error)}. Expected a valid ca.pem and its ca.key from \`tls init\``,
+      `the tool that made the authority, or ${COMMAND} tls init with another --dir`,
+    )
+  }
 }
 
 const filesOf = (dir: string, name: string): Issued => ({

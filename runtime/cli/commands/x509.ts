@@ -132,7 +132,7 @@ export function createAuthority(name: string, validity: Validity): Issued {
  */
 export function issue(authority: Issued, names: readonly [string, ...string[]], validity: Validity): Issued {
   const { publicKey, privateKey } = keyPair()
-  const issuer = /^CN=(.+)$/m.exec(new X509Certificate(authority.cert).subject)![1]!
+  const issuer = /^CN=(.+)$/m.exec(new X509Certificate(authority.cert).subject)?.[1] ?? ''
   const extensions = [
     extension('constraints', sequence(), true),
     extension('keyUsage', bits(Buffer.from([0b1000_0000]), 7), true), // signs

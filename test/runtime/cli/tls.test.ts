@@ -176,3 +176,22 @@ test('concord tls refuses invalid names, addresses and numbers of days', async (
     assert.match(stderr, /^USAGE: (?:NAME|--san|--days): found .*expected /, args.join(' '))
   }
 })
+
+test('concord tls issue writes no certificate that its authority would not verify', async (t) => {
+  const cwd = await temporary(t)
+  const run = commands(t, cwd)
+  const unusable = {
+    'another key': { ...authority, key: createAuthority('ours', validity).key },
+    'no authority': issue(authority, ['n1'], validity),
+    expired: createAuthority('ours', { fromMs: now - 2 * DAY_MS, untilMs: now - DAY_MS }),
+    damaged: { ...authority, cert: 'damaged' },
+  }
+  for (const [what, { cert, key }] of Object.entries(unusable)) {
+    await writeFile(join(cwd, 'ca.pem'), cert)
+    await writeFile(join(cwd, 'ca.key'), key)
+    const { code, stderr } = await run(['tls', 'issue', 'n2', '--dir', '.'])
+    assert.match(stderr, /^USAGE: the authority in \. cannot be used/, what)
+    assert.equal(code, 2)
+    assert.deepEqual(readdirSync(cwd).sort(), ['ca.key', 'ca.pem'])
+  }
+})
