@@ -36,16 +36,19 @@ export async function exportKeys(
 ): Promise<void> {
   await withNode(cli, async (node) => {
     let count = 0
-    let chunk = ''
-    await cli.stream(node.entries({ prefix, after }), ({ key, value, ttl }) => {
-      chunk += `${jsonLine({ key, value, ...(ttl === null ? {} : { ttl }) })}\n`
-      count++
-      if (chunk.length < CHUNK_CHARACTERS) return
-      cli.write(chunk)
-      chunk = ''
-      cli.progress(`exported ${count}`)
-    })
-    cli.write(chunk)
+    async function* chunks(): AsyncGenerator<string> {
+      let chunk = ''
+      for await (const { key, value, ttl } of node.entries({ prefix, after })) {
+        chunk += `${jsonLine({ key, value, ...(ttl === null ? {} : { ttl }) })}\n`
+        count++
+        if (chunk.length < CHUNK_CHARACTERS) continue
+        yield chunk
+        chunk = ''
+        cli.progress(`exported ${count}`)
+      }
+      yield chunk
+    }
+    await cli.stream(chunks(), (chunk) => cli.write(chunk))
     cli.progress()
     cli.hint(`exported ${count} ${count === 1 ? 'key' : 'keys'}`)
   })
@@ -64,10 +67,11 @@ export interface ImportFlags {
 type Write = (lines: readonly Item[]) => Promise<void>
 
 export async function importKeys(cli: Cli, file: string, flags: ImportFlags): Promise<void> {
+  const bytes = bytesIn(file, file === '-' ? cli.stdin() : undefined)
   if (flags.dryRun !== true) await confirmGuessedStore(cli, `import the keys of ${sourceOf(file)}?`)
   await withNode(cli, async (node) => {
     const verb = flags.dryRun === true ? 'would import' : 'imported'
-    const { items, other } = await opened(file, flags)
+    const { items, other } = await opened(file, bytes, flags)
     let imported = 0
     const writeAll = async (write: Write): Promise<void> => {
       for await (const lines of batchesOf(items, node[BATCH_LIMIT])) {
@@ -174,10 +178,10 @@ const START_BYTES = 256
 /** Reads the start of the file for its format. `other` is undefined for an export of Concord. */
 async function opened(
   file: string,
+  rest: AsyncGenerator<Uint8Array, void, undefined>,
   { type, leaseTtl }: ImportFlags,
 ): Promise<{ readonly items: AsyncIterable<Item>; readonly other?: OtherExport }> {
   const conversion = { type, leaseTtl: leaseTtl === undefined ? undefined : seconds('--lease-ttl', leaseTtl) }
-  const rest = bytesIn(file)
   let start = Buffer.alloc(0)
   while (start.length < START_BYTES) {
     const { done, value } = await rest.next()
@@ -204,9 +208,12 @@ async function opened(
   throw new CliError('USAGE', why)
 }
 
-async function* bytesIn(file: string): AsyncGenerator<Uint8Array, void, undefined> {
+async function* bytesIn(
+  file: string,
+  stdin: AsyncIterable<Buffer> | undefined,
+): AsyncGenerator<Uint8Array, void, undefined> {
   try {
-    yield* file === '-' ? process.stdin : createReadStream(file)
+    yield* stdin ?? createReadStream(file)
   } catch (cause) {
     throw new CliError('USAGE', `${sourceOf(file)} cannot be read: ${(cause as Error).message}`)
   }

@@ -1,6 +1,6 @@
 /** `concord txn`: runs a transaction that is given as JSON, in a file or on stdin. */
 import type { TxnRequest, TxnResult } from '../../../core/api/types.ts'
-import type { Cli } from '../cli.ts'
+import { type Cli, readStdin } from '../cli.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { jsonIn, readInput, textIn } from '../input.ts'
 import { withNode } from '../connection.ts'
@@ -25,7 +25,7 @@ export async function txn(cli: Cli, { file, requestId, guard }: TxnFlags): Promi
     throw new CliError('USAGE', 'no transaction was given', next)
   }
   const isStdin = file === undefined || file === '-'
-  const bytes = isStdin ? await cli.stdin() : await readInput(file)
+  const bytes = isStdin ? await readStdin(cli.stdin()) : await readInput(file)
   const source = isStdin ? 'stdin' : file
   // The store validates it and reports what is wrong.
   const request = jsonIn(textIn(bytes, source), source) as TxnRequest

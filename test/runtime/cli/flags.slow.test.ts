@@ -1,6 +1,8 @@
 // What the command line makes of its flags: repeated ones, empty ones, and those that plugins declare.
 
 import assert from 'node:assert/strict'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { definePlugin } from '../../../core/plugin.ts'
 import { commands, type Run } from '../../support/cli/command.ts'
@@ -133,4 +135,26 @@ test('publish refuses the JSON that put refuses, and a regular expression stays 
     await resultOf(run, [verb, 'orders', '{not JSON'])
   }
   assert.equal(await resultOf(run, ['count', '--regex', digits]), 0)
+})
+
+test('stdin is not both the token and the data', async (t) => {
+  const cwd = await temporary(t)
+  const db = await fileNode(t, cwd)
+  const run = commands(t, cwd)
+  for (const verb of ['put a -', 'txn', 'import -']) {
+    const { code, stderr } = await run([...verb.split(' '), '--token-stdin'], { input: 'secret' })
+    assert.match(stderr, /^USAGE: --token-stdin: this verb reads its data from stdin/, verb)
+    assert.equal(code, 2)
+  }
+  assert.equal(await db.get('a'), undefined)
+})
+
+test('an empty --env leaves the mode to the variables', async (t) => {
+  const cwd = await temporary(t)
+  await writeFile(join(cwd, 'concord.config.json'), '{"env":{"production":{"timeoutMs":1234}}}')
+  const run = commands(t, cwd)
+  for (const name of ['NODE_ENV', 'CONCORD_ENV']) {
+    const config = await resultOf(run, ['config', 'print', '--env', ''], { [name]: 'production' })
+    assert.equal(config.timeoutMs, 1234, name)
+  }
 })
