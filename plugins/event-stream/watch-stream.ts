@@ -17,6 +17,7 @@
  * The class is a `BufferedIterator`: besides `next`, it has `take`, which returns a ready batch without a promise, and
  * `whenMore`, which calls back when `take` is worth trying again.
  */
+import { isInsideSnapshot } from '../../core/base/stream-rules.ts'
 import { type BufferedIterator, ConcordError, type ResultMemory, type Revision } from '../../core/plugin.ts'
 import type { EqualWatches } from './equal-selections.ts'
 import { compacted, restored, tooLarge } from './errors.ts'
@@ -242,7 +243,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
    */
   async #marked(batch: WatchBatch): Promise<WatchBatch> {
     const { options, watching } = this.#parts
-    if (options.marks !== true || batch.snapshot === 'begin' || batch.snapshot === 'part') return batch
+    if (options.marks !== true || isInsideSnapshot(batch)) return batch
     return { ...batch, mark: await markAt(watching.changes, batch.revision) }
   }
 

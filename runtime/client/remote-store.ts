@@ -17,6 +17,7 @@
  * With the hello, this store checks the options of a call as the node would, before it sends anything.
  */
 import { isRegExp } from 'node:util/types'
+import { beginsAtCall } from '../../core/base/stream-rules.ts'
 import { firstBatchMs } from '../../core/base/first-batch.ts'
 import { nameKeyIn } from '../../core/base/arguments.ts'
 import { fromCaller } from '../../core/base/late-rejection.ts'
@@ -66,7 +67,7 @@ import { conditionalWrite, runRemoteTransaction } from './remote-transactions.ts
 import { remoteEntries, remoteRecords } from './remote-pages.ts'
 import type { Reply } from './request.ts'
 import { openRequestValue } from './request-values.ts'
-import { type StreamInput, StreamPosition, beginsAtCall } from '../protocol/stream-position.ts'
+import { type StreamInput, StreamPosition } from '../protocol/stream-position.ts'
 import { mayTrace, traced } from './tracing.ts'
 
 /** A client of a node that runs in another process. It has all methods of the store, and those below. */

@@ -3,6 +3,7 @@
  * record is missing, and none comes twice. No sockets here.
  */
 import type { Revision } from '../../core/api/types.ts'
+import { beginsAtCall, isInsideSnapshot } from '../../core/base/stream-rules.ts'
 
 /** After how long without a record the node sends a heartbeat, unless the caller says otherwise. */
 export const HEARTBEAT_MS = 5000
@@ -26,10 +27,6 @@ export interface ResumableRecord {
 
 /** The input of the operation, as the caller gave it. */
 export type StreamInput = Readonly<Record<string, unknown>>
-
-/** The caller wants the changes from now on. */
-export const beginsAtCall = ({ after, snapshot }: StreamInput): boolean =>
-  after === undefined && snapshot !== true
 
 export class StreamPosition {
   #input: StreamInput
@@ -130,8 +127,8 @@ export class StreamPosition {
     this.#lastClusterTime = record.clusterTime
     this.#hasChanges = Array.isArray(record.changes)
     if (snapshot !== undefined) {
-      this.#isInSnapshot = snapshot !== 'end'
-      if (snapshot === 'end') this.#moveTo(revision, mark)
+      this.#isInSnapshot = isInsideSnapshot(record)
+      if (!this.#isInSnapshot) this.#moveTo(revision, mark)
       return record
     }
     const isNews = revision !== undefined && revision > (this.#after ?? -1)

@@ -2,6 +2,7 @@
  * Reads ahead from a watch, up to a bound, while the command for earlier batches is still running. Groups the batches
  * into runs: one batch, a whole snapshot, or everything that is buffered.
  */
+import { isInsideSnapshot } from '../../../core/base/stream-rules.ts'
 import { jsonLine } from '../text.ts'
 
 /** Bound of the buffered JSON: reading pauses there, and a larger snapshot is split over several runs. */
@@ -66,9 +67,9 @@ export class Batches {
   #ready(): number {
     const of = this.#waiting
     const isBroken = this.#isFull || this.#end !== undefined
-    if (this.#takesAll) return isBroken || !isInside(of.at(-1)) ? of.length : 0
-    if (!isInside(of[0])) return Math.min(1, of.length)
-    const end = of.findIndex((line) => !isInside(line))
+    if (this.#takesAll) return isBroken || !isInsideSnapshot(of.at(-1)?.batch) ? of.length : 0
+    if (!isInsideSnapshot(of[0]?.batch)) return Math.min(1, of.length)
+    const end = of.findIndex(({ batch }) => !isInsideSnapshot(batch))
     return end >= 0 ? end + 1 : isBroken ? of.length : 0
   }
 
@@ -96,7 +97,3 @@ export class Batches {
     this.#wake?.()
   }
 }
-
-/** More of the same snapshot follows. */
-const isInside = (line: Line | undefined): boolean =>
-  line?.batch.snapshot === 'begin' || line?.batch.snapshot === 'part'

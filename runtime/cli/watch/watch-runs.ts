@@ -2,6 +2,7 @@
  * `concord watch … -- command`: runs the command for each batch of changes, one run at a time and in order, and stores
  * the position. A signal is forwarded to the command, and ends the watch after that run.
  */
+import { isInsideSnapshot } from '../../../core/base/stream-rules.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { type Batch, Batches, type Line } from './batches.ts'
 import type { Cli } from '../cli.ts'
@@ -120,9 +121,7 @@ export class WatchRuns {
       const code = await this.#runFor(lines)
       if (code !== 0) return this.#failed(code, revision)
     }
-    // A watch cannot resume within a snapshot, only after its end.
-    if (batch.snapshot === undefined || batch.snapshot === 'end')
-      await this.#keep(revision, this.#marks.get(batch))
+    if (!isInsideSnapshot(batch)) await this.#keep(revision, this.#marks.get(batch))
   }
 
   async #runFor(lines: readonly Line[]): Promise<number> {

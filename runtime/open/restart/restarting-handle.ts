@@ -265,7 +265,7 @@ class RestartingStore extends StoreMethods {
       clock: this.#restarter.system.clock,
       first: result as OperationStream,
       input: Object(copyOptions(given)) as StreamInput,
-      calledAt: this.#mustWait ? undefined : control.appliedRevision,
+      calledAt: this.#mustWait ? undefined : control.streamRevision,
       timeoutMs: firstBatchMs(name, given, this.#defaults),
       open: (input) => this.#invokePlugin(name, method, input) as OperationStream,
     })

@@ -23,6 +23,26 @@ test('a watch includes changes between its call and the loop', async (t) => {
   await watch.return?.()
 })
 
+test("a subscription's revision does not advance within a snapshot", async (t) => {
+  const db = await memoryNode(t, { plugins })
+  const { revision } = await db.put('a', 1)
+  const seen: unknown[] = []
+  const subscription = db.plugin('event-stream').subscribe(
+    ({ snapshot }) => {
+      seen.push([snapshot, subscription.revision])
+      if (snapshot === 'end') subscription.unsubscribe()
+    },
+    { snapshot: true },
+  )
+  await subscription.ended
+  assert.deepEqual(seen, [
+    ['begin', undefined],
+    ['part', undefined],
+    ['end', undefined],
+  ])
+  assert.equal(subscription.revision, revision)
+})
+
 test('a position is valid for every selection', async (t) => {
   const db = await memoryNode(t, { plugins })
   await db.put('a/1', 1)
