@@ -26,12 +26,12 @@ const MAX_EARLY_LOSSES = 3
 /** Settles as `work` does, unless the signal aborts first. */
 function abortable<R>(work: Promise<R>, signal: AbortSignal | undefined): Promise<R> {
   if (signal === undefined) return work
-  return new Promise((resolve, reject) => {
-    const abort = (): void => reject(new AbortError(signal.reason, 'not-applied'))
-    if (signal.aborted) abort()
-    addAbortListener(signal, abort)
-    void work.then(resolve, reject).finally(() => removeAbortListener(signal, abort))
-  })
+  const { promise, resolve, reject } = Promise.withResolvers<R>()
+  const abort = (): void => reject(new AbortError(signal.reason, 'not-applied'))
+  if (signal.aborted) abort()
+  addAbortListener(signal, abort)
+  work.then(resolve, reject)
+  return promise.finally(() => removeAbortListener(signal, abort))
 }
 
 export interface AcquireHooks {

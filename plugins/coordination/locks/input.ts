@@ -7,6 +7,7 @@ import {
   type StoreDefaults,
 } from '../../../core/plugin.ts'
 import { checkName, checkTtl } from '../input.ts'
+import { NEVER_ABORTS } from '../renewal.ts'
 import type { LockOptions } from './types.ts'
 
 export const MAX_PERMITS = 10_000
@@ -52,8 +53,10 @@ export interface LockRequest {
   readonly value: unknown
   /** Infinity: without a limit. */
   readonly waitMs: number
+  /** Ends the wait for the lock. It aborts none of the calls that write, renew and delete the ticket. */
   readonly signal: AbortSignal | undefined
-  readonly call: Pick<StoreDefaults, 'timeoutMs' | 'token'>
+  /** The options of those calls. */
+  readonly call: Pick<StoreDefaults, 'timeoutMs' | 'token' | 'signal'>
   /** Default: a random one. */
   readonly id?: string | undefined
   /** Called when a ticket begins to wait; the function that it returns is called once, when that wait ends. */
@@ -78,7 +81,11 @@ export function lockRequest(method: string, name: unknown, options: LockOptions)
     value: checkValue(method, value),
     waitMs,
     signal,
-    call: { ...(timeoutMs !== undefined && { timeoutMs }), ...(token !== undefined && { token }) },
+    call: {
+      signal: NEVER_ABORTS,
+      ...(timeoutMs !== undefined && { timeoutMs }),
+      ...(token !== undefined && { token }),
+    },
   }
 }
 

@@ -9,6 +9,7 @@
  * error that says why.
  */
 import { keepAlive } from '../../../core/base/keep-alive.ts'
+import { limitsOf } from '../../../core/base/private/call-limits.ts'
 import { invalidArgument, type MethodContext } from '../../../core/plugin.ts'
 import { acquire } from './acquire.ts'
 import type { Claim } from './claim.ts'
@@ -38,7 +39,9 @@ export async function lock(
     throw invalidArgument('the last argument', run, 'a function', { prefix: 'lock' })
   }
   const request = lockRequest('lock', name, options)
-  const claim = await acquire(ctx, Object.assign(request, { onWait: () => warnOfLongWait(ctx, request) }))
+  const signal = request.signal ?? limitsOf(ctx.store).signal
+  const onWait = (): (() => void) => warnOfLongWait(ctx, request)
+  const claim = await acquire(ctx, Object.assign(request, { signal, onWait }))
   if (run === undefined) return handleOf(claim)
   const allowExit = keepAlive(ctx.clock)
   const ended = Promise.withResolvers<void>()

@@ -40,6 +40,7 @@ export interface LockOptions extends CallOptions {
   readonly value?: Value | undefined
   /**
    * Stops waiting for the lock, so that the call rejects with an `AbortError`. It has no effect once the lock is held.
+   * The default is the signal from `db.with`.
    */
   readonly signal?: AbortSignal | undefined
   /**

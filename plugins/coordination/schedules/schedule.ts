@@ -1,6 +1,5 @@
 /** `db.schedule`: checks the arguments, and starts a runner. */
 import {
-  AbortError,
   ConcordError,
   invalidArgument,
   type MethodContext,
@@ -60,8 +59,6 @@ export async function schedule(
         : (['INVALID_OPTION', { option: field }] as const)
     return new ConcordError(code, `schedule: ${field}: ${problem}`, { details })
   })
-  ctx.signal.throwIfAborted()
-  if (options.signal?.aborted === true) throw new AbortError(options.signal.reason, 'not-applied')
   // Not an error: a process that restarts after a one-time date must still start.
   if (timetable.next(ctx.clock.wallMs()) === undefined)
     ctx.log.warn({ schedule: name, cron, timeZone }, 'all planned times of the schedule are in the past')

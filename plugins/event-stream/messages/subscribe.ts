@@ -1,14 +1,12 @@
 /** `db.subscribe`: checks the call, fixes the position at which the subscription starts, and adds it to the streams of its caller. */
-import { limitsOf } from '../../../core/base/private/call-limits.ts'
+import { lifetimeOf } from '../../../core/base/lifetime.ts'
 import { ON_STORE_CLOSE, type StoreCloseSource } from '../../../core/base/private/store-close.ts'
 import {
-  AbortError,
   addAbortListener,
   checkFields,
   invalidArgument,
   type MethodContext,
   optionsCheck,
-  removeAbortListener,
 } from '../../../core/plugin.ts'
 import type { ChannelPattern } from './channel-index.ts'
 import { Hub } from './hub.ts'
@@ -41,9 +39,8 @@ export async function subscribe(
     [pattern.isPrefix ? 'prefix' : 'channel']: pattern.name,
     after,
   })
-  const { signal } = limitsOf(store)
-  ctx.signal.throwIfAborted()
-  if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
+  const lifetime = lifetimeOf({ ...ctx, store })
+  lifetime.signal.throwIfAborted()
 
   const hub = Hub.of(ctx, store)
   const subscriber = new Subscriber(
@@ -53,11 +50,8 @@ export async function subscribe(
     hub,
   )
   const close = (): void => subscriber.end()
-  const signals = [ctx.signal, signal]
-  for (const each of signals) addAbortListener(each, close)
-  subscriber.onEnd = () => {
-    for (const each of signals) removeAbortListener(each, close)
-  }
+  addAbortListener(lifetime.signal, close)
+  subscriber.onEnd = () => lifetime.abort()
   hub.add(subscriber, newest)
   return {
     get revision() {
