@@ -8,21 +8,20 @@ import { builtins } from '../../../plugins/index.ts'
 import { resolveConfig } from '../../config/index.ts'
 import { locateConfig } from '../../config/load/locate.ts'
 import { specifiersOf, unmetPackages } from '../../config/packages/unmet.ts'
+import { PLUGIN_DIRECTORIES } from '../../storage/file/layout.ts'
 import type { Cli } from '../cli.ts'
 import { CliError } from '../failure.ts'
 import { installCommand } from '../install-command.ts'
 import { packageRoot } from '../package-root.ts'
 import { pluginsForData } from './data-plugins.ts'
 
-/** The plugins that keep files in the data directory, and do not start without one. */
-const WITH_FILES = ['audit-log', 'backup']
-
 const entry = (name: string, isOn: boolean): string => `${name.includes('-') ? `'${name}'` : name}: ${isOn}`
 
 function configWith(plugins: readonly string[]): string {
   const lines = plugins.map((name) => `    ${entry(name, true)},\n`).join('')
   const on = `  // \`true\`, or the options of the plugin.\n  plugins: {\n${lines}  },\n\n`
-  const off = plugins.filter((name) => WITH_FILES.includes(name)).map((name) => entry(name, false))
+  // These plugins do not start without a data directory.
+  const off = plugins.filter((name) => name in PLUGIN_DIRECTORIES).map((name) => entry(name, false))
   return `// All options with their values: \`npx concord-kv config print\`. One of them: \`npx concord-kv config explain storage.fsync\`.
 import type { Config } from 'concord-kv'
 

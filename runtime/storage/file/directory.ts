@@ -12,7 +12,7 @@ import type { Disk } from './disk.ts'
 import { setAside } from './former-data.ts'
 import { readIdentity, writeIdentity } from './identity-files.ts'
 import type { Identity, IdentityFile } from './identity.ts'
-import { isOwn, isTemporary, logDir, snapshotDir } from './layout.ts'
+import { isOwn, isTemporary, logDir, PLUGIN_DIRECTORIES, snapshotDir } from './layout.ts'
 
 /** Other users could replace the log in a directory that they may write to. */
 const OTHERS_MAY_WRITE = 0o002
@@ -129,7 +129,10 @@ export function quarantined(dir: string, why: string): ConcordError {
  * a new volume may contain them.
  */
 async function checkNoForeignFiles(disk: Disk, dir: string): Promise<void> {
-  const found = (await disk.list(dir))?.find((name) => !isOwn(name) && !/^(?:\.|lost\+found$)/.test(name))
+  const allowed = ['lost+found', ...Object.values(PLUGIN_DIRECTORIES).flat()]
+  const found = (await disk.list(dir))?.find(
+    (name) => !isOwn(name) && !name.startsWith('.') && !allowed.includes(name),
+  )
   if (found === undefined) return
   if (isBackup(found)) throw noData(dir, found)
   throw new ConcordError(
