@@ -48,7 +48,7 @@ export function checkReports(
 }
 
 /** The built-in plugins that have checks. */
-const WITH_CHECKS = ['backup', 'event-stream', 'http']
+export const WITH_CHECKS = ['backup', 'event-stream', 'http']
 /** Their checks only give advice. One that cannot run, as without a token, has no row. */
 const ADVISING: ReadonlySet<string> = new Set(['event-stream'])
 /** The plugins whose checks only read files. The command runs these checks itself if the node refuses to, as without a token. */

@@ -30,8 +30,10 @@ export function scaffold(name: string): Readonly<Record<string, string>> {
 
 function memberOf(name: string): string {
   const camel = name.replace(/-(.)/g, (_, letter: string) => letter.toUpperCase())
-  const ofBuiltins = Object.values(builtins).flatMap(({ operations = {} }) => Object.keys(operations))
-  const isTaken = ownNames.has(camel) || ofBuiltins.some((operation) => operation.split('.')[0] === camel)
+  const ofBuiltins = Object.values(builtins).flatMap(({ operations = {}, methods }) =>
+    Object.keys(operations).concat(methods?.names ?? []),
+  )
+  const isTaken = ownNames.has(camel) || ofBuiltins.some((taken) => taken.split('.')[0] === camel)
   return isTaken ? `${camel}Plugin` : camel
 }
 

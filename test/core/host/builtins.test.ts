@@ -8,6 +8,8 @@ import { definePlugin, operation } from '../../../core/plugin.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
 import { operationNames } from '../../../core/host/operations/operation-definition.ts'
 import { builtins } from '../../../plugins/index.ts'
+import { WITH_CHECKS } from '../../../runtime/cli/commands/doctor-plugins.ts'
+import { scaffold } from '../../../runtime/cli/commands/scaffold.ts'
 import { resolveConfig } from '../../../runtime/config/index.ts'
 import type { Concord, Config } from '../../../runtime/index.ts'
 import { openResolved } from '../../../runtime/open/open.ts'
@@ -26,9 +28,15 @@ test('the table of built-ins matches their operations, methods and call options'
     assert.deepEqual(builtin.callOptions ?? [], definition!.callOptions ?? [], name)
     assert.deepEqual(builtin.methods?.names ?? [], Object.keys(definition!.methods ?? {}), name)
     assert.equal((await builtin.methods?.load())?.methods, definition!.methods, name)
+    assert.equal(WITH_CHECKS.includes(name), definition!.checks !== undefined, name)
     count += Object.keys(builtin.operations ?? {}).length
   }
   assert.ok(count > 0)
+})
+
+test('a new plugin does not take the name of a method of a built-in plugin for its operations', () => {
+  for (const name of ['lock', 'mirror', 'watch'])
+    assert.ok(scaffold(name)['src/index.ts']!.includes(`'${name}Plugin.next': operation(`), name)
 })
 
 const authIsOff =
