@@ -1,4 +1,4 @@
-/** The command line reads no `.env` file, and says so where a user would expect it to. */
+/** The command line reads no `.env` file unless the config loads one, and says so where a user would expect it to. */
 import { readFile, stat } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { parseEnv } from 'node:util'
@@ -7,20 +7,35 @@ import { decodeText } from '../../core/base/text.ts'
 
 const MAX_BYTES = 1024 * 1024
 
+/** The variables that a command reads before it loads the config. */
+const READ_EARLY = /^CONCORD_(?:CONFIG|CONSISTENCY|ENDPOINTS|ENV|OUTPUT|TIMEOUT|YES)$/
+
+let atStart: NodeJS.ProcessEnv | undefined
+
+/** Called when a command begins. */
+export function rememberShell(): void {
+  atStart = { ...process.env }
+}
+
+/** The variables with which the command was started, before its config could load an env file. */
+export const shell = (): Readonly<NodeJS.ProcessEnv> => atStart ?? process.env
+
 /**
  * A warning that names the `CONCORD_*` variables which the `.env` of the working directory sets and the environment
- * lacks, without their values. Undefined if there are none.
+ * lacks, without their values. Undefined if there are none. Call it after the config has had its chance to load the file.
  */
 export async function ignoredDotenv(): Promise<string | undefined> {
   const names = Object.entries(await variablesIn('.env'))
-    .filter(([name, value]) => /^CONCORD_\w+$/.test(name) && value !== '' && !(name in process.env))
+    .filter(([name, value]) => /^CONCORD_\w+$/.test(name) && value !== '')
     .map(([name]) => name)
+    .filter((name) => !(name in (READ_EARLY.test(name) ? shell() : process.env)))
   if (names.length === 0) return undefined
   const remedy =
     process.platform === 'win32'
       ? `Set them first, or put this in place of npx concord-kv: node --env-file=.env ${inShell(process.argv[1]!)}`
       : 'Export them first: set -a; . ./.env; set +a'
-  return `${resolve('.env')} is not read, so these have no effect: ${names.join(', ')}. ${remedy}`
+  const why = names.every((name) => name in process.env) ? 'is loaded only by the config' : 'is not read'
+  return `${resolve('.env')} ${why}, so these have no effect: ${names.join(', ')}. ${remedy}`
 }
 
 async function variablesIn(file: string): Promise<NodeJS.Dict<string>> {

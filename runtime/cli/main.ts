@@ -8,6 +8,7 @@ import { closestTo, optionElsewhere } from '../../core/base/hints.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { repairFirstVariable } from '../system/env-file.ts'
 import { targetFlagsOf, Cli, type GlobalFlags } from './cli.ts'
+import { rememberShell } from './dotenv.ts'
 import { exitSoon, guardExit } from './exit.ts'
 import {
   CliError,
@@ -36,6 +37,7 @@ export async function runProcess(argv: readonly string[]): Promise<number> {
 }
 
 export async function main(argv: readonly string[], program: Program = createProgram()): Promise<number> {
+  rememberShell()
   try {
     const line = inOwnSpelling(argv)
     if (asksForPlugins(program, line)) await addVerbsForHelp(program, line)
