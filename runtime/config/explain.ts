@@ -1,10 +1,10 @@
 /** Explains the value of an option: every layer that sets it, the one that takes precedence, the default. */
 import { ConcordError } from '../../core/errors.ts'
 import { closestTo } from '../../core/base/hints.ts'
-import { sourceOf, valueAt, type Layer, type Tree } from './load/layers.ts'
+import { sourceOf, treeOf, valueAt, type Layer, type Tree } from './load/layers.ts'
 import { typeOf, type Option } from './options.ts'
 import { redact } from './redact.ts'
-import { originOf, type ResolvedConfig } from './resolve.ts'
+import { markedInConfig, originOf, type ResolvedConfig } from './resolve.ts'
 import { configSchema } from './schema.ts'
 
 export interface Explanation {
@@ -34,13 +34,17 @@ export function explain(config: ResolvedConfig, path: string): Explanation {
   const option = options.find((one) => one.path === path) ?? options.find((one) => isInMap(one, path))
   if (option === undefined) throw unknownPath(path, options)
   const keys = option.path === path ? option.keys : [...option.keys, path.slice(option.path.length + 1)]
-  const secrets = secretsOf(config)
-  const shown = (tree: object) => redact(valueAt(tree, keys), secrets, keys)
+  const shown = (tree: object): unknown =>
+    redact(valueAt(tree, keys), markedInConfig(tree, config.definitions, 'x-secret'), keys)
   return {
     path,
     value: shown(config),
     source: sourceOf(config.sources, path) ?? 'default',
-    default: option.default,
+    default: redact(
+      option.default,
+      markedInConfig(treeOf(option.keys, option.default), config.definitions, 'x-secret'),
+      option.keys,
+    ),
     layers: layers
       .filter(({ values }) => valueAt(values, keys) !== undefined)
       .map(({ layer, values }) => ({ layer, value: shown(values) })),
@@ -59,16 +63,9 @@ export const optionPaths = (config: ResolvedConfig): string[] => known(config).o
 export function printable(config: ResolvedConfig): Record<string, unknown> {
   const { file, mode, baseDir, use, plugins } = config
   const core = Object.keys(configSchema.properties).map((name) => [name, valueAt(config, [name])])
-  const options = redact({ ...Object.fromEntries(core), plugins }, secretsOf(config)) as Tree
+  const all = { ...Object.fromEntries(core), plugins }
+  const options = redact(all, markedInConfig(all, config.definitions, 'x-secret')) as Tree
   return { file, mode, baseDir, ...options, use }
-}
-
-function secretsOf(config: ResolvedConfig): Set<string> {
-  return new Set(
-    known(config)
-      .options.filter(({ secret }) => secret)
-      .map(({ path }) => path),
-  )
 }
 
 function known(config: ResolvedConfig) {

@@ -3,25 +3,25 @@
  * under a name that looks like a secret, and passwords in URLs.
  */
 import { isPlainObject, setOwn, type Tree } from './load/layers.ts'
+import { isWithin, type Place } from './marks.ts'
 
 export const HIDDEN = '[secret]'
 
 const secretName =
   /(?:^|[a-z_-])(?:secret|password|passwd|passphrase|token|credentials?|api_?key|private_?key)s?$/i
 
-/** Whether text under this name is hidden even if no schema marks it as secret. */
-export const looksSecret = (name: string) => secretName.test(name)
+/** Whether text at this place is hidden even if no schema marks it as secret. The items of a list go by the list's name. */
+export const looksSecret = (place: Place): boolean =>
+  secretName.test(place.findLast((key) => !/^\d+$/.test(key)) ?? '')
 
-/** A printable copy: secrets hidden, functions and instances named. `path` is the path of `value`. */
-export function redact(value: unknown, secrets: ReadonlySet<string>, path: readonly string[] = []): unknown {
-  const isText = typeof value === 'string' || typeof value === 'number' || typeof value === 'bigint'
-  const isInSecret = path.some((_, at) => secrets.has(path.slice(0, at + 1).join('.')))
-  if (isInSecret) return value === undefined ? undefined : HIDDEN
-  if (isText && looksSecret(path.at(-1) ?? '') && typeof value === 'string') return HIDDEN
+/** A printable copy: secrets hidden, functions and instances named. `path` is the place of `value`. */
+export function redact(value: unknown, secrets: readonly Place[], path: Place = []): unknown {
+  if (isWithin(secrets, path)) return value === undefined ? undefined : HIDDEN
+  if (typeof value === 'string' && looksSecret(path)) return HIDDEN
   if (typeof value === 'string') return value.replace(/(:\/\/)[^/@\s]+@/g, `$1${HIDDEN}@`)
   if (typeof value === 'bigint') return `${value}n`
   if (typeof value === 'function') return `[function ${value.name || 'anonymous'}]`
-  if (Array.isArray(value)) return value.map((item) => redact(item, secrets, path))
+  if (Array.isArray(value)) return value.map((item, at) => redact(item, secrets, [...path, String(at)]))
   if (!isPlainObject(value)) {
     return typeof value === 'object' && value !== null ? `[${value.constructor.name}]` : value
   }

@@ -18,7 +18,6 @@
  * mainly checks each option by itself. If that passes, the second checks paths and combinations of options.
  */
 import { hostname } from 'node:os'
-import { isAbsolute, resolve } from 'node:path'
 import type { Logger } from 'pino'
 import type { DeclaredRecords } from '../../core/hooks/builtin-records.ts'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
@@ -31,8 +30,6 @@ import {
   isPlainObject,
   type Layer,
   mergeLayers,
-  setOwn,
-  sourceOf,
   type Tree,
   valueAt,
 } from './load/layers.ts'
@@ -58,13 +55,14 @@ import { loggerIn, withoutLogger } from './logger.ts'
 import { ownCopy, pluginsIn, split, type Parts, type Switched } from './load/split-config.ts'
 import { knownPlugins, loadPlugins, type KnownPlugins } from './load/plugins.ts'
 import { warningsOfMode } from './validate/modes.ts'
-import { oddPath } from './validate/odd-paths.ts'
+import { type Mark, marked, type Place } from './marks.ts'
+import { resolvePaths } from './paths.ts'
 import { problemsOfPostgres, unusedWithPostgres } from './validate/postgres-checks.ts'
-import { distinct, invalid, placeOf, type Problem } from './validate/problems.ts'
+import { distinct, invalid, type Problem } from './validate/problems.ts'
 import { withoutPasswordFunction } from './password.ts'
 import { loopbackAddressOf } from './peer-address.ts'
 import { configSchema } from './schema.ts'
-import { isConnectionString, type WithStorage } from './storage.ts'
+import type { WithStorage } from './storage.ts'
 import type { OffPlugins } from '../../core/store/call-options.ts'
 import type { PluginMethod } from '../../core/store/store-methods.ts'
 import type { CoreConfig } from './types.ts'
@@ -165,14 +163,17 @@ export async function resolveRaw(raw: Raw): Promise<ResolvedConfig> {
   problems.push(...problemsOfOtherModes(gathered, raw.mode), ...problemsOfManagers(definitions))
   if (problems.length > 0) throw invalid(where, distinct(problems))
 
-  const oddPaths: Problem[] = []
-  const finished = finish(raw, values, sources, definitions, plugins, oddPaths)
+  const filled = withDefaults(configSchema, configSchema, coreOf(values))
+  const byName = Object.freeze(Object.fromEntries(definitions))
+  const whole = { ...filled, plugins }
+  const paths = resolvePaths(whole, markedInConfig(whole, byName, 'x-path'), { ...raw, sources, options })
+  const finished = withListen(filled as unknown as CoreConfig, sources)
   const membershipPlugin = finished.cluster === undefined ? undefined : managersIn(definitions)[0]
   const isManaged = membershipPlugin !== undefined
   const config = isManaged ? await withInstanceDefaults(finished, sources) : finished
   const ofPostgres = problemsOfPostgres(config, sources, plugins)
   const together = [
-    ...oddPaths,
+    ...paths.problems,
     ...(ofPostgres.length > 0 ? ofPostgres : checkTogether(config, sources, plugins, isManaged)),
   ]
   if (together.length > 0) throw invalid(where, together)
@@ -189,13 +190,14 @@ export async function resolveRaw(raw: Raw): Promise<ResolvedConfig> {
     records: [...definitions].flatMap(([plugin, { records = [] }]) =>
       records.map(({ prefix, matches }) => ({ plugin, prefix, matches })),
     ),
-    definitions: Object.freeze(Object.fromEntries(definitions)),
+    definitions: byName,
     mode: raw.mode,
     modes: [...parts.modes.keys()],
     file: raw.file,
     baseDir: raw.baseDir,
     warnings: [
       ...gathered.warnings,
+      ...paths.warnings,
       ...warningsOf(config, sources),
       ...unusedWithPostgres(config, sources),
       ...given.warnings,
@@ -378,30 +380,26 @@ function warningsAround({ noConfig, cwd, mode, env = {} }: Raw, gathered: Gather
 // --------------------------------------------------------------------------------------------- the result
 
 /**
- * Returns core's config with defaults filled in and paths made absolute. The paths in `plugins` are made absolute in
- * place. Paths that look like mistakes are added to `oddPaths`.
+ * The places in a config, or in one of its layers, that the schemas of core and of the plugins mark. The schema of a
+ * plugin that is off is unknown, so all of its options count as secret.
  */
-function finish(
-  raw: Raw,
-  values: Tree,
-  sources: ReadonlyMap<string, Layer>,
-  definitions: ReadonlyMap<string, AnyDefinition>,
-  plugins: Readonly<Record<string, Tree | false>>,
-  oddPaths: Problem[],
-): CoreConfig {
-  const config = withDefaults(configSchema, configSchema, coreOf(values))
-  const baseOf = (keys: readonly string[]) =>
-    sources.get(keys.join('.'))?.startsWith('CONCORD_') ? raw.cwd : raw.baseDir
-  const report = (path: string, message: string): void =>
-    void oddPaths.push({ path: placeOf(path, sourceOf(sources, path)), message })
-  resolvePaths(configSchema, configSchema, config, { baseOf, report })
-  for (const [name, definition] of definitions) {
-    const schema = (definition.options?.json ?? {}) as Schema
-    resolvePaths(schema, schema, plugins[name] as Tree, { baseOf, report }, ['plugins', name])
-  }
-  const finished = config as unknown as CoreConfig
-  const listen = sources.has('cluster.listen') ? undefined : loopbackAddressOf(finished)
-  return listen === undefined ? finished : { ...finished, cluster: { ...finished.cluster!, listen } }
+export function markedInConfig(
+  config: object,
+  definitions: ResolvedConfig['definitions'],
+  mark: Mark,
+): Place[] {
+  const plugins = Object.entries(valueAt(config, ['plugins']) ?? {}).filter(([, own]) => isPlainObject(own))
+  const ofPlugins = plugins.flatMap(([name, own]) => {
+    const schema = name in definitions ? (definitions[name]!.options?.json ?? {}) : { 'x-secret': true }
+    return marked(schema, own, mark).map((place) => ['plugins', name].concat(place))
+  })
+  return [...marked(configSchema, config, mark), ...ofPlugins]
+}
+
+/** Lets a node whose own address is on loopback listen there, unless `cluster.listen` is set. */
+function withListen(config: CoreConfig, sources: ReadonlyMap<string, Layer>): CoreConfig {
+  const listen = sources.has('cluster.listen') ? undefined : loopbackAddressOf(config)
+  return listen === undefined ? config : { ...config, cluster: { ...config.cluster!, listen } }
 }
 
 /**
@@ -468,44 +466,3 @@ function withDefaults(root: Schema, schema: Schema, values: Tree): Tree {
 }
 
 const isSectionByDefault = (object: Schema | undefined) => object !== undefined && !isOptional(object)
-
-interface PathRules {
-  /** What a path at this option is relative to. */
-  readonly baseOf: (keys: readonly string[]) => string
-  /** Called for a path that probably does not name the intended place. */
-  readonly report: (path: string, message: string) => void
-}
-
-/**
- * Makes the value of every option that the schema marks with `x-path` absolute, in place. Also reports values that are
- * probably not meant as that path, such as the URL of a database.
- */
-function resolvePaths(
-  root: Schema,
-  schema: Schema,
-  values: Tree,
-  rules: PathRules,
-  at: readonly string[] = [],
-): void {
-  for (const [name, property] of Object.entries(schema.properties ?? {})) {
-    const resolved = dereference(root, property)
-    const value = values[name]
-    const keys = [...at, name]
-    if (resolved['x-path'] === true && typeof value === 'string') {
-      const base = rules.baseOf(keys)
-      const odd = oddPath(value, base)
-      if (value.includes('://') && isConnectionString(value))
-        rules.report(
-          keys.join('.'),
-          'expected a path, found the URL of a database. That belongs in storage.postgres.url',
-        )
-      // PEM text may be a private key, so the message must not quote the value.
-      else if (value.includes('-----BEGIN '))
-        rules.report(keys.join('.'), 'expected the path of a file, found PEM text. Write it to a file')
-      else if (odd !== undefined) rules.report(keys.join('.'), `found ${JSON.stringify(value)}: ${odd}`)
-      if (!isAbsolute(value)) setOwn(values, name, resolve(base, value))
-    }
-    const object = objectBranch(root, resolved)
-    if (object !== undefined && isPlainObject(value)) resolvePaths(root, object, value, rules, keys)
-  }
-}

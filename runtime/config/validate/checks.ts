@@ -199,7 +199,7 @@ export function unreplacedSecrets(
 ): string[] {
   return options.flatMap(({ path, keys, secret, variable }) => {
     const texts = secret ? [valueAt(values, keys)].flat().filter((one) => typeof one === 'string') : []
-    const value = texts.find((text) => unreplacedIn(text)?.reference === text)
+    const value = texts.map(unreplacedIn).find((found) => found?.isWhole)?.reference
     if (value === undefined) return []
     const advice = variable === undefined ? '' : `. Leave the option out, and set the variable ${variable}`
     return [

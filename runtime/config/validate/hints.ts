@@ -16,9 +16,8 @@ export function rewritten(data: unknown, schema: Schema, secret = false): string
     if (schema.type !== 'string' || schema.enum !== undefined) return ''
     return isSame ? ` Write "${data}", in quotes.` : ' Put it in quotes.'
   }
-  if (typeof data !== 'string') return ''
-  if (schema.type === 'array' && !secret && !isConnectionString(data))
-    return ` Write [${JSON.stringify(data)}].`
+  if (typeof data !== 'string' || secret) return ''
+  if (schema.type === 'array' && !isConnectionString(data)) return ` Write [${JSON.stringify(data)}].`
   const text = isQuoted(data) ? data.slice(1, -1) : data.trim()
   if (types.includes('boolean')) {
     const hint = booleanHint(text)

@@ -51,8 +51,9 @@ export function problemsOfPostgres(
 function problemOfUrl(url: string): string | undefined {
   const expected = 'expected postgres://user:password@host:port/database'
   if (url === '') return `${expected}, found an empty text`
-  if (unreplacedIn(url)?.reference === url)
-    return `nothing replaces ${url} here. Leave the option out, and set the variable CONCORD_STORAGE_POSTGRES_URL`
+  const unreplaced = unreplacedIn(url)
+  if (unreplaced?.isWhole)
+    return `nothing replaces ${unreplaced.reference} here. Leave the option out, and set the variable CONCORD_STORAGE_POSTGRES_URL`
   if (/[\r\n]$/.test(url))
     return `${expected}, found a line end after it. Remove it from the secret, or save the env file with Unix line ends`
   if (isQuoted(url) || url !== url.trim()) return `${expected}, found quotes or spaces around it`

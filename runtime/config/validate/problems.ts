@@ -8,6 +8,7 @@ import { isThenable } from '../../../core/base/guards.ts'
 import { isPlainObject, sourceOf, type Layer } from '../load/layers.ts'
 import { listed, typeOf, type Schema } from '../options.ts'
 import { inObject, instanceHint, placeElsewhere, rewritten, wordFor } from './hints.ts'
+import { isWithin, type Place } from '../marks.ts'
 import { looksSecret } from '../redact.ts'
 import { isConnectionString } from '../storage.ts'
 import { didYouMean } from '../../../core/base/hints.ts'
@@ -36,8 +37,7 @@ export function lacksOnlyVariables({ details }: ConcordError): boolean {
 /** Whether ajv reports a missing option, or a secret such as `process.env.SECRET ?? ''`. */
 export const isUnset = ({ keyword, data, parentSchema, instancePath }: ErrorObject): boolean =>
   keyword === 'required' ||
-  (data === '' &&
-    (parentSchema?.['x-secret'] === true || looksSecret(pointerKeys(instancePath).at(-1) ?? '')))
+  (data === '' && (parentSchema?.['x-secret'] === true || looksSecret(pointerKeys(instancePath))))
 
 /** A message lists no more problems than this; `details.problems` has all. */
 const MAX_LISTED = 40
@@ -87,21 +87,25 @@ export function describe(value: unknown, secret = false): string {
 /**
  * Converts the errors of ajv.
  *
+ * @param secrets the places in the validated object whose values must not be quoted.
  * @param prefix the path of the validated object in the config.
  * @param plugins names of plugins, which are unknown options at the top of a config.
  */
 export function problemsOf(
   errors: readonly ErrorObject[],
+  secrets: readonly Place[],
   prefix: readonly string[],
   sources: ReadonlyMap<string, Layer>,
   plugins: readonly string[] = [],
 ): Problem[] {
   return withoutNoise(errors).map((error) => {
-    const keys = [...prefix, ...pointerKeys(error.instancePath)]
+    const place = pointerKeys(error.instancePath)
+    const keys = [...prefix, ...place]
+    const secret = isWithin(secrets, place) || error.parentSchema?.['x-secret'] === true || looksSecret(keys)
     const extra = extraKey(error)
     const path = keys.join('.')
     const layer = sourceOf(sources, extra === undefined ? path : [...keys, extra].join('.'))
-    const problem = { path: placeOf(written(keys), layer), message: messageOf(error, keys, plugins) }
+    const problem = { path: placeOf(written(keys), layer), message: messageOf(error, keys, plugins, secret) }
     return isUnset(error) ? asUnset(problem) : problem
   })
 }
@@ -144,10 +148,14 @@ export function withoutNoise(errors: readonly ErrorObject[]): ErrorObject[] {
 /** Fields of a config besides the options of core; they are checked elsewhere, as `log.logger` is. */
 const BESIDE_CORE = ['plugins', 'use', 'env']
 
-function messageOf(error: ErrorObject, keys: readonly string[], plugins: readonly string[]): string {
+function messageOf(
+  error: ErrorObject,
+  keys: readonly string[],
+  plugins: readonly string[],
+  secret: boolean,
+): string {
   const schema = (error.parentSchema ?? {}) as Schema
   const params = error.params as Record<string, unknown>
-  const secret = schema['x-secret'] === true || looksSecret(keys.at(-1) ?? '')
   const found = describe(error.data, secret)
   const unit = schema['x-unit'] === undefined ? '' : ` ${schema['x-unit']}`
   const expected = (what: string) => `expected ${what}, found ${found}`
@@ -156,14 +164,14 @@ function messageOf(error: ErrorObject, keys: readonly string[], plugins: readonl
     `expected ${edge} ${limit} ${limit === '1' ? one : many}, found ${count}`
   switch (error.keyword) {
     case 'type':
-      return `${expected(typeOf({ type: params['type'] as string[] }) + (unit && ` (${unit.trim()})`))}.${rewritten(error.data, schema, secret) || inObject(error.data, schema)}`
+      return `${expected(typeOf({ type: params['type'] as string[] }) + (unit && ` (${unit.trim()})`))}.${correction(error.data, schema, secret)}`
     case 'enum':
     case 'const':
-      return unionMessage(found, schema, error.data)
+      return unionMessage(schema, error.data, secret)
     case 'anyOf':
     case 'oneOf':
       if (error.params['passingSchemas'] != null) return 'matches more than one of the forms it may have'
-      return unionMessage(found, schema, error.data)
+      return unionMessage(schema, error.data, secret)
     case 'additionalProperties':
     case 'unevaluatedProperties':
       if (!isPlainObject(error.data))
@@ -209,13 +217,17 @@ function messageOf(error: ErrorObject, keys: readonly string[], plugins: readonl
   }
 }
 
-function unionMessage(found: string, schema: Schema, data: unknown): string {
+/** How to write a value of the wrong type. It does not repeat a secret. */
+const correction = (data: unknown, schema: Schema, secret: boolean): string =>
+  rewritten(data, schema, secret) || (secret ? '' : inObject(data, schema))
+
+function unionMessage(schema: Schema, data: unknown, secret: boolean): string {
   const allowed = typeOf(schema)
   const words = [schema, ...(schema.anyOf ?? schema.oneOf ?? [])].flatMap(
     (one) => one.enum ?? one.const ?? [],
   )
   const near = typeof data === 'string' ? wordFor(data, words.map(String)) : ''
-  return `${found} is not allowed. Expected ${allowed}.${near || rewritten(data, schema) || inObject(data, schema)}`
+  return `${describe(data, secret)} is not allowed. Expected ${allowed}.${near || correction(data, schema, secret)}`
 }
 
 /** A secret usually comes from `process.env`, so the config that lacks it looks complete. */

@@ -10,6 +10,8 @@ import { compiledCore, compiledNone } from './core-validators.ts'
 import { FOR_PLUGINS, type Validate } from './dialect.ts'
 import { ownsVariable, isInjectedByKubernetes } from '../load/environment.ts'
 import type { Layer, Tree } from '../load/layers.ts'
+import { marked } from '../marks.ts'
+import { configSchema } from '../schema.ts'
 import type { Option, Schema } from '../options.ts'
 import { isUnset, problemsOf, type Problem, withoutNoise } from './problems.ts'
 
@@ -23,7 +25,8 @@ export function validateCore(
   sources: ReadonlyMap<string, Layer>,
   plugins: readonly string[],
 ): Problem[] {
-  return compiledCore(values) ? [] : problemsOf(compiledCore.errors ?? [], [], sources, plugins)
+  if (compiledCore(values)) return []
+  return problemsOf(compiledCore.errors ?? [], marked(configSchema, values, 'x-secret'), [], sources, plugins)
 }
 
 /** The same for an inactive mode: missing options and empty secrets are ignored, because another layer may set them. */
@@ -34,7 +37,7 @@ export function validatePartial(
 ): Problem[] {
   if (compiledCore(values)) return []
   const errors = withoutNoise(compiledCore.errors ?? []).filter((error) => !isUnset(error))
-  return problemsOf(errors, [], sources, plugins)
+  return problemsOf(errors, marked(configSchema, values, 'x-secret'), [], sources, plugins)
 }
 
 /**
@@ -49,7 +52,13 @@ export async function validatePlugin(
   isTrusted = false,
 ): Promise<Problem[]> {
   const validate = schema === undefined ? compiledNone : await compilePlugin(name, schema, isTrusted)
-  return validate(options) ? [] : problemsOf(validate.errors ?? [], ['plugins', name], sources)
+  if (validate(options)) return []
+  return problemsOf(
+    validate.errors ?? [],
+    marked(schema ?? {}, options, 'x-secret'),
+    ['plugins', name],
+    sources,
+  )
 }
 
 const compiled = new WeakMap<object, Validate>()
