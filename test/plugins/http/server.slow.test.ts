@@ -6,7 +6,7 @@ import { execFile } from 'node:child_process'
 import { generateKeyPairSync } from 'node:crypto'
 import { once } from 'node:events'
 import { readFileSync, rmSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs'
-import { createServer, get as plainGet, type IncomingMessage, request } from 'node:http'
+import { createServer, get as plainGet, type IncomingMessage, request as plainRequest } from 'node:http'
 import { get as secureGet } from 'node:https'
 import { type AddressInfo, connect } from 'node:net'
 import { join } from 'node:path'
@@ -170,7 +170,7 @@ describe('clients', () => {
       [200, { origin: 'http://kv.example.com', 'content-type': 'application/json' }],
     ]
     for (const [status, headers] of cases) {
-      const sent = request(`${url}/api/v1/count`, { method: 'POST', headers, agent: false }).end()
+      const sent = plainRequest(`${url}/api/v1/count`, { method: 'POST', headers, agent: false }).end()
       const [response] = (await once(sent, 'response')) as [IncomingMessage]
       assert.equal(response.resume().statusCode, status, JSON.stringify(headers))
     }
