@@ -2,7 +2,7 @@
  * Roles, grants, and the rule for permissions: a token has a permission on a key if any of its roles, or any of its
  * own grants, gives it on that key. There are no rules that deny.
  */
-import { ConcordError, type Access, numberHint, type Permission, abridge, quote } from '../../core/plugin.ts'
+import { ConcordError, type Access, type Permission, abridge, quote } from '../../core/plugin.ts'
 
 /** Gives permissions on every key that starts with a prefix, such as `{ prefix: 'app/', permissions: ['read'] }`. */
 export interface Grant {
@@ -147,17 +147,6 @@ export const grantsIn = (words: string | readonly string[] = []): Grant[] =>
 /** The text form that `grantsIn` parses. */
 export const grantsText = (grants: readonly Grant[]): string =>
   grants.map(({ permissions, prefix }) => `${permissions.join(',')}:${prefix}`).join(' ')
-
-/** @throws `INVALID_ARGUMENT` - the value is given, and is not a valid duration. */
-export function checkSeconds(given: unknown, field: string): void {
-  if (given === undefined || (typeof given === 'number' && given > 0 && Number.isFinite(given))) return
-  throw invalid(field, `a number of seconds above 0${hintFor(given)}`)
-}
-
-function hintFor(given: unknown): string {
-  const hint = numberHint(given, 'seconds')
-  return hint === '' ? '' : `.${hint}`
-}
 
 const NAME = /^[a-z0-9][a-z0-9._-]{0,62}$/
 

@@ -4,7 +4,7 @@ import { type Caller, changeRefused, type Changes, type Decide } from './changes
 import { absent, type Draft, put, remove } from './draft.ts'
 import type { NewToken, TokenInfo } from './index.ts'
 import type { LastAdmin } from './last-admin.ts'
-import { checkGrants, checkName, checkSeconds, type Grant, type Rights } from './policy.ts'
+import { checkGrants, checkName, type Grant, type Rights } from './policy.ts'
 import { BOOTSTRAP, ENDS, HAD, OLD, TOKENS, type TokenRecord } from './records.ts'
 import { checkRoleExists } from './roles.ts'
 import { hashOf, idIn, makeToken, newSecret, parseToken, textOf, type Token } from './token.ts'
@@ -31,7 +31,6 @@ export class Tokens {
 
   async #create(token: Token, given: NewToken, by: string): Promise<Shown> {
     const { ttl } = given
-    checkSeconds(ttl, 'ttl')
     const plain = await this.#recordOf(token, given, by)
     const record: TokenRecord = ttl === undefined ? plain : { ...plain, expires: true }
     await this.#changes.add(this.#caller, TOKENS + token.id, async (draft) => {
@@ -84,7 +83,6 @@ export class Tokens {
 
   async rotate(given: string, { overlap = 0 } = {}): Promise<Shown> {
     const id = idIn(given)
-    checkSeconds(overlap === 0 ? undefined : overlap, 'overlap')
     const secret = newSecret()
     const rotated = await this.#change(id, async (draft) => {
       const { record, ttl, seen } = await mustFindToken(draft, given)

@@ -1,11 +1,13 @@
 /** Runs commands, routes and service methods of plugins, and reports each as a call of the operation with that name. */
+import { invalidArgument } from '../../base/arguments.ts'
 import { isAsyncIterable } from '../../base/guards.ts'
 import { AbortError, ConcordError, messageOf } from '../../errors.ts'
 import { type BegunCall, type CalledVerb, revisionIn } from '../../store/call-events.ts'
 import type { Authorization } from '../context-types.ts'
 import type { AnyDefinition } from '../definition.ts'
-import { invalid } from '../definition-checks.ts'
-import { targetIn } from './operation.ts'
+import { invalid, isNonArrayObject } from '../definition-checks.ts'
+import { type Operation, remoteFields, targetIn } from './operation.ts'
+import { checkDefined, checkInput, toleratedFields } from './operation-input.ts'
 import type { CommandCall, PluginCommand } from '../verbs/plugin-command.ts'
 import type { Route } from '../routes/routes.ts'
 
@@ -27,16 +29,26 @@ export function operationCalledBy(
 export interface ServiceCall {
   readonly actor?: string | undefined
   readonly input?: Readonly<Record<string, string>> | undefined
+  readonly given?: unknown
 }
 
 type Begin = (called: CalledVerb) => BegunCall | undefined
+
+/** Reports the end of a call, and resolves when its caller may get the answer. */
+async function endReported(
+  begun: BegunCall | undefined,
+  how: Parameters<BegunCall['ended']>[0],
+): Promise<void> {
+  begun?.ended(how)
+  await begun?.hold?.(Promise.resolve())
+}
 
 /** Runs `work` in the context of the call, and ends the call if `work` fails. */
 async function runReported<R>(begun: BegunCall | undefined, work: () => R): Promise<Awaited<R>> {
   try {
     return await (begun === undefined ? work() : begun.run(work))
   } catch (error) {
-    begun?.ended({ error })
+    await endReported(begun, { error })
     throw error
   }
 }
@@ -45,14 +57,29 @@ async function runReported<R>(begun: BegunCall | undefined, work: () => R): Prom
 export async function runAsOperation<R>(
   definition: Pick<AnyDefinition, 'operations'>,
   name: string,
-  { actor, input = {} }: ServiceCall,
+  call: ServiceCall,
   begin: Begin,
   work: () => Promise<R>,
 ): Promise<R> {
-  const begun = begin(operationCalledBy(definition, { name }, { actor, arguments: input }))
-  const result = await runReported(begun, work)
-  begun?.ended({ revision: revisionIn(result) })
+  const operation = definition.operations?.[name]
+  const input = Object(call.given ?? call.input) as Readonly<Record<string, unknown>>
+  const called = operationCalledBy(definition, { name }, { actor: call.actor, arguments: input })
+  const toAdmit = operation?.isAdminChange && { isDryRun: input['dryRun'] === true }
+  const begun = begin({ ...called, toAdmit })
+  const result = await runReported(begun, () => {
+    if ('given' in call) checkGiven(name, operation ?? {}, call.given)
+    return work()
+  })
+  await endReported(begun, { revision: revisionIn(result), result })
   return result
+}
+
+/** Checks the input of a service's method as the operation checks its own. @throws `INVALID_ARGUMENT` */
+function checkGiven(name: string, operation: Pick<Operation, 'input' | 'strict'>, given: unknown): void {
+  if (!isNonArrayObject(given)) throw invalidArgument(name, given, 'an object')
+  checkInput(name, remoteFields(operation.input), given)
+  const tolerated = toleratedFields(operation)
+  for (const field in given) if (tolerated?.includes(field) === false) checkDefined(name, field, given[field])
 }
 
 /**
@@ -77,7 +104,7 @@ export function reportedRoute(definition: AnyDefinition, route: Route, begin: Be
         operationCalledBy(definition, { name }, { actor: call.actor, arguments: call.params }),
       )
       const result = await runReported(begun, () => route.handle(call))
-      begun?.ended({})
+      await endReported(begun, {})
       return result
     },
   }
@@ -94,7 +121,7 @@ export async function runCommand(
     throw commandFailed(plugin, command.name, error)
   })
   if (!isAsyncIterable(result)) {
-    begun?.ended({ revision: revisionIn(result) })
+    await endReported(begun, { revision: revisionIn(result) })
     return result
   }
   const records = begun === undefined ? result : ofCall(result, begun)
@@ -119,9 +146,10 @@ function streamOf(
   let isClosed = false
   let last: unknown
   let openCall = begun
-  const end = (error: unknown): void => {
-    openCall?.ended({ error, revision: revisionIn(last) })
+  const end = (error: unknown): Promise<void> => {
+    const ending = openCall
     openCall = undefined
+    return endReported(ending, { error, revision: revisionIn(last) })
   }
   const aborted = (): AbortError => new AbortError(signal.reason, 'unknown')
   const lacksResult = (): boolean =>
@@ -133,10 +161,10 @@ function streamOf(
       const result = await ask((records ??= stream[Symbol.asyncIterator]()))
       if (result.done !== true) last = result.value
       // Reports the call as aborted if the client closed the stream unread, or got progress but no result.
-      else end(isClosed && (!isStarted || lacksResult()) ? aborted() : undefined)
+      else await end(isClosed && (!isStarted || lacksResult()) ? aborted() : undefined)
       return result
     } catch (error) {
-      end(signal.aborted && error === signal.reason && !ConcordError.is(error) ? aborted() : error)
+      await end(signal.aborted && error === signal.reason && !ConcordError.is(error) ? aborted() : error)
       throw commandFailed(plugin, command.name, error)
     }
   }

@@ -8,26 +8,23 @@ test('wrong input of the service is refused with the field and what was meant', 
   const { id } = await auth.createToken({ name: 'app', roles: ['viewer'] })
   const any = (value: unknown) => value as never
   const cases: readonly (readonly [call: () => Promise<unknown>, message: string])[] = [
-    [() => auth.createToken(any('app')), 'token: found "app", expected an object. Write { name: "app" }'],
-    [
-      () => auth.createToken(any(undefined)),
-      'token: found undefined, expected an object of name, roles, grants, ttl',
-    ],
+    [() => auth.createToken(any('app')), 'tokens.create: found "app", expected an object'],
+    [() => auth.createToken(any(undefined)), 'tokens.create: found undefined, expected an object'],
     [
       () => auth.createToken(any({ name: 'a', expiresIn: 60 })),
-      'token: found "expiresIn", expected only name, roles, grants, ttl. Did you mean "ttl", in seconds?',
+      'tokens.create: found "expiresIn"; it takes name, roles, grants, ttl. Did you mean "ttl", in seconds?',
     ],
     [
       () => auth.createToken(any({ name: 'a', permissions: ['read'] })),
-      'token: found "permissions", expected only name, roles, grants, ttl',
+      'tokens.create: found "permissions"; it takes name, roles, grants, ttl.',
     ],
     [
       () => auth.createToken(any({ name: 'a', roles: 'admin' })),
-      'roles: found "admin", expected an array. Write ["admin"]',
+      'tokens.create: roles: found "admin", expected an array, each item a string',
     ],
     [
       () => auth.createToken(any({ name: 'a', roles: [1] })),
-      'roles: found an array, expected only names of roles in an array',
+      'tokens.create: roles: found an array, expected an array, each item a string',
     ],
     [
       () => auth.rotateToken(id, any({ overlapp: 60 })),
@@ -41,6 +38,22 @@ test('wrong input of the service is refused with the field and what was meant', 
     [() => auth.setGrants(id, [], any(true)), 'options: found true, expected an object of force'],
     [() => auth.revokeRole(id, 'viewer', any(true)), 'options: found true, expected an object of force'],
     [() => auth.deleteRole('x', any(true)), 'options: found true, expected an object of force'],
+    [
+      () => auth.revokeToken(id, any({ force: 'no' })),
+      'tokens.revoke: force: found "no", expected a boolean',
+    ],
+    [
+      () => auth.revokeRole(id, any(undefined)),
+      'roles.revoke: role: found undefined, expected a non-empty string',
+    ],
+    [
+      () => auth.createToken({ name: 'a', ttl: 0 }),
+      'tokens.create: ttl: found 0, expected seconds, more than 0',
+    ],
+    [
+      () => auth.rotateToken(id, { overlap: -1 }),
+      'tokens.rotate: overlap: found -1, expected seconds, from 0',
+    ],
   ]
   for (const [call, message] of cases) await assert.rejects(call, { code: 'INVALID_ARGUMENT', message })
   assert.deepEqual(
