@@ -81,6 +81,7 @@ export interface RoleMethods {
   /**
    * Removes a role from a token.
    *
+   * @throws `INVALID_ARGUMENT` - the role does not exist, and the token does not list it either.
    * @throws `CHANGE_REFUSED` - the change would leave no permanent (non-expiring) token with the permission `admin`.
    *   Nothing was changed. Pass `force: true` to make the change anyway.
    */

@@ -1,6 +1,7 @@
 /** Options in the config under `plugins.auth`. */
 import { optionsSchema } from '../../core/plugin.ts'
 import type { WithDefaults } from '../with-defaults.ts'
+import { MAX_LENGTH } from './token.ts'
 
 export interface AuthOptions {
   /**
@@ -22,7 +23,7 @@ export interface AuthOptions {
   /**
    * A token of your choice that the node creates as the first token of the cluster, with the role `admin`. A cluster
    * creates such a token only once, and ignores this option afterwards. Write `sk_concord_` and at least 32 random
-   * letters and digits.
+   * letters and digits, at most 512 characters in all.
    */
   readonly bootstrapToken?: string | undefined
 }
@@ -65,8 +66,9 @@ export const options = optionsSchema<AuthOptions, AuthConfig>({
       description:
         'A token of your choice that the node creates as the first token of the cluster, with the role `admin`. A cluster creates such a token only once, and ignores this option afterwards.',
       minLength: 43,
+      maxLength: MAX_LENGTH,
       pattern: '^sk_concord_[A-Za-z0-9._~-]{32,}$',
-      'x-expected': '"sk_concord_" and at least 32 letters, digits, dots, dashes, underscores',
+      'x-expected': `"sk_concord_" and at least 32 letters, digits, dots, dashes, underscores; at most ${MAX_LENGTH} characters in all`,
       'x-secret': true,
       'x-env': 'CONCORD_BOOTSTRAP_TOKEN',
     },

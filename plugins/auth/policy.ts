@@ -135,12 +135,18 @@ export function grantIn(word: string): Grant {
   throw invalid('grant', `permissions (${PERMISSIONS.join(', ')}), a colon and a prefix, ${example}`, word)
 }
 
-/** Parses several grants, separated by spaces or as a list of words. @throws `INVALID_ARGUMENT` */
-export const grantsIn = (words: string | readonly string[] = []): Grant[] =>
-  [words]
+/**
+ * Matches the spaces between two grants. Other spaces belong to a prefix, as in `read:my files/`. Spaces also separate
+ * after a colon or a slash, and before a bare permission. So `read: app/`, `read:a/ b/` and `read:a write` are refused
+ * as mistakes, and not taken for odd prefixes.
+ */
+const BETWEEN_GRANTS = new RegExp(`(?<=[:/])\\s+|\\s+(?=\\S*:|(?:${PERMISSIONS.join('|')})(?:[,\\s]|$))`)
+
+/** Parses texts that each have any number of grants, separated by spaces. @throws `INVALID_ARGUMENT` */
+export const grantsIn = (texts: string | readonly string[] = []): Grant[] =>
+  [texts]
     .flat()
-    .join(' ')
-    .split(/\s+/)
+    .flatMap((text) => text.trim().split(BETWEEN_GRANTS))
     .filter((word) => word !== '')
     .map(grantIn)
 

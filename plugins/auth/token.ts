@@ -11,7 +11,7 @@ const ID_BYTES = 9
 const SECRET_BYTES = 32
 const GENERATED = /^([\w-]{12})\.([\w-]{43})$/
 /** Maximum length of a token, in characters. */
-const MAX_LENGTH = 512
+export const MAX_LENGTH = 512
 
 export interface Token {
   readonly id: string

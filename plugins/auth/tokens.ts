@@ -108,9 +108,11 @@ export class Tokens {
   }
 
   revokeRole(given: string, role: string, { force = false } = {}): Promise<void> {
-    return this.#changeRights(given, { removesPermissions: true, force }, ({ roles }) => ({
-      roles: roles.filter((name) => name !== role),
-    }))
+    return this.#changeRights(given, { removesPermissions: true, force }, ({ roles }, draft) => {
+      // A token still lists a role that has been deleted.
+      if (!roles.includes(role)) checkRoleExists(draft, this.#ctx.space, role)
+      return { roles: roles.filter((name) => name !== role) }
+    })
   }
 
   setGrants(given: string, grants: readonly Grant[], { force = false } = {}): Promise<void> {

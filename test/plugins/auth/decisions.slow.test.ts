@@ -112,7 +112,8 @@ async function changeOne(
       one.roles = [...one.roles, role]
       return
     case 3:
-      await auth.revokeRole(one.id, role)
+      if (expected.roles.has(role) || one.roles.includes(role)) await auth.revokeRole(one.id, role)
+      else await assert.rejects(auth.revokeRole(one.id, role), { code: 'INVALID_ARGUMENT' })
       one.roles = one.roles.filter((name) => name !== role)
       return
     default:

@@ -1,0 +1,55 @@
+// A misspelt role or permission and a token that cannot work are refused, and a grant is read as it was meant.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { commands } from '../../support/cli/command.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
+
+const plugins = { auth: { embedded: 'trusted' } } as const
+
+test('a misspelt role cannot be revoked, but a revoked or a deleted one can', async (t) => {
+  const db = await memoryNode(t, { plugins })
+  await db.roles.create({ name: 'cook', grants: [] })
+  const { id } = await db.tokens.create({ name: 'app', roles: ['editor', 'cook'] })
+  const refusal = { code: 'INVALID_ARGUMENT', message: 'there is no role "editr". Did you mean "editor"?' }
+  await assert.rejects(db.roles.revoke({ id, role: 'editr' }), refusal)
+  await assert.rejects(db.plugin('auth').revokeRole(id, 'editr'), refusal)
+  await db.roles.delete({ role: 'cook' })
+  for (const role of ['editor', 'editor', 'cook']) await db.roles.revoke({ id, role })
+  assert.deepEqual((await db.tokens.list())[0]!.roles, [])
+})
+
+test('a question about a misspelt permission is refused', async (t) => {
+  const auth = (await memoryNode(t, { plugins })).plugin('auth')
+  const { token } = await auth.bootstrap()
+  const refusal = { code: 'INVALID_ARGUMENT', message: /^permission: found "wrte", expected one of read,/ }
+  await assert.rejects(auth.can(token, 'wrte' as never, 'a'), refusal)
+  assert.throws(() => auth.prefixesOf(token, 'wrte' as never), refusal)
+})
+
+test('the prefix of a typed grant may contain spaces', async (t) => {
+  const dir = await temporary(t)
+  const db = await fileNode(t, dir, { plugins })
+  const { token } = await db.plugin('auth').bootstrap()
+  const create = (...grants: string[]) =>
+    commands(t, dir)(['role', 'create', 'cook', ...grants], { env: { CONCORD_TOKEN: token } })
+  for (const wrong of [['read: a/'], ['read:a/ b/'], ['read:a write'], ['read:a wrte:b'], ['read:a', 'b']])
+    assert.match((await create(...wrong)).stderr, /^INVALID_ARGUMENT: grant: found /, String(wrong))
+  assert.equal((await create(' read:my  files/ write:a b ', 'delete:')).code, 0)
+  assert.deepEqual((await db.roles.list()).at(-1)!.grants, [
+    { prefix: 'my  files/', permissions: ['read'] },
+    { prefix: 'a b', permissions: ['write'] },
+    { prefix: '', permissions: ['delete'] },
+  ])
+})
+
+test('a bootstrapToken is refused if it is longer than a token can be', async (t) => {
+  const open = (length: number) =>
+    memoryNode(t, { plugins: { auth: { bootstrapToken: 'sk_concord_'.padEnd(length, 'a') } } })
+  await open(512)
+  await assert.rejects(open(513), (error: Error) => {
+    assert.match(error.message, /bootstrapToken.*512/)
+    assert.doesNotMatch(error.message, /aaaa/)
+    return true
+  })
+})
