@@ -86,7 +86,7 @@ export function requestOf(name: string, options: Options): RestoreRequest {
     throw invalid('prefix', 'found an empty text; leave it out to restore all keys')
   const request = {
     name,
-    prefix: options['prefix'] as string | undefined,
+    ...(options['prefix'] !== undefined && { prefix: options['prefix'] as string }),
     withAuth: options['with-auth'] === true,
     keepTtl: options['keep-ttl'] === true,
     dryRun: options['dry-run'] === true,
