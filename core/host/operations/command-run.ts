@@ -18,7 +18,7 @@ import type { Route } from '../routes/routes.ts'
 export function operationCalledBy(
   { operations }: Pick<AnyDefinition, 'operations'>,
   { name: words }: Pick<PluginCommand, 'name'>,
-  { actor, arguments: given }: Pick<CommandCall, 'actor' | 'arguments'>,
+  { actor, arguments: given }: Pick<CommandCall, 'actor'> & { readonly arguments: Record<string, unknown> },
 ): CalledVerb {
   const name = words.replaceAll(' ', '.')
   const { effect = 'cluster', target = [] } = operations?.[name] ?? {}
