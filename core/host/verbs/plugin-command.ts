@@ -19,7 +19,7 @@ export interface CommandArgument {
   readonly variadic?: boolean | undefined
 }
 
-/** An option of a subcommand of `concord`, which users write as `--name`. */
+/** An option of a subcommand of `concord`, which users write as `--name`. If they repeat it, the last value wins. */
 export interface CommandOption {
   /**
    * The type of the option's value. A `boolean` option takes no value. An invalid `number` is refused before

@@ -96,7 +96,7 @@ async function echoing(t: TestContext): Promise<(...flags: string[]) => Promise<
     }),
   })
   const cwd = await temporary(t)
-  await fileNode(t, cwd, { use: [acme], plugins: { acme: true } })
+  await fileNode(t, cwd, { use: [acme], plugins: { acme: true } as never })
   const run = commands(t, cwd)
   return (...flags) => resultOf(run, ['acme', 'echo', ...flags])
 }
