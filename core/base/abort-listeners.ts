@@ -37,6 +37,15 @@ class SharedListener {
   }
 }
 
+/**
+ * Replaces the signal from `db.with` in calls that must go ahead after that signal has aborted, such as the release of
+ * a lock. It keeps no listeners, because it would never call them, and they would keep their stores in memory.
+ */
+export const NEVER_ABORTS: AbortSignal = Object.assign(new AbortController().signal, {
+  addEventListener: () => {},
+  removeEventListener: () => {},
+})
+
 const bySignal = new WeakMap<AbortSignal, SharedListener>()
 
 /**
@@ -46,7 +55,7 @@ const bySignal = new WeakMap<AbortSignal, SharedListener>()
  * @param signal undefined: nothing happens.
  */
 export function addAbortListener(signal: AbortSignal | undefined, listener: Listener): void {
-  if (signal == null) return
+  if (signal == null || signal === NEVER_ABORTS) return
   let shared = bySignal.get(signal)
   if (shared === undefined) {
     // The light signal of a running call dispatches no events, and has a list of its own.

@@ -1,4 +1,5 @@
 /** Checks of the input of locks and elections, in the caller's process and again on the node. */
+import { NEVER_ABORTS } from '../../../core/base/abort-listeners.ts'
 import {
   encodeBody,
   invalidArgument,
@@ -7,7 +8,6 @@ import {
   type StoreDefaults,
 } from '../../../core/plugin.ts'
 import { checkName, checkTtl } from '../input.ts'
-import { NEVER_ABORTS } from '../renewal.ts'
 import type { LockOptions } from './types.ts'
 
 export const MAX_PERMITS = 10_000

@@ -189,7 +189,7 @@ test('a crowd keeps to its steps at a slow node, however long the last caller wa
       joining.ended++
       return { token: 0, state: 'full', permits: 1 }
     }
-    return lockIn({ ...ctx, store: { locks: { enqueue } } as never }, 'job', { ttl })
+    return lockIn({ ...ctx, store: { with() {}, locks: { enqueue } } as never }, 'job', { ttl })
   }
   const slow = definePlugin({
     name: 'slow',
@@ -214,7 +214,7 @@ test('a caller behind a crowd is answered when its waitMs ends, and gets a lock 
       // Takes a place among the callers that join, for this long.
       slowLock(ctx: MethodContext, ms: number): Promise<unknown> {
         const enqueue = () => sleep(ctx.clock, ms).then(() => ({ token: 0, state: 'full', permits: 1 }))
-        return lockIn({ ...ctx, store: { locks: { enqueue } } as never }, 'other', { ttl })
+        return lockIn({ ...ctx, store: { with() {}, locks: { enqueue } } as never }, 'other', { ttl })
       },
     },
   })

@@ -77,7 +77,9 @@ const OBJECTS: Readonly<Record<string, (opening: Opening) => Promise<Opened>>> =
     const observer = await view.observeLeader(name, options)
     return { close: () => observer.close(), hasEnded: () => observer.isStale }
   },
-  async 'an idle schedule'({ view, options, name }) {
+  async 'an idle schedule'({ view, options, db, name }) {
+    // The schedule that creates the record makes a second call, which would notice the abort.
+    await (await db.schedule(name, YEARLY, () => undefined)).close()
     const schedule = await view.schedule(name, YEARLY, () => undefined, options)
     return { close: () => schedule.close(), hasEnded: () => schedule.nextAt === undefined }
   },
