@@ -112,7 +112,10 @@ const OBJECTS: Readonly<Record<string, (opening: Opening) => Promise<Opened>>> =
   async 'a watch'({ view, options, name }) {
     const watch = view.watch({ prefix: `${name}/`, ...options })
     await watch.next()
-    const reading = track(Array.fromAsync(watch))
+    const read = async (): Promise<void> => {
+      for await (const { changes } of watch) assert.deepEqual(changes, [])
+    }
+    const reading = track(read())
     return { close: () => watch.return?.(), hasEnded: () => reading.error?.name === 'AbortError' }
   },
   async 'a subscription'({ view, options, db, name }) {
