@@ -221,20 +221,23 @@ let lastId = 0
 const sampleNamesOf = (plugin: string, method: string): string[] =>
   builtins[plugin]!.methods?.handles?.[method]?.map((call) => `${method}().${call}`) ?? [method]
 
-function callSample(db: Store, name: string, given: readonly unknown[]): unknown {
+export function callSample(db: Store, name: string, given: readonly unknown[]): unknown {
   const [method, call] = name.split('().') as [string, string?]
   if (call === undefined) return callByName(db, method, given)
   return Object(callByName(db, method, given.slice(0, 1)))[call](...given.slice(1))
 }
 
+/** Prepares a call of this sample, and returns its arguments. */
+export const sampleArguments = async (db: Store, name: string): Promise<readonly unknown[]> =>
+  ARGUMENTS[name]!(db, `sample-${++lastId}-x`)
+
 function sampleOf(declared: Omit<CallSample, 'prepare'>, isStream = false): CallSample {
   const { name } = declared
-  const argumentsOf = ARGUMENTS[name]
-  assert.ok(argumentsOf, `${name} needs a sample in ${import.meta.filename}`)
+  assert.ok(ARGUMENTS[name], `${name} needs a sample in ${import.meta.filename}`)
   return {
     ...declared,
     async prepare(db) {
-      const given = await argumentsOf(db, `sample-${++lastId}-x`)
+      const given = await sampleArguments(db, name)
       return async () => {
         const result = callSample(db, name, given)
         if (!isStream) return result
