@@ -176,7 +176,7 @@ function* rowsOf(verb: Verb, run: (line: readonly string[]) => Promise<Seen>): G
     }
   }
 
-  // The flags of every command are the same objects for all, so one command stands for the others.
+  // The global flags are declared once for all commands, so one command stands for the others.
   const globals = words[0] === 'status' ? programOf(command).options : []
   // `--version` is a command of its own, and every line here has `--quiet`.
   const isSampled = ({ long }: Option): boolean => long !== '--version' && long !== '--quiet'
@@ -237,7 +237,7 @@ export async function* commandRows(
   t: TestContext,
   { db, dir, dataDir, token }: Subject,
 ): AsyncGenerator<Row> {
-  // An action sends these to stderr, and the mocks put them back at the end of the test.
+  // Running a command redirects these to stderr. The mocks put them back at the end of the test.
   for (const name of ['log', 'info', 'debug'] as const) t.mock.method(console, name)
   const [tokenFile, txnFile] = [join(dir, 'token'), join(dir, 'txn.json')]
   await writeFile(tokenFile, token)
