@@ -287,6 +287,7 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
    *
    * @param access the permissions required; when the list is empty, any valid token is accepted.
    * @throws `UNAUTHORIZED`, `FORBIDDEN`, or the error of the linearizable read that the check needs.
+   *   `PLUGIN_INVALID` - `access` is not a list of well-formed items.
    */
   authorize(operation: string, access: readonly Access[], token: string | undefined): Promise<Authorization>
   /**
