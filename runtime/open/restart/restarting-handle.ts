@@ -198,13 +198,15 @@ class RestartingStore extends StoreMethods {
   }
 
   get local(): LocalReads {
-    const read = (method: keyof LocalReads) => (key: Key) => {
-      try {
-        return this.#store.local[method](key)
-      } catch (error) {
-        return this.#common.rethrow(error)
+    const read =
+      (method: keyof LocalReads) =>
+      (...given: [Key]) => {
+        try {
+          return this.#store.local[method](...given)
+        } catch (error) {
+          return this.#common.rethrow(error)
+        }
       }
-    }
     return (this.#local ??= { get: read('get'), getEntry: read('getEntry') } as LocalReads)
   }
 
