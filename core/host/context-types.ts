@@ -295,14 +295,22 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
    * metrics and in the audit log. Use it in a method of your service that does the same as one of your
    * operations. Do not use it inside operations, commands or routes, which are reported anyway.
    *
+   * The call needs no token. But if the operation declares `isAdminChange`, the `authorize` hooks see it as
+   * a plugin's call that demands no permission, so the audit log's `failClosed` can refuse it. Unless the
+   * operation only reads, the result waits for the functions of `holdAnswers`.
+   *
    * @param call `actor` is the caller, if the application names one. `input` has the fields that the
-   *   operation lists in `target`.
+   *   operation lists in `target`. Pass `given` instead, with the whole input, to have it checked like the
+   *   operation's input. It cannot have call options, or fields with `isLocal`.
+   * @throws `INVALID_ARGUMENT` - `given` is invalid, and `work` has not run. Also the error of an `authorize`
+   *   hook, or of `work`.
    */
   asOperation<R>(
     operation: string,
     call: {
       readonly actor?: string | undefined
       readonly input?: Readonly<Record<string, string>> | undefined
+      readonly given?: unknown
     },
     work: () => Promise<R>,
   ): Promise<R>
