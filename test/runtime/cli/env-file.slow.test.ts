@@ -37,6 +37,7 @@ test('commands take the directory and the token from the file, but not the mode'
   for (const line of ['put key value', 'token list']) {
     const { code, stderr } = await run(line.split(' '))
     assert.equal(code, 0, stderr)
+    assert.doesNotMatch(stderr, /is not read/)
   }
 })
 
