@@ -1,4 +1,5 @@
 /** The methods of rate limits that run in the caller's process: they call the operations, unless a reserve has the answer. */
+import { limitsOf } from '../../../core/base/private/call-limits.ts'
 import {
   type CallOptions,
   callerKey,
@@ -37,8 +38,15 @@ const MAX_REMEMBERED_LENGTH = 1024
 
 /** By the signal of a node or client. */
 const reserves = new WeakMap<AbortSignal, Reserves>()
-/** The `callerKey` of each store; null if it has a guard. */
-const callers = new WeakMap<Store, string | null>()
+
+/** The `callerKey` of a store, and its signal from `db.with`. */
+interface Caller {
+  readonly key: string
+  readonly signal: AbortSignal | undefined
+}
+
+/** Null for a store that has a guard. */
+const callers = new WeakMap<Store, Caller | null>()
 
 export function limit(
   ctx: MethodContext,
@@ -115,7 +123,7 @@ function admit(
   const caller = fits && !needsCommand(options, known) ? callerOf(store) : null
   if (
     caller === null ||
-    options.signal?.aborted === true ||
+    (options.signal ?? caller.signal)?.aborted === true ||
     (token !== undefined && typeof token !== 'string')
   )
     return call.take(0)
@@ -124,7 +132,7 @@ function admit(
     // The store may have lost the writes that counted the permits.
     onRestart(() => reserves.set(signal, new Reserves(clock)))
   }
-  const variant = `${call.variant} ${caller} ${'token' in options ? `:${token}` : ''}`
+  const variant = `${call.variant} ${caller.key} ${'token' in options ? `:${token}` : ''}`
   if (key.length + variant.length > MAX_REMEMBERED_LENGTH) return call.take(0)
   const hasSignal = options.signal !== undefined
   return reserves.get(signal)!.admit({ ...call, variant, reserve, store, timeoutMs, hasSignal })
@@ -133,10 +141,13 @@ function admit(
 const needsCommand = (options: object, known: ReadonlySet<string>): boolean =>
   Object.entries(options).some(([name, value]) => value !== undefined && !known.has(name))
 
-function callerOf(store: Store): string | null {
+function callerOf(store: Store): Caller | null {
   if (!callers.has(store)) {
-    const caller = callerKey(store)
-    callers.set(store, caller === callerKey(withoutGuards(store)) ? caller : null)
+    const key = callerKey(store)
+    callers.set(
+      store,
+      key === callerKey(withoutGuards(store)) ? { key, signal: limitsOf(store).signal } : null,
+    )
   }
-  return callers.get(store) as string | null
+  return callers.get(store) as Caller | null
 }

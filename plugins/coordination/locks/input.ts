@@ -1,5 +1,4 @@
 /** Checks of the input of locks and elections, in the caller's process and again on the node. */
-import { NEVER_ABORTS } from '../../../core/base/abort-listeners.ts'
 import {
   encodeBody,
   invalidArgument,
@@ -81,11 +80,7 @@ export function lockRequest(method: string, name: unknown, options: LockOptions)
     value: checkValue(method, value),
     waitMs,
     signal,
-    call: {
-      signal: NEVER_ABORTS,
-      ...(timeoutMs !== undefined && { timeoutMs }),
-      ...(token !== undefined && { token }),
-    },
+    call: { ...(timeoutMs !== undefined && { timeoutMs }), ...(token !== undefined && { token }) },
   }
 }
 

@@ -39,6 +39,7 @@ export async function lock(
     throw invalidArgument('the last argument', run, 'a function', { prefix: 'lock' })
   }
   const request = lockRequest('lock', name, options)
+  // The store's signal also aborts the renewals, so a lock that is held by then is lost at its next renewal.
   const signal = request.signal ?? limitsOf(ctx.store).signal
   const onWait = (): (() => void) => warnOfLongWait(ctx, request)
   const claim = await acquire(ctx, Object.assign(request, { signal, onWait }))

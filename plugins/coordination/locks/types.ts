@@ -40,7 +40,9 @@ export interface LockOptions extends CallOptions {
   readonly value?: Value | undefined
   /**
    * Stops waiting for the lock, so that the call rejects with an `AbortError`. It has no effect once the lock is held.
-   * The default is the signal from `db.with`.
+   *
+   * A signal from `db.with` also stops the wait. Unlike this option, it ends the renewals too, so a lock that you hold
+   * is lost at its next renewal.
    */
   readonly signal?: AbortSignal | undefined
   /**
@@ -67,7 +69,7 @@ export interface HeldLock {
   /**
    * Aborts with `LOCK_LOST` when you can no longer rely on the lock. That happens when no renewal was confirmed for
    * 90 % of the TTL, when a renewal is refused, or when the holder's key is removed from the store. It also happens
-   * when the node restarts or the store closes.
+   * when the node restarts or the store closes, and at the first renewal after the signal from `db.with` has aborted.
    */
   readonly signal: AbortSignal
 }

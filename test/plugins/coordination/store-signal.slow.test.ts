@@ -166,21 +166,56 @@ for (const [kind, openStore] of Object.entries(STORES)) {
   })
 }
 
-test('a held lock and a job that is stopping keep their keys after the signal of their store aborts', async (t) => {
+for (const permits of [1, 2]) {
+  test(`a held lock with ${permits} permits is lost after the signal of its store aborts, and then passes on`, async (t) => {
+    const { cluster, leader } = await coordinated(t, 1)
+    const { db } = leader
+    const abort = new AbortController()
+    const view = db.with({ signal: abort.signal })
+    const options = { ttl: 1, permits }
+    const brief = await cluster.settle(view.lock('brief', options))
+    const withOption = await cluster.settle(db.lock('option', { ...options, signal: abort.signal }))
+    const locks = await cluster.settle(
+      Promise.all(Array.from({ length: permits }, () => view.lock('held', options))),
+    )
+    const next = track(db.lock('held', options, () => locks.map(({ signal }) => signal.reason?.code)))
+    abort.abort()
+    await cluster.settle(brief.release())
+    assert.deepEqual([brief.signal.aborted, await ticketsOf(db, 'brief')], [false, 0])
+    await cluster.advance(3000)
+    assert.deepEqual(next.value, Array(permits).fill('LOCK_LOST'))
+    assert.deepEqual([withOption.signal.aborted, await ticketsOf(db, 'option')], [false, 1])
+  })
+}
+
+test('a leader and a job that are stopping keep their keys after the signal of their store aborts', async (t) => {
   const { cluster, leader } = await coordinated(t, 1)
   const { db } = leader
   const abort = new AbortController()
   const view = db.with({ signal: abort.signal })
-  const lock = await cluster.settle(view.lock('held', { ttl: 1 }))
   const [started, stopped] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
   const job = (): Promise<void> => (started.resolve(), stopped.promise)
   await cluster.settle(view.schedule('slow', YEARLY, job, { ttl: 1 }))
   await cluster.settle(Promise.all([db.schedules.run({ name: 'slow' }), started.promise]))
-  abort.abort()
+  await cluster.settle(view.elect('slow', { ttl: 10, onLeader: job }))
+  // A leader gets one TTL to stop. Without further renewals, its ticket would expire 7 s after this abort.
   await cluster.advance(3000)
-  const found = [lock.signal.aborted, (await db.getEntry('schedules/slow/run')) !== undefined]
+  abort.abort()
+  await cluster.advance(9000)
+  const found = [await ticketsOf(db, 'slow'), (await db.getEntry('schedules/slow/run')) !== undefined]
   stopped.resolve()
-  assert.deepEqual(found, [false, true])
-  await cluster.settle(lock.release())
-  assert.deepEqual(await db.locks.list(), [])
+  assert.deepEqual(found, [1, true])
+})
+
+test("the reserve of a rate limit admits no call after the signal of the caller's store aborts", async (t) => {
+  const { cluster, leader } = await coordinated(t, 1)
+  const abort = new AbortController()
+  const view = leader.db.with({ signal: abort.signal })
+  const calls = [
+    () => view.limit('a', { limit: 100_000, window: 600, reserve: 100 }),
+    () => view.limits.add({ key: 'b', ttl: 600, reserve: 100 }),
+  ]
+  for (const call of calls) for (let count = 0; count < 20; count++) await cluster.settle<unknown>(call())
+  abort.abort()
+  for (const call of calls) await assert.rejects(call, { name: 'AbortError' })
 })
