@@ -15,6 +15,7 @@ import { EVERY_TAG } from '../../core/base/cache-tags.ts'
 import { limitsOf } from '../../core/base/private/call-limits.ts'
 import { asFallback } from '../../core/base/private/fallback-methods.ts'
 import { BACKLOG, BATCH, batchesOf } from '../../core/base/removal-backlog.ts'
+import { withInputAt } from '../../core/base/surplus-options.ts'
 import {
   AbortError,
   type MethodContext,
@@ -211,9 +212,9 @@ const CALLS: Readonly<Record<keyof Cache, (call: CacheCall, ...given: unknown[])
   set,
   getOrSet,
   delete: deleteKey,
-  invalidate,
+  invalidate: withInputAt(0, invalidate),
   clear,
-  keys,
+  keys: withInputAt(0, keys),
 }
 
 /** `db.cache(name, defaults).get(key)` calls this as `cache(ctx, name, defaults, 'get', key)`. */

@@ -1,4 +1,5 @@
 /** The methods that run in the caller's process. Clients load this module, so it imports nothing of the node's side. */
+import { withInputAt } from '../../core/base/surplus-options.ts'
 import { add, limit, resetLimit } from './limits/methods.ts'
 import { elect } from './locks/election.ts'
 import { leader, observeLeader } from './locks/leader.ts'
@@ -9,14 +10,14 @@ import { runAndWait } from './schedules/wait-for-run.ts'
 
 export const methods = {
   lock,
-  elect,
+  elect: withInputAt(1, elect),
   leader,
-  observeLeader,
-  register,
+  observeLeader: withInputAt(1, observeLeader),
+  register: withInputAt(1, register),
   services,
-  limit,
+  limit: withInputAt(1, limit),
   resetLimit,
-  'limits.add': add,
+  'limits.add': withInputAt(0, add),
   schedule,
-  'schedules.runAndWait': runAndWait,
+  'schedules.runAndWait': withInputAt(0, runAndWait),
 }

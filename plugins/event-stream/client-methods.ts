@@ -1,7 +1,12 @@
 /** The `methods` of the plugin. Clients load only this module. */
 import { asFallback } from '../../core/base/private/fallback-methods.ts'
+import { withInputAt } from '../../core/base/surplus-options.ts'
 import { publish } from './messages/publisher.ts'
 import { subscribe } from './messages/subscribe.ts'
 import { mirror } from './mirror/mirror.ts'
 
-export const methods = { mirror, publish: asFallback(publish), subscribe: asFallback(subscribe) }
+export const methods = {
+  mirror: withInputAt(0, mirror),
+  publish: asFallback(publish),
+  subscribe: asFallback(subscribe),
+}

@@ -132,7 +132,7 @@ const ARGUMENTS: Readonly<Record<string, Arguments>> = {
   'cache().delete': onHandle('a'),
   'cache().invalidate': onHandle({ tags: ['t'] }),
   'cache().clear': async (db, id) => [`${await cache(db, id)}-empty`],
-  'cache().keys': onHandle(),
+  'cache().keys': onHandle({ prefix: 'a' }),
 
   'console.keys': none,
 
@@ -161,7 +161,7 @@ const ARGUMENTS: Readonly<Record<string, Arguments>> = {
   lock: (_, name) => [name, { ttl }],
   elect: (_, name) => [name, { ttl, onLeader: nothing }],
   leader: (_, name) => [name],
-  observeLeader: (_, name) => [name],
+  observeLeader: (_, name) => [name, { onChange: nothing }],
   register: (_, name) => [name, { address: 'host:1', ttl }],
   services: (_, name) => [name],
   limit: (_, key) => [key, RULE],

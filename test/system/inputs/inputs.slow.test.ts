@@ -23,8 +23,6 @@ const OF_CALLS: Exceptions = {
     /^(?:tx\.get|tx\.getMany|db\.resetLimit): a number in place/,
   'the method sets this field of its operation itself, so it is not an option of the method':
     /^db\.(?:(?:limit|resetLimit): key|schedules\.runAndWait: wait) of the wrong type/,
-  'a method does not declare its parameters, so the store cannot tell which argument is one too many':
-    /^db\.(?:cache\(\)\.invalidate|elect|register|limit|limits\.add|schedules\.runAndWait|mirror): options in a surplus/,
   'the sample has no run to renew, so it makes no write that a guard could refuse':
     /^db\.schedules\.renew: guard/,
   'it resolves even so, and has the error of each message in its result': /^db\.pubsub\.send: guard/,

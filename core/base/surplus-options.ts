@@ -1,0 +1,25 @@
+/**
+ * Some calls take their options in one object with their input or their condition. A caller may pass the options in a
+ * further argument instead. JavaScript would drop that surplus argument, so
+ * `db.deleteWhere({ prefix }, { dryRun: true })` would delete the keys. These functions join the two objects.
+ */
+
+const isOptions = (found: unknown): found is object =>
+  typeof found === 'object' && found !== null && !Array.isArray(found)
+
+/** Adds the fields of `surplus` to a copy of `input`. If both objects have a field, that of `input` wins. */
+export const joined = (input: unknown, surplus: unknown): unknown =>
+  isOptions(surplus) && (input === undefined || isOptions(input)) ? { ...surplus, ...input } : input
+
+/**
+ * Wraps a plugin's method, so that it also obeys the options in a surplus argument. The store does that for operations,
+ * but it does not know how many parameters a method has.
+ *
+ * @param at the position of the method's last parameter, counted from 0 after its context.
+ */
+export function withInputAt<F extends (ctx: never, ...given: never[]) => unknown>(at: number, method: F): F {
+  return ((ctx, ...given) => {
+    given[at] = joined(given[at], given[at + 1]) as never
+    return method(ctx, ...given)
+  }) as F
+}
