@@ -322,8 +322,10 @@ export interface TxnResult {
  * make them, whether you await them or not. If a call fails and your function does not handle the error, the whole
  * transaction rejects.
  *
- * The calls check their arguments as the same calls on `db` do, but take only the options that are named here. Pass
- * `timeoutMs`, `signal`, `guard` and `token` to `db.txn` itself.
+ * The calls check their arguments as the same calls on `db` do. Pass `timeoutMs`, `signal`, `guard` and `token` to
+ * `db.txn` itself. So that one function can take either `db` or `tx`, all calls except `put` also accept a `signal`,
+ * which they check once, when you make the call. Reads accept `consistency` and `minRevision` too. These change
+ * nothing, because the reads of a transaction always see every write that has finished.
  */
 export interface Transaction {
   /**
@@ -345,7 +347,7 @@ export interface Transaction {
    */
   put(key: Key, value: Value, options?: { readonly ttl?: number | null | undefined }): void
   /**
-   * Removes `key` when the transaction function returns, if the key exists at that time. It takes no options.
+   * Removes `key` when the transaction function returns, if the key exists at that time.
    *
    * @throws `INVALID_KEY`, `INVALID_OPTION` - An argument is invalid.
    * @throws `INVALID_ARGUMENT` - The transaction function has already returned.

@@ -55,7 +55,7 @@ export const OPTIONS = {
   /** `status` ignores a default `consistency`, because a node without a leader must still report its status. */
   status: new Set([...CALL_OPTIONS, 'consistency']),
   read: new Set(READ_OPTIONS),
-  local: new Set(['consistency']),
+  local: new Set([...CALL_OPTIONS, 'consistency']),
   entries: new Set([...READ_OPTIONS, 'prefix', 'after', 'keysOnly']),
   write: new Set(WRITE_OPTIONS),
   put: new Set([...WRITE_OPTIONS, 'ttl']),
@@ -252,8 +252,9 @@ export function copyOf(options: unknown, allowed: ReadonlySet<string>): CopiedOp
 }
 
 /**
- * Checks the options of a call that has no deadline, signal or token of its own, such as `tx.increment`, and returns a
- * copy. The errors are those of `checkCall`.
+ * Checks the options of a call that has no deadline or token of its own, such as `tx.increment`, and returns a copy.
+ * The errors are those of `checkCall`, or an `AbortError` if the option `signal` has aborted. Any option may be
+ * `undefined`, because a function that takes either `db` or `tx` often passes on its optional arguments.
  *
  * @param collection the argument after the options. In `keys.map(tx.get, tx)` the method is a callback, which gets a
  *   position and the collection. That position is not taken for options.
@@ -266,7 +267,11 @@ export function checkInnerCall(
   if (options === undefined || (typeof collection === 'object' && Symbol.iterator in Object(collection)))
     return {}
   const given = copyOf(options, allowed)
-  for (const name of Object.keys(given)) if (!allowed.has(name)) throw unknownOption(name, allowed, undefined)
+  for (const name of Object.keys(given))
+    if (!allowed.has(name) && given[name] !== undefined) throw unknownOption(name, allowed, undefined)
+  const { timeoutMs = 1, consistency = 'leader', minRevision = 0, signal } = given
+  checkTypes({ timeoutMs, consistency, minRevision, signal })
+  throwIfAborted({ signal })
   return given
 }
 
@@ -313,7 +318,7 @@ function unknownOption(
     silent.length === 0 ? '' : `. It may belong to a plugin that is off here: ${silent.join(', ')}`
   return new ConcordError(
     'INVALID_OPTION',
-    `${option} is not an option of this call; it takes ${[...allowed].join(', ') || 'none'}${perhaps || dot(didYouMeanOption(name, allowed)) || ofConditionalWrite(name, allowed)}`,
+    `${option} is not an option of this call; it takes ${[...allowed].join(', ')}${perhaps || dot(didYouMeanOption(name, allowed)) || ofConditionalWrite(name, allowed)}`,
     { details: { option: abridge(name) } },
   )
 }

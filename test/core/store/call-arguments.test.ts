@@ -53,9 +53,29 @@ test('a call on tx refuses what the same call on db refuses, and nothing is writ
     const guard = { key: 'lock', createRevision: 1 }
     await assert.rejects(
       db.txn((tx) => call(tx, 'delete', ['a', { guard }])),
-      { code: 'INVALID_OPTION', message: /"guard" is not an option of this call; it takes none/ },
+      { code: 'INVALID_OPTION', message: /"guard" is not an option of this call; it takes signal$/ },
     )
     assert.deepEqual(await db.getMany(['a', 'other']), [100, undefined])
+  }
+})
+
+test('a function that takes db or tx may pass the options that a transaction fulfils', async (t) => {
+  const signal = new AbortController().signal
+  const unset = { timeoutMs: undefined, guard: undefined }
+  for (const db of await stores(t)) {
+    await db.put('a', 1)
+    await db.txn(async (tx) => {
+      const read = { consistency: 'strong', minRevision: 1, signal, timeoutMs: undefined }
+      assert.equal(await call(tx, 'get', ['a', read]), 1)
+      assert.deepEqual(await call(tx, 'getMany', [['a'], read]), [1])
+      assert.equal(await call(tx, 'increment', ['a', { by: 2, signal, ...unset }]), 3)
+      await call(tx, 'delete', ['a', { signal, ...unset }])
+    })
+    for (const method of ['get', 'increment', 'delete']) {
+      const aborted = db.txn((tx) => call(tx, method, ['a', { signal: AbortSignal.abort() }]))
+      await assert.rejects(aborted, { name: 'AbortError' })
+    }
+    assert.equal(await db.get('a'), undefined)
   }
 })
 
@@ -82,7 +102,9 @@ test('a local read refuses the options that it cannot obey', async (t) => {
     for (const options of [{ consistency: 'strong' }, { token: 'narrow' }, 'b'])
       assert.throws(() => call(db.local, method, ['a', options]), { code: 'INVALID_OPTION' })
   }
-  assert.equal(call(db.local, 'get', ['a', { consistency: 'eventual' }]), 1)
+  const obeyed = { consistency: 'eventual', timeoutMs: 5, signal: t.signal, minRevision: undefined }
+  assert.equal(call(db.local, 'get', ['a', obeyed]), 1)
+  assert.throws(() => call(db.local, 'get', ['a', { signal: AbortSignal.abort() }]), { name: 'AbortError' })
 })
 
 test('undefined does not remove the signal of a store', async (t) => {
