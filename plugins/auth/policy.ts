@@ -138,9 +138,11 @@ export function grantIn(word: string): Grant {
 /**
  * Matches the spaces between two grants. Other spaces belong to a prefix, as in `read:my files/`. Spaces also separate
  * after a colon or a slash, and before a bare permission. So `read: app/`, `read:a/ b/` and `read:a write` are refused
- * as mistakes, and not taken for odd prefixes.
+ * as mistakes, and not taken for odd prefixes. A line break always separates.
  */
-const BETWEEN_GRANTS = new RegExp(`(?<=[:/])\\s+|\\s+(?=\\S*:|(?:${PERMISSIONS.join('|')})(?:[,\\s]|$))`)
+const BETWEEN_GRANTS = new RegExp(
+  `\\s*\\n\\s*|(?<=[:/])\\s+|\\s+(?=\\S*:|(?:${PERMISSIONS.join('|')})(?:[,\\s]|$))`,
+)
 
 /** Parses texts that each have any number of grants, separated by spaces. @throws `INVALID_ARGUMENT` */
 export const grantsIn = (texts: string | readonly string[] = []): Grant[] =>

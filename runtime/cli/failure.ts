@@ -364,9 +364,10 @@ function nextStep(error: unknown, where: Where): string | undefined {
   if (code === 'NO_LEADER' && isEmpty(details?.['voters'])) return WHEN_FOUNDED
   if (code === 'SNAPSHOT_TOO_OLD' && verb === 'list') {
     const cursor = details?.['cursor']
+    const list = `${COMMAND} list${where.key ? ` ${inShell(where.key)}` : ''}`
     return typeof cursor === 'string'
-      ? `${COMMAND} list --after ${inShell(cursor)}${targetFlags}, to continue after that key`
-      : `${COMMAND} list${targetFlags}, to start from the beginning`
+      ? `${list} --after ${inShell(cursor)}${targetFlags}, to continue after that key`
+      : `${list}${targetFlags}, to start from the beginning`
   }
   return nextOf(code, where) ?? (retryable ? 'run the same command again' : undefined)
 }

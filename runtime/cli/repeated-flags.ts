@@ -26,17 +26,21 @@ const map: Combine = (texts, flag) => {
   return jsonText(Object.fromEntries(fields))
 }
 
-/** For a condition of which the operation takes only one, in a verb that would delete more if it lost the others. */
+/** Refuses different values. It is for conditions of `delete-where` that cannot be combined: dropping one would delete more. */
 const onlyOne: Combine = (texts, flag) => {
   if (new Set(texts).size === 1) return texts[0]!
   const found = texts.map((text) => JSON.stringify(text)).join(' and ')
   throw new CliError('USAGE', `${flag}: found ${found}, expected only one`, 'one --regex that covers both')
 }
 
-/** The flags whose type does not say that they add up. A key begins with the name of a verb, or of a plugin. */
+/**
+ * Rules for flags that are declared as single values. A key names a verb and its flag. If it names a plugin instead, as
+ * `query --where` does, the rule applies to all verbs of that plugin.
+ */
 const BUILT_IN = new Map<string, Combine>([
   ['token create --role', (texts) => texts.join(',')],
-  ['token create --grant', (texts) => texts.join(' ')],
+  // A space could be taken for a part of the previous prefix.
+  ['token create --grant', (texts) => texts.join('\n')],
   ['query --where', (texts) => jsonText({ and: texts.map(parseJsonOrText) })],
   ...['suffix', 'contains', 'glob', 'regex', 'pattern'].map(
     (name) => [`delete-where --${name}`, onlyOne] as const,

@@ -69,6 +69,11 @@ test('repeated roles and grants add up', async (t) => {
     tokens.find((token) => token.id === id),
     { roles: ['a', 'b', 'c'], grants: 'read,write:x/ read:y/' },
   )
+  // The second value is no grant, and must not become a part of the prefix `users`.
+  const { stderr } = await run(['token', 'create', 'odd', ...repeated('--grant', 'read:users', 'orders')], {
+    env,
+  })
+  assert.match(stderr, /^INVALID_ARGUMENT: grant: found "orders"/)
 })
 
 /** Returns a function that gives the input which a plugin's operation gets for some flags. */

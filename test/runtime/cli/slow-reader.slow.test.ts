@@ -20,19 +20,22 @@ const PROBE = `
   }`
 const KEYS = 400
 
-/** Returns a function that starts a command, and resolves when that command has filled its unread stdout. */
+/** Starts a command, and resolves when it has filled its unread stdout. */
+async function blockedIn(t: TestContext, cwd: string, line: string): Promise<Running> {
+  await writeFile(join(cwd, 'probe.cjs'), PROBE)
+  const env = { NODE_OPTIONS: `${process.env['TEST_LOADER'] ?? ''} --require ./probe.cjs` }
+  const running = launch(t, line.split(' '), { cwd, env })
+  running.child.stdout!.pause()
+  await until(`${line} has filled its pipe`, () => running.stderr().includes('full'))
+  return running
+}
+
+/** Starts a node with `KEYS` keys, and returns `blockedIn` for that node. */
 async function project(t: TestContext): Promise<(line: string) => Promise<Running>> {
   const cwd = await temporary(t)
   const db = await fileNode(t, cwd, { plugins: { 'event-stream': true, query: true } })
   await Promise.all(Array.from({ length: KEYS }, (_, at) => db.put(`k/${at}`, `${'x'.repeat(3000)}end`)))
-  await writeFile(join(cwd, 'probe.cjs'), PROBE)
-  const env = { NODE_OPTIONS: `${process.env['TEST_LOADER'] ?? ''} --require ./probe.cjs` }
-  return async (line) => {
-    const running = launch(t, line.split(' '), { cwd, env })
-    running.child.stdout!.pause()
-    await until(`${line} has filled its pipe`, () => running.stderr().includes('full'))
-    return running
-  }
+  return (line) => blockedIn(t, cwd, line)
 }
 
 test('streams wait for a slow reader, which then gets every record', needs('signals'), async (t) => {
@@ -54,4 +57,22 @@ test('a stream that waits ends with its reader, and with Ctrl-C', needs('signals
   const interrupted = await blocked('watch --after 0')
   interrupted.child.kill('SIGINT')
   assert.equal((await interrupted.ended).signal, 'SIGINT')
+})
+
+test('a list that loses its snapshot says how to get exactly the remaining keys', async (t) => {
+  const cwd = await temporary(t)
+  const db = await fileNode(t, cwd, { limits: { iteratorBytes: 2 ** 20 } })
+  // The long keys make the first part of the table larger than a pipe.
+  const keys = Array.from({ length: 3000 }, (_, at) => `k/${1000 + at}${'x'.repeat(500)}`)
+  const write = async (letter: string): Promise<void> => {
+    for (let at = 0; at < keys.length; at += 500)
+      await db.putMany(keys.slice(at, at + 500).map((key) => ({ key, value: letter.repeat(2000) })))
+  }
+  await write('a')
+  const running = await blockedIn(t, cwd, 'list k/ -o table')
+  await write('b')
+  running.child.stdout!.resume()
+  const { stdout, stderr } = await running.ended
+  const [, cursor] = /^SNAPSHOT_TOO_OLD: .* list k\/ --after (k\/\d+)/m.exec(stderr) ?? assert.fail(stderr)
+  assert.equal(stdout.match(/^k\/\d+/gm)!.at(-1), cursor)
 })
