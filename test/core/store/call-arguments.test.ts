@@ -134,3 +134,10 @@ test('undefined does not remove the other defaults of a store', async (t) => {
   await plain.put('b', value, { compress: undefined })
   assert.ok((await db.status()).memory.usedBytes > 2 * value.length)
 })
+
+test('undefined does not hide a guard that comes in an argument of its own', async (t) => {
+  const db = await memoryNode(t)
+  const guard = { key: 'lost', createRevision: 1 }
+  const put = call(db, 'putIf', ['a', 1, { ifAbsent: true, guard: undefined }, { guard }])
+  await assert.rejects(put, { code: 'GUARD_FAILED' })
+})
