@@ -32,7 +32,8 @@ export function checkAccessList(plugin: string, at: string, access: unknown): re
     const hint = discardPromise(access) ? '. A function that returns it cannot be async' : ''
     throw invalid(plugin, at, access, `a list of { permission, key or prefix }${hint}`)
   }
-  return Array.from(access, (item, index) => checkAccessItem(plugin, `${at}[${index}]`, widened(item)))
+  // The spread turns the holes of a sparse list into items, which `map` would skip. `Array.from` is much slower.
+  return [...access].map((item, index) => checkAccessItem(plugin, `${at}[${index}]`, widened(item)))
 }
 
 /**
