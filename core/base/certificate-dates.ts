@@ -1,9 +1,10 @@
-/** The row of `concord doctor` for a certificate, of the peers or of HTTP. */
+/** The dates of a certificate, of the peers or of HTTP, and their row in `concord doctor`. */
 
 const DAY_MS = 86_400_000
 const MIN_DAYS = 30
 
-interface Dates {
+export interface CertificateDates {
+  /** When the certificate expires, in ms since 1970. */
   readonly endsAtMs: number
   /** Why the certificate is not valid now; undefined if it is. */
   readonly notNow: string | undefined
@@ -11,7 +12,11 @@ interface Dates {
 
 type Row = Record<'check' | 'found' | 'expected' | 'next', string> & { result: 'ok' | 'warning' | 'failed' }
 
-export function checkCertificateDates(file: string, { endsAtMs, notNow }: Dates, nowMs: number): Row {
+export function checkCertificateDates(
+  file: string,
+  { endsAtMs, notNow }: CertificateDates,
+  nowMs: number,
+): Row {
   const days = Math.floor((endsAtMs - nowMs) / DAY_MS)
   const whileValid = days < MIN_DAYS ? 'warning' : 'ok'
   return {

@@ -5,10 +5,12 @@
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
 import type { Stats } from 'node:fs'
 import { ConcordError, messageOf } from '../errors.ts'
+import type { CertificateDates } from './certificate-dates.ts'
 import type { Clock, Timer } from './time.ts'
 
 const CHECK_MS = 2000
-const PEM = /-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----.*?-----END (?:TRUSTED |X509 )?CERTIFICATE-----/gs
+/** Begins at the start of a line, after any byte order mark. So, like OpenSSL, it skips a certificate that is commented out. */
+const PEM = /^\uFEFF?-----BEGIN ((?:TRUSTED |X509 )?CERTIFICATE)-----.*?-----END \1-----/gms
 
 /** A certificate, its key and an authority: either their paths, or their PEM texts. */
 interface Parts {
@@ -75,7 +77,7 @@ interface Renewal<Loaded> {
  *
  * @throws what `read` throws for the present files.
  */
-export async function followCertificates<Loaded extends { readonly notNow: string | undefined }>(
+export async function followCertificates<Loaded extends CertificateDates>(
   renewal: Renewal<Loaded>,
 ): Promise<() => void> {
   const { clock } = renewal
@@ -108,7 +110,7 @@ export async function followCertificates<Loaded extends { readonly notNow: strin
 
 /** Returns a text that changes when a file is written or replaced. */
 async function stampOf({ files: { ca, cert, key }, stat }: Renewal<unknown>): Promise<string> {
-  const paths = ca === undefined ? [cert, key] : [ca, cert, key]
+  const paths = [ca, cert, key].filter((file) => file !== undefined)
   const stats = await Promise.all(paths.map((file) => stat(file).catch(() => undefined)))
   return stats.map((found) => found && `${found.ino}.${found.mtimeMs}.${found.size}`).join(' ')
 }

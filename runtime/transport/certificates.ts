@@ -9,6 +9,7 @@ import { readFile } from 'node:fs/promises'
 import { duplexPair } from 'node:stream'
 import tls from 'node:tls'
 
+import type { CertificateDates } from '../../core/base/certificate-dates.ts'
 import { checkedCertificate, wrongFile } from '../../core/base/certificate-files.ts'
 import { pemText } from '../../core/base/text.ts'
 import { messageOf } from '../../core/errors.ts'
@@ -21,15 +22,9 @@ export interface CertificateFiles {
   readonly key: string
 }
 
-/** PEM texts. */
-export interface Certificates extends CertificateFiles {
-  /** When the node's own certificate expires, in ms since 1970. */
-  readonly endsAtMs: number
-  /** Why it is not valid at this time; undefined when it is. */
-  readonly notNow: string | undefined
-}
+/** `ca`, `cert` and `key` are PEM texts. The dates are those of the node's own certificate. */
+export type Certificates = CertificateFiles & CertificateDates
 
-type Part = keyof CertificateFiles
 const TIMES = new Set(['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID'])
 
 /**
@@ -37,36 +32,27 @@ const TIMES = new Set(['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID'])
  * @throws `CONFIG_INVALID` - names the option, the file and what is wrong.
  */
 export async function readCertificates(files: CertificateFiles, node?: string): Promise<Certificates> {
-  const read = async (part: Part): Promise<string> => {
+  const read = async (part: keyof CertificateFiles): Promise<string> => {
     try {
       return pemText(await readFile(files[part]))
     } catch (error) {
       throw wrongFile(`cluster.tls.${part}`, `cannot read ${files[part]}: ${messageOf(error)}`, error)
     }
   }
-  const [ca, cert, key] = [await read('ca'), await read('cert'), await read('key')]
-  const own = checkedCertificate('cluster.tls', files, { ca, cert, key })
+  const texts = { ca: await read('ca'), cert: await read('cert'), key: await read('key') }
+  const own = checkedCertificate('cluster.tls', files, texts)
   const names = namesOf(own)
   if (node !== undefined && !isForNode(names, node)) {
     throw wrongFile('cluster.tls.cert', `${files.cert}: ${notForNode(names, node)}`)
   }
-  const refusal = await refusalOf({ ca, cert, key })
+  const refusal = await refusalOf(texts)
   if (refusal !== undefined && !TIMES.has(refusal)) {
-    throw wrongFile(
-      'cluster.tls.cert',
-      `peers would refuse ${files.cert}: ${files.ca} has not signed it (${refusal})`,
-    )
+    const why = `peers would refuse ${files.cert}: ${files.ca} has not signed it (${refusal})`
+    throw wrongFile('cluster.tls.cert', why)
   }
-  return {
-    ca,
-    cert,
-    key,
-    endsAtMs: Date.parse(own.validTo),
-    notNow:
-      refusal === undefined
-        ? undefined
-        : `${files.cert} is valid from ${own.validFrom} to ${own.validTo}, and not now (${refusal})`,
-  }
+  const notNow =
+    refusal && `${files.cert} is valid from ${own.validFrom} to ${own.validTo}, and not now (${refusal})`
+  return { ...texts, endsAtMs: Date.parse(own.validTo), notNow }
 }
 
 /**

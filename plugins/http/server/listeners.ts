@@ -8,6 +8,7 @@ import { createServer, type RequestListener, type Server as HttpServer, type Ser
 import { createServer as createTlsServer, type Server as HttpsServer } from 'node:https'
 import { Server as Listener, type AddressInfo, type ListenOptions, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
+import type { TlsOptions } from 'node:tls'
 import { hostToBind } from '../../../core/base/address.ts'
 import type { Clock, Log } from '../../../core/plugin.ts'
 import type { HttpConfig } from '../options.ts'
@@ -15,7 +16,6 @@ import { envelopeOf, HttpError, problemOf } from '../problem.ts'
 import { JSON_TYPE } from '../routes/reply.ts'
 import type { ConnectionLimit } from './connection-limit.ts'
 import { isLingering, linger } from './lingering-close.ts'
-import type { TlsOptions } from './tls.ts'
 import { isConnectUpgrade } from './upgrade.ts'
 
 const HEADER_BYTES = 8 * 1024

@@ -395,6 +395,18 @@ describe('TLS', () => {
     await until('the certificate is read again', () => log.includes('certificate read again'))
   })
 
+  test('takes the key and the chain from one file with CRLF, and skips what is commented out', async (t) => {
+    const { ca, files } = await filesOf(t)
+    const { cert, key } = ca.issue('n1')
+    const retired = ca.issue('old').cert.replaceAll(/^(?=.)/gm, '# ')
+    writeFileSync(files.cert, `Bag Attributes\n${retired}${key}${cert}${ca.cert}end`.replaceAll('\n', '\r\n'))
+    writeFileSync(files.ca, retired + ca.cert)
+    const { url } = await api(t, { tls: { ...files, key: files.cert } })
+    const client = { ...ca.issue('client'), ca: ca.cert, servername: 'n1.example', agent: false }
+    const [response] = (await once(secureGet(`${url}/livez`, client), 'response')) as [IncomingMessage]
+    assert.equal(response.resume().statusCode, 200)
+  })
+
   test('with an authority for clients refuses clients without a certificate of it', async (t) => {
     const { ca, files } = await filesOf(t)
     const { url } = await api(t, { tls: files })
