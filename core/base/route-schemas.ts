@@ -3,8 +3,7 @@
  * `pluginConformance` reports the schemas that the plugin would refuse. The caller passes ajv in, because every process
  * loads core/base/, and most of them need no ajv.
  */
-import type { Format } from 'ajv'
-import type { Ajv2020, ValidateFunction } from 'ajv/dist/2020.js'
+import type { Ajv2020, Format, Options, ValidateFunction } from 'ajv/dist/2020.js'
 import { messageOf } from '../errors.ts'
 
 type Schema = Readonly<Record<string, unknown>>
@@ -47,11 +46,9 @@ const FORMATS: Readonly<Record<string, Format>> = {
   password: true,
 }
 
-/** OpenAPI keywords that only annotate a schema. */
-const ANNOTATIONS = ['example', 'externalDocs', 'xml']
-
 const RULES = {
-  keywords: ANNOTATIONS,
+  // OpenAPI keywords that only annotate a schema.
+  keywords: ['example', 'externalDocs', 'xml'],
   strict: true,
   strictTypes: false,
   allErrors: false,
@@ -59,53 +56,40 @@ const RULES = {
   logger: false,
   // Needed to list the known names in the error for an unknown one.
   verbose: true,
-} as const
+} satisfies Options
 
-export class RouteSchemas {
-  /** Types in bodies are not converted. */
-  readonly #exact: Ajv2020
-  /** In a path and a query every value is text, and is converted. */
-  readonly #fromText: Ajv2020
-  readonly #extensions = new Set<string>()
-  /** By the text of the schema: Ajv keeps all that it has compiled, and each start of a node has new objects for the same schemas. */
-  readonly #compiled = new Map<string, ValidateFunction>()
+/** Throws if the schema cannot be used, such as one with an unknown format. */
+type Compile = (part: RequestPart, schema: Schema) => ValidateFunction
 
-  /** @param addresses the checks of `node:net`, which core/ cannot import. A caller that validates nothing passes `true`. */
-  constructor(Ajv: typeof Ajv2020, addresses: Readonly<Record<'ipv4' | 'ipv6', Format>>) {
-    const rules = { ...RULES, formats: { ...FORMATS, ...addresses } }
-    this.#exact = new Ajv(rules)
-    this.#fromText = new Ajv({ ...rules, coerceTypes: true })
-  }
-
-  /** Throws if the schema cannot be used, such as one with an unknown format. */
-  compile(part: RequestPart, schema: Schema): ValidateFunction {
+/** @param addresses the checks of `node:net`, which core/ cannot import. A caller that validates nothing passes `true`. */
+export function schemaCompiler(Ajv: typeof Ajv2020, addresses: Record<'ipv4' | 'ipv6', Format>): Compile {
+  const rules = { ...RULES, formats: { ...FORMATS, ...addresses } }
+  // In a path and a query every value is text, and is converted. Types in a body are not converted.
+  const [exact, fromText] = [new Ajv(rules), new Ajv({ ...rules, coerceTypes: true })]
+  // Ajv keeps all that it has compiled, and each start of a node has new objects for the same schemas. So a schema is
+  // looked up by its text.
+  const compiled = new Map<string, ValidateFunction>()
+  return (part, schema) => {
     const text = JSON.stringify(schema)
-    const [ajv, key] = part === 'body' ? [this.#exact, text] : [this.#fromText, `text ${text}`]
-    const known = this.#compiled.get(key)
-    if (known !== undefined) return known
+    const [ajv, key] = part === 'body' ? [exact, text] : [fromText, `text ${text}`]
     // Make the extensions of OpenAPI known, such as `x-order`, because strict mode refuses unknown keywords.
-    for (const [, name] of text.matchAll(/"(x-[\w-]+)":/g)) {
-      if (this.#extensions.has(name!)) continue
-      this.#extensions.add(name!)
-      for (const one of [this.#exact, this.#fromText]) one.addKeyword(name!)
-    }
-    const validate = ajv.compile(schema)
-    this.#compiled.set(key, validate)
-    return validate
+    for (const [, name] of text.matchAll(/"(x-[\w-]+)":/g))
+      if (ajv.getKeyword(name!) === false) ajv.addKeyword({ keyword: name! })
+    if (!compiled.has(key)) compiled.set(key, ajv.compile(schema))
+    return compiled.get(key)!
   }
+}
 
-  /** Lists the schemas of a route that cannot be used. */
-  problemsOf(route: { readonly [Part in RequestPart]?: Schema | undefined }): {
-    part: RequestPart
-    why: string
-  }[] {
-    return PARTS.flatMap((part) => {
-      try {
-        if (route[part] !== undefined) this.compile(part, route[part])
-        return []
-      } catch (error) {
-        return [{ part, why: messageOf(error) }]
-      }
-    })
+/** Lists the schemas of a route that cannot be used, each with the reason. */
+export function* schemaProblems(
+  compile: Compile,
+  route: { readonly [Part in RequestPart]?: Schema | undefined },
+): Generator<[part: RequestPart, why: string]> {
+  for (const part of PARTS) {
+    try {
+      if (route[part] !== undefined) compile(part, route[part])
+    } catch (error) {
+      yield [part, messageOf(error)]
+    }
   }
 }
