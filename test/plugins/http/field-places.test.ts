@@ -19,7 +19,7 @@ test('fields of the body are obeyed in the query, with their types', async (t) =
 
   const { data } = (await create('ttl=60', { name: 'a' })).body
   assert.ok(data.expiresIn > 0 && data.expiresIn <= 60)
-  const listed = (await create('name=17&roles=viewer,editor&roles=admin&ttl=null', '')).body.data
+  const listed = (await create('name=17&roles=viewer,editor&roles=admin&ttl=null')).body.data
   assert.deepEqual(
     [listed.name, listed.roles.toSorted(), listed.expiresIn],
     ['17', ['admin', 'editor', 'viewer'], null],
@@ -49,7 +49,7 @@ test('fields of the body are obeyed in the query, with their types', async (t) =
 })
 
 test('the routes for keys and queries take their fields from both places', async (t) => {
-  const { db, call, url } = await api(t, { bodyBytes: 65_536 }, { plugins: { query: true } })
+  const { db, call, url } = await api(t, {}, { plugins: { query: true } })
   assert.equal(
     (await call('PUT', '/api/v1/kv?ttl=60', { body: { key: 'a', value: 1, ttl: 60 } })).status,
     200,
@@ -66,7 +66,10 @@ test('the routes for keys and queries take their fields from both places', async
   assertRefused(await call('PUT', '/api/v1/kv/b?value=12345678901234567891'), /^value: /)
   const text = { body: 'two', headers: { 'content-type': 'text/plain' } }
   assertRefused(await call('PUT', '/api/v1/kv/b?value=2', text), /^value: found in the query/)
-  assertRefused(await call('DELETE', '/api/v1/kv', { body: { key: null } }), /^body\.key: found null/)
+  assertRefused(await call('DELETE', '/api/v1/kv', { body: { key: true } }), /^body\.key: found true/)
+  assertRefused(await call('DELETE', '/api/v1/kv', { body: { key: null } }), /"key" is missing/)
+  // An unset variable in `curl -d "$BODY"` must not select all keys.
+  assertRefused(await call('POST', '/api/v1/count', { body: '' }), /^invalid JSON/)
   assertRefused(await call('DELETE', '/api/v1/kv?key=a', { body: { key: 'b' } }), /^key: found different/)
   assert.deepEqual(await db.get('b'), { n: 1 })
 
@@ -87,7 +90,7 @@ test('a guard is checked in both places, and a condition that a route cannot che
   const { revision } = await db.put('lock', 1)
   await db.put('a', 1)
   const [held, lost] = [revision, revision + 7].map((createRevision) => ({ key: 'lock', createRevision }))
-  const remove = (query: string, body: object) => call('DELETE', `/api/v1/kv/a?${query}`, { body })
+  const remove = (query: string, body: unknown) => call('DELETE', `/api/v1/kv/a?${query}`, { body })
 
   assert.equal((await remove('', { guard: lost })).body.error?.code, 'GUARD_FAILED')
   const where = await call('POST', `/api/v1/delete-where?guard=${revision + 7}:lock`, {
@@ -98,12 +101,15 @@ test('a guard is checked in both places, and a condition that a route cannot che
   assert.equal(lock.body.error?.code, 'GUARD_FAILED')
   assertRefused(await remove(`guard=${revision}:lock`, { guard: lost }), /^guard: found different/)
   assertRefused(await remove('', { guard: { key: 'lock' } }), /^body\.guard: found an object/)
+  assertRefused(await remove('', `{"guard":${JSON.stringify(lost)},}`), /^invalid JSON/)
   assertRefused(await remove('', { ifRevision: 99 }), /^ifRevision: .*Use If-Match/)
   assertRefused(
     await call('DELETE', '/api/v1/indexes/x', { body: { guard: held } }),
     /^guard: .*cannot check/,
   )
   assert.equal((await remove(`guard=${revision}:lock`, { guard: held, note: 1 })).body.data.deleted, true)
+  for (const harmless of [{ guard: null, ifRevision: null }, '{no JSON'])
+    assert.equal((await remove('', harmless)).status, 200)
 })
 
 test('a route keeps the fields of an open body, and a name that it declares twice', async (t) => {

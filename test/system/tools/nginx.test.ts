@@ -33,6 +33,11 @@ test('with the documented config everything works: connect, large bodies, stream
   const keys = operations.map(({ key }) => key)
   const { data } = (await (await bulk('/api/v1/kv/bulk/get', { keys })).json()) as { data: object }
   assert.equal(Object.keys(data).length, 500)
+  // Over plain HTTP a browser sends no `Sec-Fetch-Site`, so the node must recognize the proxy's origin.
+  const postFrom = (origin: string) =>
+    fetch(`${at}/api/v1/watch/tickets`, { method: 'POST', headers: { origin } })
+  assert.equal((await postFrom(at)).status, 200)
+  assert.equal((await postFrom('http://other.example.com')).status, 403)
   const abort = new AbortController()
   const watched = await fetch(`${at}/api/v1/watch?prefix=a`, {
     headers: { accept: 'text/event-stream' },
