@@ -42,8 +42,9 @@ function diskOf(ctx: Context): ConsoleReport['disk'] {
   return { dataBytes: diskBytes + (snapshotBytes ?? 0) + (changes?.bytes ?? 0), freeBytes, volumeBytes }
 }
 
-declare module '../../core/plugin.ts' {
-  interface PluginRegistry {
+// Not in `PluginRegistry`, because an application's plugin named `console` replaces this one, and declares its type there.
+declare module '../../core/base/private/fallback-methods.ts' {
+  interface FallbackPlugins {
     console: typeof consolePlugin
   }
 }
