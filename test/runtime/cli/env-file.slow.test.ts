@@ -54,7 +54,33 @@ test('a command stops if the file leads it from a store to a directory without o
   assert.equal(existsSync(volume), false)
   assert.equal((await run(['fsck', '--data', data])).code, 0)
   await createStore(volume)
-  assert.equal((await run(['fsck'])).code, 0)
+  const { code, stderr } = await run(['fsck'])
+  assert.equal(code, 0, stderr)
+  assert.ok(stderr.includes(`The other store, in ${data}, is not used`), stderr)
+})
+
+test('a file that selects memory does not lead away from a directory that the user has named', async (t) => {
+  const cwd = withEnvFile(t, ['CONCORD_STORAGE=memory'])
+  await createStore(join(cwd, 'volume'))
+  const doctor = await launch(t, ['doctor'], { cwd, env: { CONCORD_DATA_DIR: 'volume' } }).ended
+  assert.match(doctor.stdout, /selects memory\. There is no store yet/)
+  await startNode(t, cwd, ['--data', 'volume'])
+  const { code, stderr } = await launch(t, ['put', 'key', 'value', '--data', 'volume'], { cwd }).ended
+  assert.equal(code, 0, stderr)
+})
+
+test('if the config replaces variables, commands keep the directory and the token of the shell', async (t) => {
+  const cwd = project(t, {
+    'concord.config.js': `Object.assign(process.env, { CONCORD_DATA_DIR: 'volume', CONCORD_TOKEN: 'other' })
+      export default { plugins: { auth: { bootstrapToken: '${TOKEN}' } } }`,
+  })
+  await createStore(join(cwd, 'mine'))
+  const doctor = await launch(t, ['doctor'], { cwd, env: { CONCORD_DATA_DIR: 'mine' } }).ended
+  assert.match(doctor.stderr, /open\(\) uses .*volume, but commands use .*mine/)
+  await startNode(t, cwd)
+  const { code, stderr } = await launch(t, ['put', 'key', 'value'], { cwd, env: { CONCORD_TOKEN: TOKEN } })
+    .ended
+  assert.equal(code, 0, stderr)
 })
 
 test('a node that has its name from the file starts again with --data', async (t) => {
