@@ -61,7 +61,7 @@ export async function openSubject(t: TestContext): Promise<Subject> {
     operations: { 'probe.echo': probeOperation },
     setup: (given) => void (ctx = given),
   })
-  const more = { http: { port: 0 }, compression: true, prometheus: true, probe: true }
+  const more = { http: { port: 0 }, compression: true, prometheus: { listen: false }, probe: true }
   const { plugins } = configWith(undefined, more)
   const db = await fileNode(t, dir, { storage: { dir: dataDir, fsync: 'never' }, use: [probe], plugins })
   const { token } = await db.tokens.create({ name: 'inputs', roles: ['admin'] })
