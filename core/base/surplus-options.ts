@@ -4,12 +4,15 @@
  * `db.deleteWhere({ prefix }, { dryRun: true })` would delete the keys. These functions join the two objects.
  */
 
-const isOptions = (found: unknown): found is object =>
+const isOptions = (found: unknown): found is Readonly<Record<string, unknown>> =>
   typeof found === 'object' && found !== null && !Array.isArray(found)
 
-/** Adds the fields of `surplus` to a copy of `input`. If both objects have a field, that of `input` wins. */
-export const joined = (input: unknown, surplus: unknown): unknown =>
-  isOptions(surplus) && (input === undefined || isOptions(input)) ? { ...surplus, ...input } : input
+/** Adds the fields of `surplus` to a copy of `input`. A field that `input` has already wins, unless it is undefined. */
+export function joined(input: unknown, surplus: unknown): unknown {
+  if (!isOptions(surplus) || (input !== undefined && !isOptions(input))) return input
+  const added = Object.entries(surplus).filter(([name]) => input?.[name] === undefined)
+  return { ...input, ...Object.fromEntries(added) }
+}
 
 /**
  * Wraps a plugin's method, so that it also obeys the options in a surplus argument. The store does that for operations,
