@@ -170,7 +170,8 @@ describe('clients', () => {
       [200, { origin: 'http://kv.example.com', 'content-type': 'application/json' }],
     ]
     for (const [status, headers] of cases) {
-      const sent = plainRequest(`${url}/api/v1/count`, { method: 'POST', headers, agent: false }).end()
+      const sent = plainRequest(`${url}/api/v1/count`, { method: 'POST', headers, agent: false })
+      sent.end('content-type' in headers ? '{}' : undefined)
       const [response] = (await once(sent, 'response')) as [IncomingMessage]
       assert.equal(response.resume().statusCode, status, JSON.stringify(headers))
     }
