@@ -70,9 +70,16 @@ const requiredIn = (schema: JsonSchema | undefined, which: 0 | 1 = 0): Fields =>
 const inQuery = (value: unknown): string => (typeof value === 'string' ? value : JSON.stringify(value))
 
 /** Returns a function that sends a request to the route, and tells what became of it. */
-function observe(route: Route, { db, token }: Subject, agent: Agent): (sent: Sent) => Promise<Seen> {
+function observe(
+  t: TestContext,
+  route: Route,
+  { db, token }: Subject,
+  agent: Agent,
+): (sent: Sent) => Promise<Seen> {
   const reached: { readonly call: RouteCall; readonly calls: unknown[] }[] = []
   const { handle } = route
+  // Many routes are constants of their module, so the nodes of later tests get the same object.
+  t.after(() => Object.assign(route, { handle }))
   Object.assign(route, {
     handle(call: RouteCall) {
       const calls: unknown[] = []
@@ -181,5 +188,5 @@ function* rowsOf(route: Route, send: (sent: Sent) => Promise<Seen>): Generator<R
 export function* routeRows(t: TestContext, subject: Subject): Generator<Row> {
   const agent = new Agent({ keepAlive: true })
   t.after(() => agent.destroy())
-  for (const { route } of subject.ctx.routes.all) yield* rowsOf(route, observe(route, subject, agent))
+  for (const { route } of subject.ctx.routes.all) yield* rowsOf(route, observe(t, route, subject, agent))
 }
