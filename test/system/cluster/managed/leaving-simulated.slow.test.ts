@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { type TestContext, suite, test } from 'node:test'
 import { pino } from 'pino'
 
+import { definePlugin } from '../../../../core/plugin.ts'
 import { type TestCluster, testCluster } from '../../../../runtime/testing/index.ts'
 import { rolesOf } from '../../../support/local-cluster.ts'
 
@@ -202,6 +203,32 @@ suite('cluster.leave', () => {
     await db.cluster.leave()
     assert.deepEqual((await rolesOf(db))['voters'], ['n2'])
   })
+
+  for (const auth of [false, true]) {
+    test(`inside an operation, ends when the operation is aborted (auth: ${auth})`, async (t) => {
+      const caller = new AbortController()
+      const ended = Promise.withResolvers()
+      const run = ({ store }) => {
+        store.cluster.leave().then(ended.resolve, ended.resolve)
+        caller.abort()
+        return ended.promise
+      }
+      const drain = definePlugin({
+        name: 'drain',
+        version: '1.0.0',
+        apiVersion: 1,
+        operations: { drain: { summary: 'leaves', access: 'store', effect: 'write', run } },
+        setup() {},
+      })
+      const config = { use: [drain], plugins: { autopilot: true, auth, drain: true } }
+      const cluster = await testCluster({ nodes: 3, discovery: true, config })
+      t.after(() => cluster.close())
+      await ready(cluster)
+      const { db } = await cluster.leader()
+      await assert.rejects(db.drain({ signal: caller.signal }), { name: 'AbortError' })
+      assert.equal((await ended.promise).name, 'AbortError')
+    })
+  }
 
   test('is refused without the plugin', async (t) => {
     const cluster = await testCluster({ nodes: 1 })
