@@ -210,7 +210,6 @@ suite('cluster.leave', () => {
       const ended = Promise.withResolvers()
       const run = ({ store }) => {
         store.cluster.leave().then(ended.resolve, ended.resolve)
-        caller.abort()
         return ended.promise
       }
       const drain = definePlugin({
@@ -224,9 +223,18 @@ suite('cluster.leave', () => {
       const cluster = await testCluster({ nodes: 3, discovery: true, config })
       t.after(() => cluster.close())
       await ready(cluster)
-      const { db } = await cluster.leader()
-      await assert.rejects(db.drain({ signal: caller.signal }), { name: 'AbortError' })
-      assert.equal((await ended.promise).name, 'AbortError')
+      const { db, name } = await cluster.leader()
+      const token = auth
+        ? (await db.plugin('auth').createToken({ name: 'ops', roles: ['admin'] })).token
+        : undefined
+      // Without the other members the node cannot hand over its vote, so it keeps waiting.
+      for (const other of cluster.nodes) if (other.name !== name) await cluster.crash(other.name)
+      const draining = db.drain({ token, signal: caller.signal })
+      await cluster.advance(20)
+      caller.abort()
+      await assert.rejects(draining, { name: 'AbortError' })
+      const error = await ended.promise
+      assert.equal(error.name, 'AbortError', error.message)
     })
   }
 
