@@ -320,12 +320,9 @@ export class StateOfCluster implements WholeState {
   ): AsyncIterable<Uint8Array> {
     const log = this.#ports.log()
     const hooks = this.#ports.hooks()
-    return withCheckedValues(
-      withinQuota(state, log, hooks.records.kinds, { ...scope, transient: this.#transient }, isFirst),
-      log,
-      hooks,
-      scope.prefix,
-    )
+    const counted = { ...scope, transient: this.#transient, clock: this.#ports.clock }
+    const fitting = withinQuota(state, log, hooks.records.kinds, counted, isFirst)
+    return withCheckedValues(fitting, log, hooks, scope.prefix)
   }
 
   /** Restores into a `Trial`, a copy of this node's state that is then discarded. The real keys do not change. */
