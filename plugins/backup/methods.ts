@@ -56,7 +56,8 @@ export interface RestoreRequest {
   /**
    * If true, the backup's tokens and roles replace the current ones. You cannot combine this option with `prefix`. So
    * that you are not locked out, the restore is refused if the backup has no permanent (non-expiring) token with the
-   * permission `admin`. Default false.
+   * permission `admin`. A backup from before `auth` was turned on has no tokens or roles, so the current ones stay.
+   * Tokens that you have revoked since the backup become valid again. Default false.
    */
   readonly withAuth?: boolean | undefined
   /**
@@ -165,7 +166,7 @@ export interface BackupMethods {
     /**
      * Set this on the first part if you need the file for only one `restore`. The file is then neither listed nor
      * stored with the backups. This node deletes it after you have restored it, or after a minute if you do not.
-     * Default false.
+     * A restore with `dryRun` also deletes it. Default false.
      */
     readonly isTemporary?: boolean | undefined
   }): Promise<{ readonly name: string }>

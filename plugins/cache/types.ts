@@ -137,7 +137,8 @@ export interface Cache<V = unknown> {
    *
    * If the new value is not stored, Concord removes the key's earlier value, so that nobody reads outdated data. The
    * exception is a call with the option `ticket`, which you get from `cache.lookup`. Such a call only refills the cache
-   * from the data's source, so the earlier value stays.
+   * from the data's source, so it can leave the earlier value in place. If the new value is too large or has too many
+   * tags, the earlier one is removed even then.
    */
   set(key: string, value: V & Value, options?: CacheSetOptions): Promise<boolean>
   /**

@@ -55,7 +55,7 @@ export async function validate(cli: Cli): Promise<void> {
   )
 }
 
-/** Also checks the files that a node reads when it starts. */
+/** Checks the files of `cluster.tls`, as a node does when it starts. Files that plugins name are not read. */
 async function checkFiles(config: ResolvedConfig): Promise<ResolvedConfig> {
   const { cluster, node } = config
   if (cluster?.tls === undefined) return config
