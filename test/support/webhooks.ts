@@ -6,6 +6,7 @@ import type { TestContext } from 'node:test'
 import { atEnd } from './node.ts'
 
 interface Message {
+  readonly cluster: string
   readonly revision: number
   readonly changes?: readonly { readonly key: string }[]
   readonly gap?: true

@@ -48,10 +48,12 @@ test('posts the changes below the prefix in order, and repeats a message that wa
   const { revision } = await db.put('orders/1', 'paid')
   const deleted = await db.delete('orders/1')
 
-  const paid = { revision, changes: [{ type: 'put', key: 'orders/1', value: 'paid' }] }
+  const { clusterId: cluster } = await db.status()
+  const paid = { cluster, revision, changes: [{ type: 'put', key: 'orders/1', value: 'paid' }] }
   assert.deepEqual(await answerNext(503), paid)
   assert.deepEqual(await answerNext(200), paid)
   assert.deepEqual(await answerNext(200), {
+    cluster,
     revision: deleted.revision,
     changes: [{ type: 'delete', key: 'orders/1' }],
   })

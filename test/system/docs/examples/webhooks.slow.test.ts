@@ -1,8 +1,10 @@
 // docs/examples/concord-plugin-webhooks against a real HTTP receiver. test/system/packaging runs the package's own tests.
 import assert from 'node:assert/strict'
-import { createHmac } from 'node:crypto'
+import { createHmac, randomBytes } from 'node:crypto'
 import type { ServerResponse } from 'node:http'
 import { test } from 'node:test'
+import { pino } from 'pino'
+import { type Context, definePlugin } from '../../../../core/plugin.ts'
 import type { Config } from '../../../../runtime/index.ts'
 import { testCluster } from '../../../../runtime/testing/index.ts'
 import { exampleNamed } from '../../../support/examples.ts'
@@ -36,7 +38,7 @@ test('a signed message has the changes of one revision, without the keys outside
     { type: 'put', key: 'orders/1', value: { cents: { $bigint: '5' } } },
     { type: 'put', key: 'orders/2', value: null },
   ]
-  assert.deepEqual(receiver.messages(), [{ revision, changes }])
+  assert.deepEqual(receiver.messages(), [{ cluster: (await db.status()).clusterId, revision, changes }])
   const { body, signature } = receiver.requests[0]!
   assert.equal(signature, signatureOf(body, 'shared'))
 })
@@ -132,4 +134,63 @@ test('when the sender dies before it has the answer, another node repeats that m
   receiver.answer = accept
   await arrives('orders/3')
   assert.deepEqual(receiver.keys(), ['orders/1', 'orders/2', 'orders/2', 'orders/3'])
+})
+
+test('after other keys have filled the change log, a crash causes no gap', async (t) => {
+  const receiver = await startReceiver(t)
+  // A small log keeps the test cheap.
+  const withSmallLog = definePlugin({
+    ...(plugin as object),
+    setup: (ctx: Context, options: object) =>
+      (plugin as unknown as { setup(ctx: Context, options: object): void }).setup(
+        { ...ctx, keepChanges: () => ctx.keepChanges({ retainBytes: 1_000_000, retainMs: 0 }) },
+        options,
+      ),
+  } as never)
+  const config = { ...configOf({ ...receiver.options, timeoutMs: 600_000 }), use: [withSmallLog] }
+  const cluster = await testCluster({ nodes: 1, config })
+  t.after(() => cluster.close())
+  const { db } = await cluster.leader()
+  for (let puts = 0; puts < 12; puts++) {
+    await db.put('sessions/ada', randomBytes(200_000))
+    await cluster.advance(1000)
+  }
+  cluster.crash('n1')
+  await cluster.start('n1')
+  await (await cluster.leader()).db.put('orders/1', 1)
+  await until('a message has arrived', () => cluster.advance(500).then(() => receiver.requests.length > 0))
+  assert.deepEqual(receiver.keys(), ['orders/1'])
+})
+
+test('a receiver can tell the messages of a restored copy from those of the original', async (t) => {
+  const receiver = await startReceiver(t)
+  const config = configOf(receiver.options, { backup: { dir: await temporary(t) } })
+  const db = await memoryNode(t, config)
+  const { name } = await db.backup.create()
+  await (await memoryNode(t, config)).backup.restore({ name })
+  await arrival(receiver, 'gap')
+  await db.put('orders/1', 1)
+  await arrival(receiver, 'orders/1')
+  const { clusterId } = await db.status()
+  for (const { cluster, gap } of receiver.messages()) assert.equal(cluster === clusterId, gap !== true)
+})
+
+test('a password in the URL is sent as basic authentication, and never logged', async (t) => {
+  const receiver = await startReceiver(t)
+  const sent = new Set<unknown>()
+  receiver.answer = (response) => {
+    sent.add(response.req.headers.authorization)
+    response.destroy()
+  }
+  // The second password makes the URL invalid.
+  for (const password of ['sesame%2F%C3%A9', 'sesame/']) {
+    let log = ''
+    const logger = pino({ level: 'warn' }, { write: (line: string) => (log += line) })
+    const url = receiver.options.url.replace('//', `//ada:${password}@`)
+    const db = await memoryNode(t, { ...configOf({ ...receiver.options, url }), log: { logger } })
+    await db.put('orders/1', 1)
+    await until('an attempt has failed', () => log.includes('cannot deliver'))
+    assert.doesNotMatch(log, /sesame/)
+  }
+  assert.deepEqual([...sent], [`Basic ${Buffer.from('ada:sesame/é').toString('base64')}`])
 })
