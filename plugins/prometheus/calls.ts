@@ -114,12 +114,13 @@ export class Calls {
 
   #finish(event: TelemetryEvents['call.finished']): void {
     const { call, operation, code, durationMs } = event
+    const wasOpened = this.#opened.size > 0 && this.#opened.delete(call)
     if (event.caller === 'plugin' && this.#isOwn(operation)) return
     // Counted as part of the operation that made this call.
     if (event.within !== undefined) return
     if (code !== 'OK') this.#fail(code)
     if (event.records !== undefined && operation === 'watch') this.#watchEnded(code)
-    if (this.#opened.size > 0 && this.#opened.delete(call)) return
+    if (wasOpened) return
     const { ok, error } = this.#kindOf(operation, event.consistency, event.hasTtl)
     const timings = code === 'OK' ? ok : error
     timings.observe(durationMs)
