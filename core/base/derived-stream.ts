@@ -1,4 +1,4 @@
-const DONE = { done: true, value: undefined } as const
+import { closable, DONE } from './close-source.ts'
 
 /**
  * A stream that a generator makes from another stream, such as the lines of a response. It closes the source as soon
@@ -19,7 +19,7 @@ export function derivedStream<T, R>(
   source: AsyncIterable<T>,
   records: (source: AsyncIterable<T>) => AsyncGenerator<R, void, undefined>,
 ): AsyncIterable<R> {
-  const iterator = source[Symbol.asyncIterator]()
+  const iterator = closable(source)[Symbol.asyncIterator]()
   let closing: Promise<typeof DONE> | undefined
   const close = async (): Promise<typeof DONE> => {
     await iterator.return?.()

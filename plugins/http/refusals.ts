@@ -23,13 +23,20 @@ export interface RefusalOwner {
   readonly connections: ConnectionLimit
 }
 
+/**
+ * The requests to writing routes whose handler has returned a stream. The stream may still be refused, or fail before its
+ * first chunk, but the client must not take that for a request without effect.
+ */
+export const mayHaveWritten = new WeakSet<FastifyRequest>()
+
 export function sendError(
   owner: RefusalOwner,
   error: unknown,
   request: FastifyRequest,
   reply: FastifyReply,
 ): FastifyReply {
-  const problem = toClientProblem(owner, error)
+  let problem = toClientProblem(owner, error)
+  if (mayHaveWritten.has(request)) problem = { ...problem, outcome: 'unknown', retryable: false, headers: {} }
   owner.requestEvents.refused(request, routeNameOf(request), problem.code)
   const hint = problem.code === 'UNAUTHORIZED' ? authenticationHint(request.headers) : undefined
   const message = hint === undefined ? problem.message : `${problem.message}. ${hint}`

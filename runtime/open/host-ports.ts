@@ -34,6 +34,7 @@ export interface OpeningNode {
   readonly clock: Clock
   readonly config: {
     readonly membershipPlugin: string | undefined
+    readonly use: readonly string[]
     readonly definitions: TransientFlags
     readonly cluster?: { readonly name: string } | undefined
   }
@@ -85,6 +86,7 @@ export function hostPortsOf(
   return {
     node: description,
     clock,
+    isBuiltin: (plugin) => !opening.config.use.includes(plugin),
     store: () => new PluginStore((): Kv => running()[CONTROL].forPlugins),
     applicationStore: new PluginStore((): Kv => running()[CONTROL].asApplication),
     space: stateOf,

@@ -1,5 +1,6 @@
 /** Runs commands, routes and service methods of plugins, and reports each as a call of the operation with that name. */
 import { invalidArgument } from '../../base/arguments.ts'
+import { closable } from '../../base/close-source.ts'
 import { isAsyncIterable } from '../../base/guards.ts'
 import { AbortError, ConcordError, messageOf } from '../../errors.ts'
 import { type BegunCall, type CalledVerb, revisionIn } from '../../store/call-events.ts'
@@ -124,7 +125,7 @@ export async function runCommand(
     await endReported(begun, { revision: revisionIn(result) })
     return result
   }
-  const records = begun === undefined ? result : ofCall(result, begun)
+  const records = begun === undefined ? closable(result) : ofCall(closable(result), begun)
   // Progress belongs to one action, whose caller must learn the outcome: a restore may end that caller's own token.
   const stream = command.progress === undefined ? whileAuthorized(records) : records
   return streamOf(plugin, command, stream, begun, call.signal)

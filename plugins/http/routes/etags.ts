@@ -33,6 +33,9 @@ const ENTITY_TAG = /^"(\d{1,15})(?:-\w+)?"$/
 export const etagOf = (revision: number, form?: string): string =>
   form === undefined ? `"${revision}"` : `"${revision}-${form}"`
 
+export const onlyReads = ({ effect, method }: Route): boolean =>
+  effect === undefined ? method === 'GET' : effect === 'read'
+
 /**
  * Refuses a condition that a writing route would ignore, because the client would believe that its write was conditional.
  * A route shows that it checks a header by listing it in `headers`.
@@ -40,7 +43,7 @@ export const etagOf = (revision: number, form?: string): string =>
  * @throws HttpError `INVALID_REQUEST`
  */
 export function refuseUncheckedCondition(route: Route, headers: RouteCall['headers']): void {
-  if (route.effect === undefined ? route.method === 'GET' : route.effect === 'read') return
+  if (onlyReads(route)) return
   for (const [field, name] of CONDITION_HEADERS) {
     const found = headerText(headers[field])
     if (found === undefined || route.headers?.[field] !== undefined) continue

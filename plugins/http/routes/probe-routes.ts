@@ -7,6 +7,10 @@ import { answer, type Route, type RouteCall, type Status, type JsonSchema } from
 import { object } from './schemas.ts'
 
 const TAG = 'Health'
+const PROBE = Symbol('probe')
+
+/** Whether a route is one of `probeRoutes`. The tag cannot tell, because the API document and the metrics have it too. */
+export const isProbe = (route: Route): boolean => PROBE in route
 
 /** The node's own state, which the probes check without a token. */
 export interface NodeHealth {
@@ -185,5 +189,5 @@ export function probeRoutes(node: NodeHealth, now: () => number): readonly Route
     },
     { ...healthy, path: '/health', atRoot: true, summary: 'The same as /api/v1/health' },
     { ...healthy, path: '/health', summary: 'Is the cluster healthy?', examples: [{ summary: 'Health' }] },
-  ]
+  ].map((route) => ({ ...route, [PROBE]: true }))
 }

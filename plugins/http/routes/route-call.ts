@@ -154,7 +154,7 @@ export class Call implements RouteCall {
   }
 }
 
-/** The first of these media types that `Accept` contains; quality values are ignored. */
+/** Returns the first media type in `Accept` that is among `types`. Quality values are ignored. */
 export function acceptedOf(headers: RouteCall['headers'], types: readonly string[]): string | undefined {
   const named = String(headers['accept'] ?? '').split(',')
   return named.map((range) => mediaType(range)).find((type) => types.includes(type))

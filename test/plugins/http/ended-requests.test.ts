@@ -35,7 +35,7 @@ async function mounted(t: TestContext, config: Config = { plugins }) {
     socket.write(`GET ${target} HTTP/1.1\r\nhost: 127.0.0.1:${port}\r\naccept: ${accept}\r\n\r\n`)
     return socket
   }
-  return { db, responses, send }
+  return { db, server, responses, send }
 }
 
 test('a watch over HTTP causes no warning, and is freed when its client leaves', async (t) => {
@@ -96,4 +96,13 @@ test('the signal of a route whose work outlasts its response aborts when the nod
   assert.equal(signal?.aborted, false)
   await db.close()
   assert.equal(signal.aborted, true)
+})
+
+test('a closing server of the application does not wait for the connection of a watch', async (t) => {
+  const { server, send } = await mounted(t)
+  server.keepAliveTimeout = 600_000
+  await once(send('/api/v1/watch', 'application/x-ndjson'), 'data')
+  let isClosed = false
+  server.close(() => (isClosed = true))
+  await until('the server has closed', () => isClosed)
 })

@@ -179,11 +179,12 @@ describe('clients', () => {
 })
 
 describe('limits', () => {
-  test('of the request rate apply to each valid token, and otherwise to the address', async (t) => {
+  test('of the request rate apply to each valid token, and otherwise to the address, but not to probes', async (t) => {
     const { call, db } = await api(t, { rateLimit: 3, rateWindowMs: 60_000 }, { plugins: { auth: true } })
     const tokenOf = async (name: string) => (await db.plugin('auth').createToken({ name })).token
     const [one, two] = [await tokenOf('one'), await tokenOf('two')]
-    const as = (token: string, path = '/livez') =>
+    const publicPath = '/api/v1/openapi.json'
+    const as = (token: string, path = publicPath) =>
       call('GET', path, { headers: { authorization: `Bearer ${token}` } })
     for (let i = 0; i < 3; i++) assert.equal((await as(one)).status, 200)
     const refused = await as(one)
@@ -196,11 +197,13 @@ describe('limits', () => {
     assert.equal((await as(guess(1))).status, 200)
     assert.equal((await as(guess(2), '/api/v1/kv/a')).status, 401)
     assert.equal((await as('nonsense', '/nowhere')).status, 404)
-    for (const path of ['/livez', '/api/v1/kv/a', '/nowhere']) {
+    for (const path of [publicPath, '/api/v1/kv/a', '/nowhere']) {
       assert.equal((await as(guess(3), path)).status, 429, path)
       assert.equal((await call('GET', path, { headers: { 'x-api-key': guess(4) } })).status, 429, path)
       assert.equal((await call('GET', path)).status, 429, path)
     }
+    for (const path of ['/livez', '/startupz', '/readyz', '/ready', '/health', '/api/v1/health'])
+      for (const method of ['GET', 'HEAD']) assert.equal((await call(method, path)).status, 200, path)
     assert.equal((await as(two)).status, 200, 'a token that is known goes on, from the same address')
   })
 

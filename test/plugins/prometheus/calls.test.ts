@@ -154,6 +154,49 @@ test('a stream is in flight while open, and counted at its first record', async 
   assert.equal(valueOf(closed, COUNT, counted), 1)
 })
 
+test('a stream that has ended leaves nothing behind, even inside an operation or before its first record', async (t) => {
+  const [asked, late] = [Promise.withResolvers<void>(), Promise.withResolvers<string>()]
+  const declared = { summary: 'read', access: 'store', effect: 'read' } as const
+  const opened: number[] = []
+  const reader = definePlugin({
+    name: 'reader',
+    version: '1.0.0',
+    apiVersion: 1,
+    operations: {
+      'reader.all': operation({ ...declared, run: ({ store }) => store.query({ prefix: 'a' }).toArray() }),
+      'reader.late': operation({
+        ...declared,
+        stream: true,
+        async *run() {
+          asked.resolve()
+          yield await late.promise
+        },
+      }),
+    },
+    setup: (ctx) => void ctx.telemetry.on('call.opened', ({ call }) => opened.push(call)),
+  })
+  const { db, scrape } = await scraped(
+    t,
+    {},
+    { use: [reader], plugins: { reader: true, query: true } as object },
+  )
+  const calls = Reflect.get(db, 'reader') as { all(): Promise<unknown>; late(): AsyncGenerator<string, void> }
+  await db.put('a', 1)
+  const add = t.mock.method(Set.prototype, 'add')
+  await calls.all()
+  const stream = calls.late()
+  void stream.next()
+  await asked.promise
+  await stream.return()
+  late.resolve('too late')
+  await new Promise(setImmediate)
+  await scrape()
+  const sets = add.mock.calls.filter((one) => one.arguments[0] === opened[0]).map((one) => one.this)
+  add.mock.restore()
+  assert.equal(opened.length, 1)
+  assert.deepEqual(sets, [new Set()])
+})
+
 test('a transaction that conflicts with another write is counted as a retry', async (t) => {
   const { db, scrape } = await scraped(t)
   let runs = 0
