@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { inspect } from 'node:util'
 import { builtins } from '../../../plugins/index.ts'
 import { configOf } from '../../../runtime/dev/config.ts'
 import type { DevNode } from '../../../runtime/dev/messages.ts'
@@ -86,4 +87,42 @@ test('the console is on, unless the config turns it or its plugins off', async (
   assert.equal(await found({ CONCORD_PLUGINS_HTTP: 'true' }), 'console,event-stream,http at 127.0.0.1:4001')
   assert.equal(await found({ CONCORD_PLUGINS_CONSOLE: 'false' }), 'plugins.console is false in the config')
   assert.equal(await found({ CONCORD_PLUGINS_HTTP: 'false' }), 'plugins.http is false in the config')
+})
+
+test('no destination of the deployed cluster is left, whether the file or a variable names it', async (t) => {
+  const dir = await temporary(t)
+  const members = { n1: 'n1.localhost:4100' }
+  const node = {
+    name: 'n1',
+    at: 0,
+    dir: join(dir, 'n1'),
+    mode: 'test',
+    members,
+    dial: {},
+    secret: 'of this run alone',
+  }
+  const destinations = [`dir: '/deployed'`, `s3: { bucket: 'deployed' }`, 'place: function deployed() {}', '']
+  for (const [at, destination] of destinations.entries()) {
+    const file = join(dir, `${at}.config.mjs`)
+    const config = `import pino from ${JSON.stringify(import.meta.resolve('pino'))}
+    export default {
+      log: { logger: pino({}, { write() {} }) },
+      cluster: { discovery: { dns: ['deployed.invalid'] } },
+      plugins: {
+        backup: { ${destination} },
+        'audit-log': { dir: '/deployed' },
+        http: { advertise: 'https://deployed.invalid' },
+        otel: { exporter: 'otlp', endpoint: 'https://deployed.invalid' },
+      },
+    }`
+    writeFileSync(file, config)
+    const env = destination === '' ? { CONCORD_BACKUP_DIR: '/deployed' } : {}
+    const { plugins, cluster, logger } = await configOf({ ...node, file }, env, builtins)
+    assert.doesNotMatch(inspect({ plugins, cluster }, { depth: null }), /deployed/)
+    assert.partialDeepStrictEqual(plugins, {
+      backup: { dir: join(dir, 'backups') },
+      otel: { exporter: 'none' },
+    })
+    assert.equal(logger, undefined)
+  }
 })
