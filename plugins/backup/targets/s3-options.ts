@@ -31,9 +31,16 @@ export function sharesConnections({ requestHandler = {} }: Fields): boolean {
   return !isPlain(httpAgent) || !isPlain(httpsAgent)
 }
 
-/** Whether an agent is given by its options, as a config in JSON or YAML must. */
-export const hasAgentOptions = ({ requestHandler }: Fields): boolean =>
-  isPlain(requestHandler) && [requestHandler['httpAgent'], requestHandler['httpsAgent']].some(isPlain)
+/**
+ * Returns the options for the HTTPS agent, or undefined if the application brings its own agent or request handler. The
+ * defaults are those of the SDK, except that certificates are checked even with `NODE_TLS_REJECT_UNAUTHORIZED=0`.
+ */
+export function httpsAgentOptions({ requestHandler = {} }: Fields): Fields | undefined {
+  if (!isPlain(requestHandler) || 'handle' in requestHandler) return undefined
+  const { httpsAgent = {} } = requestHandler
+  if (!isPlain(httpsAgent)) return undefined
+  return { keepAlive: true, maxSockets: 50, rejectUnauthorized: true, ...httpsAgent }
+}
 
 /** Those of the named fields that are set. */
 export const picked = (fields: Fields, names: readonly string[]): Fields =>
