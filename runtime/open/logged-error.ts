@@ -16,10 +16,13 @@ function isExpected(error: unknown): boolean {
   return ConcordError.is(error)
 }
 
+/** Looks at `constructor`, because the redacted copy of an error is no instance of its class. */
 const isMistake = (error: Error): boolean =>
   ConcordError.is(error)
     ? CODE_OF_MISTAKE.test(error.code)
-    : CLASSES_OF_MISTAKE.some((type) => error instanceof type)
+    : CLASSES_OF_MISTAKE.some(
+        (type) => error.constructor === type || error.constructor?.prototype instanceof type,
+      )
 
 /** The field `err` of a line. The `stack` of an expected error has only its message and those of its causes. */
 export function loggedError(error: unknown, serialize: SerializerFn = stdSerializers.err): unknown {

@@ -84,7 +84,7 @@ export class ThreadAccess implements JoinableAccess {
   async close(): Promise<void> {
     await this.client.close()
     await this.#thread.close()
-    this.#nodeLog.flush()
+    await this.#nodeLog.flush()
   }
 
   #dial(): Socket {

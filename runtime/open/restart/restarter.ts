@@ -304,8 +304,7 @@ export class Restarter {
   #finish(): void {
     this.#policy.releaseProcess()
     this.#listeners.emit('stopped', this.result!)
-    this.#nodeLog.flush()
-    this.#closed.resolve(this.result!)
+    this.#closed.resolve(this.#nodeLog.flush().then(() => this.result!))
   }
 }
 

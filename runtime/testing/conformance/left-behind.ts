@@ -7,14 +7,13 @@
  * `ctx.clock` are counted elsewhere.
  */
 import { createHook } from 'node:async_hooks'
-import { pino } from 'pino'
 import { sleep } from '../../../core/base/time.ts'
+import { stderrLog } from '../../open/stderr-log.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 
 /** Sockets take a moment to close. */
 const GRACE_MS = 1000
 const POLL_MS = 10
-const STDERR = 2
 /** Timers are tracked separately; the other two always exist for short times. */
 const NOT_HANDLES: ReadonlySet<string> = new Set(['Timeout', 'Immediate', 'TickObject'])
 /** Frames between the code that starts a timer and the hook. */
@@ -23,11 +22,6 @@ const OF_CLOCK = new URL('../../system/system-ports', import.meta.url).href
 
 export class Inventory {
   readonly #timers = new Map<number, string>()
-  /**
-   * pino has one listener for the end of the process while any of its streams exists, such as the log of a node. It removes
-   * the listener when the last one is garbage-collected. With this one, the listener exists before and after.
-   */
-  readonly #log = pino.destination({ dest: STDERR, sync: false })
   readonly #handles = handlesNow()
   readonly #listeners = listenersNow()
   readonly #globals = new Set(Object.getOwnPropertyNames(globalThis))
@@ -53,7 +47,6 @@ export class Inventory {
       left = this.#difference()
     }
     this.#hook.disable()
-    this.#log.destroy()
     return left
   }
 
@@ -90,6 +83,8 @@ function handlesNow(): Map<string, number> {
 }
 
 function listenersNow(): Map<string, number> {
+  // The first log of a node adds a listener that stays, which is not the plugin's fault either.
+  stderrLog()
   return new Map(process.eventNames().map((event) => [String(event), process.listenerCount(event as string)]))
 }
 

@@ -17,12 +17,12 @@ function capture() {
 const SECRET = 'sk_concord_do_not_print'
 
 describe('the log', () => {
-  test('names the node, and omits lines below its level', () => {
+  test('names the node, and omits lines below its level', async () => {
     const { text, destination } = capture()
     const { log, flush } = createLog({ node: 'n1', level: 'warn', destination })
     log.info('not this')
     log.warn({ index: 7 }, 'this')
-    flush()
+    await flush()
     assert.equal(text.length, 1)
     const line = JSON.parse(text[0] as string) as Record<string, unknown>
     assert.equal(line['node'], 'n1')
@@ -141,7 +141,7 @@ describe('the log', () => {
     }
   })
 
-  test('loses its lines when the logger throws, without further effects', () => {
+  test('loses its lines when the logger throws, without further effects', async () => {
     let isBroken = false
     const text: string[] = []
     const write = (line: string): void => {
@@ -158,7 +158,7 @@ describe('the log', () => {
       log[level]('lost')
       child[level]('lost')
     }
-    flush()
+    await flush()
     isBroken = false
     log.error({ err: unlookable() }, 'lost')
     child.info('kept')

@@ -5,7 +5,8 @@ import { Socket } from 'node:net'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { inspect } from 'node:util'
-import { type Logger, type LoggerOptions, pino } from 'pino'
+import { runInNewContext } from 'node:vm'
+import { type Logger, type LoggerOptions, pino, stdSerializers } from 'pino'
 import { ConcordError } from '../../../core/errors.ts'
 import { definePlugin } from '../../../core/plugin.ts'
 import { open } from '../../../runtime/index.ts'
@@ -116,4 +117,64 @@ test('an error keeps its class, its code and its cause', async (t) => {
   log.error(new DOMException('too late', { name: 'TimeoutError', cause: new Error('slow') }))
   const { type, code, message } = lines[0]!['err'] as Record<string, unknown>
   assert.deepEqual([type, code, message], ['DOMException', 23, 'too late: slow'])
+})
+
+/** Holds its request, as the errors of HTTP clients do. */
+class RequestError extends Error {
+  readonly code = 'E_REMOTE'
+  readonly config = { data: SECRET, url: '/pay' }
+  toJSON(): object {
+    return { data: this.config.data }
+  }
+}
+
+test('a foreign error has only its name, message, code, stack and causes, wherever it is logged', async (t) => {
+  const { log, lines } = await logging(t, { serializers: stdSerializers })
+  const error = new RequestError('refused')
+  const given = [
+    error,
+    { err: error },
+    { deep: [{ reason: error }] },
+    { err: new ConcordError('PLUGIN_FAILED', 'outer', { cause: error }) },
+    { err: new AggregateError([error, { data: SECRET }]) },
+    { err: { message: 'refused', data: SECRET } },
+    { reason: Object.assign(runInNewContext('new Error("refused")') as Error, { data: SECRET }) },
+  ]
+  for (const fields of given) log.error(fields, 'failed')
+  log.child({ reason: error }).error('failed')
+  log.error('failed: %o', error)
+  assert.equal(lines.filter((line) => JSON.stringify(line).includes('refused')).length, given.length + 2)
+  assert.doesNotMatch(JSON.stringify(lines), new RegExp(SECRET))
+  const expected = {
+    type: 'RequestError',
+    name: 'Error',
+    message: 'refused',
+    code: 'E_REMOTE',
+    stack: error.stack,
+  }
+  assert.deepEqual([lines[1]!['err'], lines[2]!['deep']], [expected, [{ reason: expected }]])
+})
+
+test('an error with cycles or very many causes gives a short line', async (t) => {
+  const { log, lines } = await logging(t, {})
+  const cyclic = new AggregateError([])
+  Object.assign(cyclic, { cause: cyclic, errors: [cyclic, cyclic, cyclic] })
+  const wide = new AggregateError(Array.from({ length: 1000 }, () => new Error('one of many')))
+  for (const err of [cyclic, wide]) log.error({ err }, 'failed')
+  assert.deepEqual(
+    lines.map((line) => JSON.stringify(line).match(/"stack"/g)?.length),
+    [1, 15],
+  )
+})
+
+test("the application's own serializer gets the whole error, but only under its name", async (t) => {
+  const { log, lines } = await logging(t, { serializers: { err: (error: RequestError) => error.config.url } })
+  const error = new RequestError('refused')
+  log.error(error)
+  log.error({ err: error, other: error })
+  assert.deepEqual(
+    lines.map(({ err }) => err),
+    ['/pay', '/pay'],
+  )
+  assert.doesNotMatch(JSON.stringify(lines), new RegExp(SECRET))
 })

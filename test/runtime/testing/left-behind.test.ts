@@ -1,13 +1,12 @@
-// In a file of its own, because pino must not have been used in the process before.
+// In a file of its own, because no log must have been created in the process before.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { pino } from 'pino'
+import { createLog } from '../../../runtime/open/node-log.ts'
 import { Inventory } from '../../../runtime/testing/conformance/left-behind.ts'
 
 test('the log of a node is not reported as left behind', async () => {
   const inventory = new Inventory()
-  const log = pino.destination({ dest: 2, sync: false })
+  createLog({ node: 'n1' })
   assert.deepEqual(await inventory.left(), [])
-  log.flushSync()
 })
