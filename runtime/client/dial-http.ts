@@ -70,7 +70,7 @@ function upgrade(
   url.searchParams.set('timeout_ms', String(Math.floor(nodesShareOf(timeoutMs))))
   const request = (isTls ? requestHttps : requestHttp)(url, {
     agent: false,
-    // The default depends on `NODE_TLS_REJECT_UNAUTHORIZED`, and the token must reach only a trusted server.
+    // `NODE_TLS_REJECT_UNAUTHORIZED=0` changes the default, and the token must reach only a trusted server.
     rejectUnauthorized: true,
     signal,
     headers: {
