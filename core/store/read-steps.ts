@@ -55,10 +55,11 @@ export function answerBytes(users: Keyspace, keys: readonly Key[]): number {
 }
 
 /**
- * The result of `answer` for each key, in the order of `keys`; undefined for absent ones. Changes of the keys meanwhile do
- * not affect the result.
+ * Returns the result of `answer` for each key, in the order of `keys`, or undefined for an absent key. All results come
+ * from the state at the time of the call, because a view keeps the old values of keys that change between the steps.
  *
- * @param resume called before each step.
+ * @param resume called before each step but the first.
+ * @throws `SNAPSHOT_TOO_OLD` - these old values exceed `MAX_ANSWER_BYTES`. Keys that are not in `keys` can count too.
  */
 export async function readInSteps<R>(
   { log, clock }: Backend,

@@ -3,6 +3,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { countKeys } from '../../../core/machine/index.ts'
 import { c } from '../../support/machine.ts'
 import { type Held, heldNode } from '../../support/held/node.ts'
 import { outcome } from '../../support/outcome.ts'
@@ -107,4 +108,36 @@ test('a read of a range ends when a restore replaces the keys that it has found 
   assert.deepEqual(next, { value: { done: true, value: undefined } })
   await settled
   await raftNode.stop()
+})
+
+const numbered = (prefix: string, length: number): string[] => Array.from({ length }, (_, n) => prefix + n)
+
+test('a read of a small range neither waits for the expired keys outside it, nor lists them all', async () => {
+  const { clock, log, db, raftNode } = await withDue([...numbered('a/', 2500), ...numbered('c/', 2500)])
+  log.held = true
+  const { deadlines } = raftNode.machine.users
+  let listed = 0
+  const get = (pages: Int32Array[], page: string): unknown => {
+    listed++
+    return Reflect.get(pages, page)
+  }
+  Object.assign(deadlines, { slots: new Proxy(deadlines.slots, { get }) })
+  for (const range of [{ prefix: 'b/' }, { after: 'c/999' }]) {
+    listed = 0
+    const read = outcome(db.entries(range).toArray())
+    await clock.settle()
+    assert.deepEqual(read, { value: [] })
+    assert.ok(listed < 2000, `${listed} keys were listed`)
+  }
+})
+
+test('a read of a range has every expired key in it removed, ahead of the others', async () => {
+  const inside = numbered('b/', 300)
+  const { clock, db, raftNode } = await withDue([...numbered('a/', 10_000), ...inside])
+  const { users } = raftNode.machine
+  const counts = (): number[] => [countKeys(users, 'a/'), countKeys(users, 'b/')]
+  const read = outcome(db.entries({ prefix: 'b/' }).next().then(counts))
+  await clock.settle()
+  assert.equal(read.value![1], 0)
+  assert.ok(read.value![0]! > 0)
 })
