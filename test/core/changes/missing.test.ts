@@ -220,6 +220,33 @@ for (const has of ['all', 'a part'] as const) {
   })
 }
 
+test('a full history makes room for the missing changes, also after a restart', async () => {
+  const retainBytes = 800_000
+  const disk = new CrashDisk()
+  const node = await member(700, 50, retainBytes, disk)
+  const leader = await member(800, 30)
+  install(node, leader)
+  node.apply(entries.slice(800, 850))
+  await node.saved()
+
+  const restarted = new Kept((await openOn(disk.processCrash())).changes, { retainBytes })
+  Object.assign(restarted.machine, { revision: 850, appliedIndex: 850 })
+  await restarted.log.recover({ machine: restarted.machine, snapshot: { index: 850, term: 1 }, entries: [] })
+  await untilDone(asking(restarted, { leader }), restarted)
+  assert.deepEqual(await restarted.revisions(600), upTo(850, 601))
+  assert.ok(restarted.log.sizeBytes <= retainBytes)
+})
+
+test('a gap that is larger than the history is fetched only as far as it fits', async () => {
+  const node = await member(100, 50, 400_000)
+  const leader = await member(900, 50)
+  install(node, leader)
+  const fetching = asking(node, { leader })
+  await untilDone(fetching, node)
+  assert.deepEqual(await node.revisions(), upTo(900, 751))
+  assert.equal(fetching.asked.length, 4)
+})
+
 test('pieces of different blocks are never joined', async () => {
   const large = entriesOf(4, 900_000)
   const data = (some: typeof large): Buffer => Buffer.concat(some.map((entry) => entry.data))
