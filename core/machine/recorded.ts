@@ -105,29 +105,31 @@ export class RecordedChange {
 
   get value(): unknown {
     if (this.#opened !== undefined) return this.#opened
-    const value = open(this.#buffer, this.#value)
+    const value = open(this.#buffer, this.#kept('value'))
     if (typeof value !== 'object') this.#opened = value
     return value
   }
 
   get previous(): unknown {
-    return open(this.#buffer, this.#keptPrevious())
+    return open(this.#buffer, this.#kept('previous'))
   }
 
-  /** Returns the previous value. Throws if it was omitted, because undefined would mean that the key did not exist. */
-  #keptPrevious(): ByteRange {
-    if (this.#previous !== OMITTED_VALUE) return this.#previous
+  /** Finds a value. Throws if it was omitted, because undefined would mean that the key did not exist. */
+  #kept(field: 'value' | 'previous'): ByteRange {
+    const range = field === 'value' ? this.#value : this.#previous
+    if (range !== OMITTED_VALUE) return range
     const { revision } = this
+    const [verb, part] = this.type === 'touch' ? ['touched', 'touches'] : ['replaced or removed', 'previous']
     throw new ConcordError(
       'COMPACTED',
-      `previous: the values that revision ${revision} replaced or removed were too large to keep. Read the changes without previous, or continue after ${revision}`,
-      { details: { field: 'previous', after: revision - 1, oldest: revision } },
+      `${field}: the values that revision ${revision} ${verb} were too large to keep. Read the changes without ${part}, or continue after ${revision}`,
+      { details: { field, after: revision - 1, oldest: revision } },
     )
   }
 
   /** A copy of `value` or `previous` that is not decoded. */
   stored(field: 'value' | 'previous'): Stored | undefined {
-    const { from, to } = field === 'value' ? this.#value : this.#keptPrevious()
+    const { from, to } = this.#kept(field)
     return from < 0 ? undefined : pack(this.#buffer, from, to)
   }
 

@@ -25,7 +25,8 @@ export class Page {
   /** Adds a change. Returns false if it belongs to the next page instead. */
   add({ type, revision, time, version, ...rest }: ChangeFacts, read: () => unknown, bytes: number): boolean {
     if (this.changes.length === this.#limit || this.#bytes >= PAGE_BYTES) return false
-    const value = type === 'put' || type === 'touch' ? this.#open(revision, read, bytes) : {}
+    // A removal has no value, and the change log may have omitted the value of a touch.
+    const value = bytes > 0 ? this.#open(revision, read, bytes) : {}
     if (value === undefined) return false
     this.#bytes += bytes
     this.changes.push({ type, revision, time, version, ...value, ...rest })

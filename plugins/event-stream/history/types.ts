@@ -41,7 +41,10 @@ export interface HistoryChange<T = unknown> {
   readonly time: number
   /** How many times the key has been changed since it was created. The write that creates the key has version 1. */
   readonly version: number
-  /** The value after the change. It is absent if the key was deleted or has expired. */
+  /**
+   * The value after the change. It is absent if the key was deleted or has expired. A `touch` may also lack it, if over
+   * 64 MiB of values were touched at once.
+   */
   readonly value?: T
   /**
    * The seconds that the key had left to live at the time of the change, or null if it had no TTL. It is absent if the

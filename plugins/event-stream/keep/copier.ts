@@ -131,7 +131,9 @@ export class Copier {
   /** Splits a batch into one for each kept key. */
   #byKey({ revision, clusterTime, wallTime, changes: all }: ChangeBatch): ChangeBatch[] {
     const own = all.filter(({ key }) => key.startsWith(this.prefix) && channelOfKey(key) === undefined)
-    const groups = Map.groupBy(own, ({ key }) => key).values()
+    // A touch whose value the change log has omitted cannot become a version. It leaves a gap in its key's history.
+    const whole = own.filter(({ type, valueBytes }) => type !== 'touch' || valueBytes > 0)
+    const groups = Map.groupBy(whole, ({ key }) => key).values()
     return Array.from(groups, (changes) => ({ revision, clusterTime, wallTime, changes }))
   }
 

@@ -156,6 +156,24 @@ describe('the recorded changes of an entry', () => {
     assert.deepEqual(keptWithin(1500), [10, 0, 0, 0, 0, 10])
   })
 
+  test('lose the value of a touch only after all other previous values', () => {
+    const log = new Log()
+    for (const key of ['touched', 'deleted']) log.commit(c.put(key, 'x'.repeat(10_000)))
+    log.commit(
+      c.batch([
+        { op: 'touch', key: 'touched', ttlMs: 1e9 },
+        { op: 'delete', key: 'deleted' },
+      ]),
+    )
+    const machine = createMachine()
+    const recorder = new Recorder(new Writer())
+    recorder.roomBytes = 15_000
+    for (const entry of log.entries) apply(machine, entry, false, recorder)
+    const reader = new RecordedReader(Buffer.from(recorder.writer.take()))
+    const [touched, deleted] = log.entries.map(() => reader.next()).at(-1)!.changes
+    assert.deepEqual([touched!.value, deleted!.previousBytes], ['x'.repeat(10_000), 0])
+  })
+
   test('are skipped only for an entry that is over the limit without previous values', () => {
     const log = new Log()
     log.commit(c.settings({ valueBytes: 16 * 1024 * 1024 }))
@@ -164,6 +182,7 @@ describe('the recorded changes of an entry', () => {
     for (const key of keys) log.commit(c.put(key, large))
     log.commit(c.batch(keys.map((key) => ({ op: 'touch', key, ttlMs: 1e9 }))))
     log.commit(c.batch(keys.map((key) => ({ op: 'delete', key }))))
+    log.commit(c.batch(keys.map((key) => ({ op: 'put', key, value: large }))))
     log.commit(c.put('small', 1))
     const machine = createMachine()
     const given: number[] = []
@@ -172,7 +191,7 @@ describe('the recorded changes of an entry', () => {
       apply(machine, entry, false, recorder)
       if (recorder.isTooLarge) given.push(entry.index)
     }
-    assert.deepEqual(given, [8])
+    assert.deepEqual(given, [10])
   })
 })
 

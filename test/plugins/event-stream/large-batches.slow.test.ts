@@ -56,6 +56,36 @@ test('deleting more than 64 MiB at once costs only the previous values of these 
   assert.equal((await db.revert({ key: 'pages/74', revision: after - 1 })).ok, true)
 })
 
+test('touching more than 64 MiB at once costs only the values of these touches', async (t) => {
+  const db = await memoryNode(t, { plugins: { 'event-stream': { keep: { prefixes: ['pages/74'] } } } })
+  const keys = Array.from({ length: 75 }, (_, n) => `pages/${n}`)
+  for (const key of keys) await db.put(key, new Uint8Array(1_000_000))
+  const { revision: after } = await db.put('flag', 'on')
+  const { revision } = await db.txn({
+    success: [...keys, 'flag'].map((key) => ({ op: 'touch', key, ttl: 3600 })),
+  })
+  await db.put('end', 1)
+
+  const unrelated = await untilEnd(db, { keys: ['flag', 'end'], after: after - 1 })
+  assert.deepEqual(
+    unrelated.flatMap(({ changes }) => changes.map(({ value }) => value)),
+    ['on', 'on', 1],
+  )
+  await assert.rejects(untilEnd(db, { after }), { code: 'COMPACTED' })
+  const reloaded = await untilEnd(db, { keys: ['pages/0', 'end'], after, snapshot: true })
+  assert.ok(reloaded.some(({ snapshot }) => snapshot === 'begin'))
+
+  const { changes } = await db.history({ key: 'pages/74' })
+  assert.deepEqual(
+    changes.map((change) => [change.type, 'value' in change]),
+    [
+      ['touch', false],
+      ['put', true],
+    ],
+  )
+  await assert.rejects(db.revert({ key: 'pages/74', revision }), { code: 'COMPACTED' })
+})
+
 test('a long poll ends at about 4 MiB, and the next one continues there', async (t) => {
   const { db, call } = await api(t, {}, { plugins: { 'event-stream': true } })
   for (let n = 0; n < 7; n++) await db.put(`k${n}`, 'x'.repeat(1_000_000))
