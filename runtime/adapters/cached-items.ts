@@ -10,12 +10,13 @@ import { systemPorts } from '../system/system-ports.ts'
 import type { StoreSource } from './arguments.ts'
 import { type Cache, backlogFor } from './cache-backlog.ts'
 import { Collection, mapInWindows } from './collection.ts'
-import { endOfWrites, trackWrite } from './pending-writes.ts'
+import { endOfWrites, endOfWritesBelow, trackWrite } from './pending-writes.ts'
+import { type Keyed, startQueued, writeInOrder } from './queued-writes.ts'
 import { callRepeatedly } from './repeated-call.ts'
 
 export type Items = Pick<
   Collection,
-  'get' | 'has' | 'ttl' | 'put' | 'putEach' | 'delete' | 'deleteMany' | 'entries' | 'names' | 'clear'
+  'get' | 'has' | 'ttl' | 'put' | 'writeEach' | 'delete' | 'deleteMany' | 'entries' | 'names' | 'clear'
 >
 
 export function checkCache(cache: unknown): string | undefined {
@@ -35,12 +36,23 @@ const IGNORE_OUTAGES = { onError: (): void => undefined, queuesBursts: true } as
 /** The errors of opening a store that mean an outage. A driver that was disposed of gives `STOPPED`. */
 const OUTAGES = codesOf(['nodeUnavailable', 'timedOut', 'connectionLost'], { except: ['STOPPED'] })
 /**
- * The most sets that one `putEach` has in progress. This is more than the cache sends at once, so the cache sees that more
+ * The most sets that one `writeEach` has in progress. This is more than the cache sends at once, so the cache sees that more
  * are waiting.
  */
 const PUTS_AT_ONCE = 512
 /** How long a read waits for the earlier writes to its item. After that it misses, so that an outage cannot hold it up. */
 const READ_WAIT_MS = 1000
+
+/** Like `mapInWindows`, but starts the next call whenever one has succeeded. It settles only when no call is left. */
+async function mapInPool<T, R>(items: readonly T[], run: (item: T) => Promise<R>): Promise<R[]> {
+  const results: R[] = []
+  const left = items.entries()
+  const workers = items.slice(0, PUTS_AT_ONCE).map(async () => {
+    for (const [at, item] of left) results[at] = await run(item)
+  })
+  await Promise.all(workers).finally(() => Promise.allSettled(workers))
+  return results
+}
 
 /**
  * Items in a cache. Each item has the prefix as its tag, so that `clear` is one write, and leaves the other users of the
@@ -134,28 +146,30 @@ class CachedItems implements Items {
       tags: this.#tags,
     }
     const key = this.#prefix + name
+    startQueued(this.#db, key)
     const write = this.#tryCall({ op: 'delete', keys: [key] }, (cache) => cache.set(key, copy, options))
     return (await trackWrite(this.#db, key, write)) ?? false
   }
 
-  async putEach<T, R>(given: readonly T[], put: (item: T) => Promise<R>): Promise<R[]> {
-    const results: R[] = []
-    const left = (given.length > PUTS_AT_ONCE ? copyArgument(given) : given).entries()
-    const work = async (): Promise<void> => {
-      for (const [at, item] of left) results[at] = await put(item)
-    }
-    await Promise.all(given.slice(0, PUTS_AT_ONCE).map(work))
-    return results
+  writeEach<T extends Keyed, R>(
+    items: readonly T[],
+    write: (item: T) => Promise<R>,
+    map = mapInPool,
+  ): Promise<R[]> {
+    const batch = writeInOrder(this.#db, items, (name) => this.#prefix + name, write, map)
+    return trackWrite(this.#db, this.#prefix, batch)
   }
 
   async delete(name: string): Promise<boolean> {
     const key = this.#prefix + name
+    startQueued(this.#db, key)
     const write = this.#call({ op: 'delete', keys: [key] }, undefined, (cache) => cache.delete(key))
     return trackWrite(this.#db, key, write)
   }
 
   deleteMany(names: readonly string[]): Promise<boolean[]> {
-    return this.#clearIfFailed(mapInWindows(names, (name) => this.delete(name)))
+    const items = names.map((key) => ({ key }))
+    return this.#clearIfFailed(this.writeEach(items, ({ key }) => this.delete(key), mapInWindows))
   }
 
   async *entries(): AsyncGenerator<[name: string, value: unknown], void> {
@@ -174,6 +188,9 @@ class CachedItems implements Items {
   }
 
   async clear(base = ''): Promise<void> {
+    // The cache itself keeps an invalidation behind the sets that it has got, so that need wait only for batches.
+    const end = base === '' ? endOfWrites(this.#db, this.#prefix) : endOfWritesBelow(this.#db, this.#prefix)
+    if (end !== undefined) await end
     if (base === '') return this.#clearAll(undefined)
     await this.deleteMany(await this.#clearIfFailed(this.names(base)))
   }

@@ -6,7 +6,8 @@
  * once, but applies a write only after it has reached the disk, so the read would return the value from before the write.
  *
  * Therefore the adapters record their writes here, and a read first waits for the earlier writes to its key. All adapters
- * that were given the same `db` share this record.
+ * that were given the same `db` share this record. A whole batch is recorded as a write to its adapter's prefix, so that
+ * `clear` can wait for it.
  */
 import type { Store } from '../../core/api/store.ts'
 import { limitsOf } from '../../core/base/private/call-limits.ts'
@@ -14,12 +15,19 @@ import { withDeadline } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import type { StoreSource } from './arguments.ts'
+import { startQueued } from './queued-writes.ts'
 
 const endsByStore = new WeakMap<StoreSource, Map<string, Promise<true>>>()
 
-/** Resolves when all writes to `key` that are now in progress have succeeded or failed. Undefined if there are none. */
-export const endOfWrites = (db: StoreSource, key: string): Promise<true> | undefined =>
-  endsByStore.get(db)?.get(key)
+/** Resolves when all writes to `key` that are now queued or in progress have ended. Undefined if there are none. */
+export function endOfWrites(db: StoreSource, key: string): Promise<true> | undefined {
+  startQueued(db, key)
+  return endsByStore.get(db)?.get(key)
+}
+
+/** Resolves when the writes and batches that are now in progress below `prefix` have ended. */
+export const endOfWritesBelow = (db: StoreSource, prefix: string): Promise<unknown> =>
+  Promise.all([...(endsByStore.get(db) ?? [])].flatMap(([key, end]) => (key.startsWith(prefix) ? [end] : [])))
 
 /** Makes later reads of `key` wait for `write`, and returns `write`. */
 export function trackWrite<R>(db: StoreSource, key: string, write: Promise<R>): Promise<R> {

@@ -213,7 +213,7 @@ function driverOn(db: StoreSource, options: StorageDriverOptions): StorageDriver
     setItem: set,
     setItemRaw: set,
     setItems: async (list) =>
-      void (await items.putEach(list, (item) => set(item.key, item.value, item.options))),
+      void (await items.writeEach(list, (item) => set(item.key, item.value, item.options))),
     removeItem: async (key) => void (await items.delete(key)),
     async getMeta(key) {
       const ttl = await items.ttl(key)
