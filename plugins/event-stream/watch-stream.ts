@@ -6,7 +6,8 @@
  *   revision.
  * - Then come the selected changes from the change log, the node's history of committed changes (`SelectedReading`).
  * - While no selected key changes, position reports are sent. These are empty batches that tell how far the watch has
- *   read. With the option `heartbeatMs`, a report is sent even if the position has not moved.
+ *   read. With the option `heartbeatMs`, a report is sent at that interval as a "heartbeat", even if the position has
+ *   not moved, and also between changes. A mirror needs the heartbeats to correct its clock.
  *
  * A slow watch may need changes that the node no longer keeps. With the option `snapshot`, it then starts over with a
  * new snapshot. Otherwise it fails with `COMPACTED`.
@@ -34,6 +35,8 @@ import type { Watching } from './watching.ts'
  * the reported revision has less of the change log to read again.
  */
 const PROGRESS_MS = 5000
+/** How often a watch whose heartbeat is overdue checks whether it has caught up, in milliseconds. */
+const CATCH_UP_MS = 20
 /**
  * The watch fails when this many snapshots in a row have ended with `SNAPSHOT_TOO_OLD`. Its caller evidently reads too
  * slowly to finish one.
@@ -91,6 +94,8 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
    * the time that the caller spent on that batch does not count as silence.
    */
   #waitingSinceMs: number | undefined
+  /** When the next heartbeat is due. It is timed from the caller's first wait after the last position report. */
+  #beatMs: number | undefined
   /** Identifies the content of the last batch. The node encodes batches with the same id only once for all clients. */
   contentId: object | undefined
 
@@ -136,7 +141,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     if (this.#reader === undefined) return undefined
     const nowMs = this.#parts.watching.clock.monotonicMs()
     this.#waitingSinceMs ??= nowMs
-    const untilMs = this.#waitingSinceMs + Math.min(this.#parts.options.heartbeatMs ?? Infinity, PROGRESS_MS)
+    const untilMs = Math.min(this.#nextBeatMs(nowMs), this.#waitingSinceMs + PROGRESS_MS)
     // If a position report may be due, return undefined. The caller then has to call `next`, which makes the report.
     return nowMs >= untilMs ? undefined : this.#reader.whenMore(fn, untilMs)
   }
@@ -184,9 +189,8 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
   /** Waits for the next batch with selected changes, or returns a position report if one becomes due first. */
   async #waitForBatch(): Promise<Result> {
     const { clock } = this.#parts.watching
-    const { heartbeatMs = Infinity } = this.#parts.options
     this.#waitingSinceMs ??= clock.monotonicMs()
-    const beatMs = this.#waitingSinceMs + heartbeatMs
+    let beatMs = this.#nextBeatMs(clock.monotonicMs())
     let progressMs = this.#waitingSinceMs + PROGRESS_MS
     for (;;) {
       const next = await this.#reader!.next(Math.min(beatMs, progressMs))
@@ -194,11 +198,24 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
       if (next !== undefined && next.value.changes.length > 0)
         return { done: false, value: this.#deliverChanges(next.value) }
       const sinceMs = clock.monotonicMs()
+      beatMs = this.#nextBeatMs(sinceMs)
       if (sinceMs < Math.min(beatMs, progressMs)) continue
       if (sinceMs >= beatMs || this.#reading!.position !== this.#delivered)
         return { done: false, value: await this.#marked(this.#positionReport()) }
       progressMs = sinceMs + PROGRESS_MS
     }
+  }
+
+  /**
+   * Returns when to send the next heartbeat to the waiting caller. A mirror takes a heartbeat to mean that it is up to
+   * date. So a watch that is still catching up sends one only after a whole interval of silence, as a sign of life.
+   */
+  #nextBeatMs(nowMs: number): number {
+    const { heartbeatMs = Infinity } = this.#parts.options
+    this.#beatMs ??= nowMs + heartbeatMs
+    if (nowMs < this.#beatMs || this.position >= this.#parts.watching.changes.range.newest)
+      return this.#beatMs
+    return Math.min(this.#waitingSinceMs! + heartbeatMs, nowMs + CATCH_UP_MS)
   }
 
   #setDelivered(revision: Revision, contentId?: object): void {
@@ -215,6 +232,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     const { heartbeatMs } = this.#parts.options
     const revision = this.#reading!.position
     this.#setDelivered(revision)
+    this.#beatMs = undefined
     const { clusterTimeNow: clusterTime } = changes.range
     const leaderless = heartbeatMs !== undefined && { leaderlessMs: contact.leaderlessMs }
     return { revision, clusterTime, changes: [], ...leaderless }

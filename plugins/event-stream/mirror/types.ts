@@ -50,8 +50,7 @@ export interface MirrorOptions<T = unknown> extends CallOptions {
    */
   readonly localExpiry?: boolean | undefined
   /**
-   * How often the node confirms that the mirror is up to date while nothing changes, in ms, from 100 to 60,000. Default
-   * 1000.
+   * How often the node confirms that the mirror is up to date, in ms, from 100 to 60,000. Default 1000.
    */
   readonly heartbeatMs?: number | undefined
   /**
@@ -95,7 +94,7 @@ export interface MirrorEvents<T = unknown> {
   /**
    * Values have changed, and the mirror already holds the new ones. All changes of a transaction arrive in one event.
    * If the mirror had to load its keys again, one event has all the differences that it found. A write that leaves the
-   * value the same, such as `touch`, causes no event.
+   * value the same, such as `touch`, causes no event. A new order of fields or items counts as a change.
    */
   change: { readonly revision: Revision; readonly changes: readonly MirrorChange<T>[] }
   /** A value has failed validation by the mirror's option `schema`. Without a listener, this is logged. */

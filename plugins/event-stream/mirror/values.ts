@@ -1,4 +1,5 @@
-/** Prepares the values of a mirror: estimates their memory, validates them, and freezes them. */
+/** Prepares the values of a mirror: estimates their memory, compares, validates and freezes them. */
+import { deepEqualValues } from '../../../core/plugin.ts'
 import type { SchemaResult, StandardSchema } from './types.ts'
 
 /** What an object, a property or a number takes in V8's heap, roughly. */
@@ -10,10 +11,25 @@ export function bytesOf(value: unknown): number {
   if (typeof value === 'bigint') return ITEM_BYTES + value.toString(16).length / 2
   if (typeof value !== 'object' || value === null) return ITEM_BYTES
   if (ArrayBuffer.isView(value)) return ITEM_BYTES + value.byteLength
-  const items = Symbol.iterator in value ? (value as Iterable<unknown>) : Object.entries(value)
   let bytes = ITEM_BYTES
-  for (const item of items) bytes += bytesOf(item)
+  for (const item of itemsOf(value)) bytes += bytesOf(item)
   return bytes
+}
+
+/** The items of an array or a set, or the entries of a map or an object. Other values have none. */
+function itemsOf(value: unknown): Iterable<unknown> {
+  if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value)) return []
+  return Symbol.iterator in value ? (value as Iterable<unknown>) : Object.entries(value)
+}
+
+/** Unlike `deepEqualValues` alone, this also compares the order of fields and items, because the store keeps it. */
+export const isSameValue = (a: unknown, b: unknown): boolean => deepEqualValues(a, b) && hasSameOrder(a, b)
+
+function hasSameOrder(a: unknown, b: unknown): boolean {
+  if (Object.is(a, b)) return true
+  const [items, others] = [[...itemsOf(a)], [...itemsOf(b)]]
+  if (items.length === 0) return deepEqualValues(a, b)
+  return items.every((item, at) => hasSameOrder(item, others[at]))
 }
 
 /** Instances of other classes, which a schema may return, are left alone: freezing would break them. */

@@ -1,6 +1,7 @@
 /** What a watch sends while no selected key changes. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { stopSystemClock } from '../../support/clock.ts'
 import { memoryNode } from '../../support/node.ts'
 import { rejection } from '../../support/outcome.ts'
 
@@ -47,4 +48,17 @@ test('changes right after a heartbeat arrive in order', async (t) => {
   while (keys.length < 3) keys.push(...(await watch.next()).value!.changes.map(({ key }) => key))
   await watch.return?.()
   assert.deepEqual(keys, ['a', 'b', 'c'])
+})
+
+test('a busy watch gets its overdue heartbeat only when it has caught up', async (t) => {
+  const clock = stopSystemClock(t)
+  const db = await memoryNode(t, { plugins })
+  await Promise.all(Array.from({ length: 3000 }, (_, n) => db.put('a', n)))
+  let changes = 0
+  for await (const batch of db.watch({ after: 0, heartbeatMs: 100 })) {
+    if (batch.leaderlessMs !== undefined) break
+    changes += batch.changes.length
+    if (changes === 1) await clock.advance(100)
+  }
+  assert.equal(changes, 3000)
 })

@@ -18,3 +18,12 @@ test('an oversized batch becomes a snapshot, and the position advances', async (
   assert.deepEqual([data.batches[0]?.snapshot, data.revision], ['begin', revision])
   assert.equal(data.batches.flatMap(({ changes }) => changes).length, 22)
 })
+
+test('a short poll moves past the changes of other keys', async (t) => {
+  const { db, call } = await api(t, {}, { plugins: { 'event-stream': true } })
+  for (const wait of ['1ms', '200ms']) {
+    const { revision } = await db.put('other', wait)
+    const { body } = await call('GET', `/api/v1/watch?prefix=quiet/&wait=${wait}&after=${revision - 1}`)
+    assert.deepEqual((body as Answer).data, { batches: [], revision })
+  }
+})

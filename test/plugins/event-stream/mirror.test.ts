@@ -1,13 +1,15 @@
 /** `db.mirror` through outages, expiry and invalid values. test/system/contract has what holds on every surface. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { inspect } from 'node:util'
 import * as valibot from 'valibot'
 import { z } from 'zod'
 import type { Mirror } from '../../../plugins/index.ts'
 import { type Config, connect, open } from '../../../runtime/index.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { stopSystemClock } from '../../support/clock.ts'
-import { atEnd, memoryNode, temporary } from '../../support/node.ts'
+import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { fails } from '../../support/outcome.ts'
 import { config } from './store.ts'
@@ -118,6 +120,48 @@ describe('a mirror', () => {
     await clock.advanceUntil('the mirror is current', () => !mirror.isStale, 200)
     assert.deepEqual(events, ['changed=2 deleted=undefined', 'fresh'])
     assert.equal(mirror.get('same'), same)
+  })
+
+  for (const heartbeatMs of [1000, 6000]) {
+    test(`of a busy prefix follows a cluster time that has gone back, with heartbeatMs ${heartbeatMs}`, async (t) => {
+      const clock = stopSystemClock(t)
+      // A node measures its downtime by the wall clock, so the cluster time stands still while the node is down.
+      const wallMs = systemPorts.clock.wallMs()
+      systemPorts.clock.wallMs = () => wallMs
+      const dir = await temporary(t)
+      const start = () => fileNode(t, dir, { ...on, storage: { dir, fsync: 'never' } })
+      const first = await start()
+      const client = await connect(dir)
+      atEnd(t, () => client.close())
+      const mirror = await client.mirror({ prefix: '', heartbeatMs })
+      await first.close()
+      await clock.advance(60_000)
+      const node = await start()
+      const write = async () => (await node.put('alive', true, { ttl: 30 })).revision
+      await clock.advanceUntil('the mirror is back', () => write().then(() => mirror.revision > 0), 250)
+      for (let ms = 0; ms < 3 * heartbeatMs; ms += 250) {
+        await clock.advance(250)
+        await mirror.reached(await write())
+      }
+      assert.deepEqual([mirror.has('alive'), mirror.isStale], [true, false])
+    })
+  }
+
+  test('shows a new order of fields and items, and keeps a value that is written again', async (t) => {
+    const db = await memoryNode(t, on)
+    const mirror = await db.mirror({ prefix: '' })
+    for (const valueOf of [
+      (items: number[]) => new Map(items.map((n) => [n, true])),
+      (items: number[]) => Object.fromEntries(items.map((n) => [`field ${n}`, true])),
+      (items: number[]) => ({ nested: [new Set(items.map((n) => new Date(n)))] }),
+    ]) {
+      const mirrored = async (items: number[]): Promise<unknown> => {
+        await mirror.reached((await db.put('a', valueOf(items))).revision)
+        return mirror.get('a')
+      }
+      assert.equal(await mirrored([1, 2]), await mirrored([1, 2]))
+      assert.equal(inspect(await mirrored([2, 1]), { depth: 9 }), inspect(valueOf([2, 1]), { depth: 9 }))
+    }
   })
 
   test('shows a restore as one change', async (t) => {
