@@ -1,9 +1,12 @@
-/** How much work the reads of a transaction function cause on the node. */
+/** How much work the reads of a transaction function cause on the node, and what a client's reads see. */
 import assert from 'node:assert/strict'
+import { cp, rm } from 'node:fs/promises'
+import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { definePlugin } from '../../../core/plugin.ts'
-import type { Config, Store } from '../../../runtime/index.ts'
+import { type Config, type Store, connect } from '../../../runtime/index.ts'
 import { listening } from '../../support/endpoint.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
 
 const keys = Array.from({ length: 20 }, (_, n) => `key ${n}`)
 
@@ -80,3 +83,46 @@ test('a client that reads more keys than a batch has is refused, even if none of
   })
   await assert.rejects(loop, { code: 'BATCH_TOO_LARGE' })
 })
+
+test("a changed key does not make a client's transaction too large", async (t) => {
+  const { node, db } = await countingStore(t, 'a client')
+  let runs = 0
+  const first = await db.txn(async (tx) => {
+    const [value] = await tx.getMany(keys)
+    if (++runs === 1) await node.put(keys[0]!, 'changed')
+    await tx.getMany(Array.from({ length: 495 }, (_, n) => `absent ${n}`))
+    return value
+  })
+  assert.deepEqual([first, runs], ['changed', 2])
+})
+
+for (const isReused of [false, true]) {
+  test(`a client's run sees one moment although the store loses a write${isReused ? ' and reuses its revision' : ''}`, async (t) => {
+    const [dir, copy] = [await temporary(t), await temporary(t)]
+    const writeBoth = (store: Store, value: string) =>
+      store.putMany(['a', 'b'].map((key) => ({ key, value })))
+    let node = await fileNode(t, dir)
+    await writeBoth(node, 'old')
+    await node.close()
+    await cp(dir, copy, { recursive: true })
+    node = await fileNode(t, dir)
+    await writeBoth(node, 'lost')
+    const db = await connect(join(dir, 'data'), { lazy: true })
+    atEnd(t, () => db.close())
+    const seen = await db.txn(
+      async (tx) => {
+        const a = await tx.get('a')
+        if (a === 'lost') {
+          await node.close()
+          await rm(join(dir, 'data'), { recursive: true })
+          await cp(copy, dir, { recursive: true })
+          node = await fileNode(t, dir)
+          if (isReused) await writeBoth(node, 'new')
+        }
+        return [a, await tx.get('b')]
+      },
+      { timeoutMs: 60_000 },
+    )
+    assert.deepEqual(seen, isReused ? ['new', 'new'] : ['old', 'old'])
+  })
+}
