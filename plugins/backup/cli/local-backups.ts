@@ -71,8 +71,10 @@ async function isOnNode(call: Call, name: string): Promise<boolean> {
     const { store } = await call.connect()
     return (await store.backup.list()).some((one) => one.name === name)
   } catch (error) {
-    if (ConcordError.is(error) && WITHOUT_NODE.includes(error.code)) return false
-    throw error
+    if (!ConcordError.is(error)) throw error
+    if (error.code === 'STORAGE_FAILED') call.hint(`Using the local file. Cannot list ${error.message}`)
+    else if (!WITHOUT_NODE.includes(error.code)) throw error
+    return false
   }
 }
 
