@@ -42,6 +42,20 @@ suite('backups in a bucket', () => {
     return { bucket: 'backups', prefix: 'concord/', endpoint: `http://127.0.0.1:${port}` }
   })
 
+  test('an endpoint that answers every request with 200 is not taken for a bucket', async (t) => {
+    withAws(t, KEYS)
+    const server = await s3Server(t)
+    const db = await opened(t, server)
+    const refusal = { code: 'STORAGE_FAILED', message: /check s3\.endpoint/ }
+    for (const [headers, body] of [
+      [{}, ''],
+      [{ etag: 'W/"0"' }, '<html><body>Welcome</body></html>'],
+    ] as const) {
+      server.intercept = (_request, response) => Boolean(response.writeHead(200, headers).end(body))
+      await assert.rejects(db.backup.list(), refusal)
+    }
+  })
+
   test('work where newer checksums are not supported', async (t) => {
     withAws(t, KEYS)
     const server = await s3Server(t)
