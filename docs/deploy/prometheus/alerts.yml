@@ -322,7 +322,7 @@ groups:
           summary: 'The history of {{ $labels.job }} has forked, and an operator must choose'
           runbook: docs/runbook.md#concordhistoryforked
 
-      # Only with `afterChangeMs`. Members that do not lead export 0.
+      # Only with `afterChangeMs`. One member makes these backups, and the others export 0.
       - alert: ConcordChangesUnsaved
         expr: max by (cluster, namespace, job) (concord_backup_unsaved_age_seconds) > 900
         labels: { severity: warning }

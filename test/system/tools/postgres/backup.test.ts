@@ -119,3 +119,37 @@ test('one process makes the backups after a change, and another takes over when 
   await save()
   await until('three are left', () => place.files.size === 3)
 })
+
+test('the backups after a change are made although older processes lack the plugin or the option', async (t) => {
+  const place = memoryPlace()
+  const web = await join(t, 'mixed', {})
+  const { revision } = await web.put('k', 1)
+  const admin = await join(t, 'mixed', { plugins: { backup: { place: () => place } } })
+  await join(t, 'mixed', { plugins: { backup: { place: () => place, afterChangeMs: 100 } } })
+  await until('a backup', () => place.files.size > 0)
+  assert.ok((await admin.backup.list())[0]!.revision! >= revision)
+})
+
+test('a process removes its own failed upload, but not the running one of a process with the same id', async (t) => {
+  const removed: string[] = []
+  const removeUnfinished = async (name: string): Promise<void> => void removed.push(name)
+  const place = Object.assign(memoryPlace(), { removeUnfinished })
+  const config = { node: { id: 'app' }, plugins: { backup: { place: () => place } } }
+  const [a, b] = [await join(t, 'twins', config), await join(t, 'twins', config)]
+  const bytes = place.files.get((await a.backup.create()).name)!
+  const [begun, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  place.before = async (name) => {
+    if (name !== 'copy.backup') return
+    begun.resolve()
+    await ended.promise
+    throw new Error('access denied')
+  }
+  const upload = a.backup.upload({ name: 'copy.backup', at: 0, bytes, isLast: true })
+  await begun.promise
+  await b.backup.create()
+  ended.resolve()
+  await assert.rejects(upload, /access denied/)
+  assert.equal(removed.length, 0)
+  await a.backup.create()
+  assert.deepEqual(removed, ['copy.backup'])
+})
