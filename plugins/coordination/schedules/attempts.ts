@@ -7,6 +7,8 @@ import { type Attempt, counted, type ScheduleRecord, type StoredRun } from './re
 /** The pause doubles up to this, unless the first one is longer. */
 const LONGEST_DOUBLED_MS = 300_000
 export const MAX_RETRY_DELAY_MS = 3_600_000
+/** The size limit of `manualRuns`. This many requested runs may end between two reads of a caller who waits. */
+const MAX_MANUAL_RUNS = 32
 
 /** How long the attempt still has to wait, in ms. A time beyond every possible pause was set by a wrong clock. */
 export function waitOf({ dueMs = 0 }: Attempt, nowMs: number): number {
@@ -31,11 +33,13 @@ export interface Settling {
 export function withSettledAttempts(record: ScheduleRecord, settling: Settling): ScheduleRecord {
   const { runningId, ended, nowMs, retryDelayMs, backlog } = settling
   if (record.attempts === undefined) return record
-  let { lost, lastManual } = record
+  let { lost, lastManual, manualRuns = [] } = record
   const attempts = record.attempts.flatMap((one): Attempt[] => {
     const { runId, ...rest } = one
     if (runId === undefined || runId === runningId) return [one]
     const run = [ended, record.last, record.previous].find((each) => each?.id === runId)
+    if (run?.isManual === true)
+      manualRuns = [...manualRuns.filter(({ plannedMs }) => plannedMs !== run.plannedMs), run]
     // The attempt is used up: its process can neither undo the claim nor report an end any more.
     lost = lost.filter(({ id }) => id !== runId)
     const isOk = run?.outcome === 'ok' && record.lost.every(({ id }) => id !== runId)
@@ -55,6 +59,7 @@ export function withSettledAttempts(record: ScheduleRecord, settling: Settling):
     attempts: attempts.filter((one) => !dropped.includes(one)),
     lost,
     ...(lastManual !== undefined && { lastManual }),
+    ...(manualRuns.length > 0 && { manualRuns: manualRuns.slice(-MAX_MANUAL_RUNS) }),
     counts: counted(record, 'skipped', dropped.length),
   }
 }

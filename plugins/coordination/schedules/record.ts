@@ -84,6 +84,8 @@ export interface ScheduleRecord extends Pick<ScheduleInfo, 'cron' | 'timeZone' |
   readonly attempts?: readonly Attempt[]
   /** The last attempt of the latest request to run now that is done. */
   readonly lastManual?: StoredRun
+  /** For each of the latest requests to run now, its last attempt that has ended. Callers who wait find their run here. */
+  readonly manualRuns?: readonly StoredRun[]
   /** How many of `counts.failed` were interrupted. */
   readonly interruptedCount?: number
   readonly missedCount?: number
@@ -114,6 +116,7 @@ function isRun(run: StoredRun | null | undefined): boolean {
 
 function hasOptionalFields(record: ScheduleRecord): boolean {
   const { attempts = [], missed = [], interruptedCount = 0, missedCount = 0, lastManual = null } = record
+  const { manualRuns = [] } = record
   const isAttempt = (one: Attempt | null): boolean => isTime(one?.plannedMs) && Number.isInteger(one?.attempt)
   return (
     Array.isArray(attempts) &&
@@ -121,6 +124,7 @@ function hasOptionalFields(record: ScheduleRecord): boolean {
     Array.isArray(missed) &&
     missed.every(isTime) &&
     [interruptedCount, missedCount].every(Number.isInteger) &&
+    Array.isArray(manualRuns) &&
     isRun(lastManual)
   )
 }
