@@ -72,7 +72,7 @@ export function withinTrace<R>(api: Api, { traceparent, tracestate }: CallerTrac
   return api.context.with(api.trace.setSpanContext(api.context.active(), caller), work)
 }
 
-/** B3 uses one header, or one for each field. If the sampling field is missing, this service decides. */
+/** B3 uses one header, or one for each field. If the sampling field is missing, the request counts as sampled. */
 function b3In(headers: RequestStart['headers']): SpanContext | undefined {
   const single = one(headers['b3'])?.split('-')
   const traceId = single?.[0] ?? one(headers['x-b3-traceid'])

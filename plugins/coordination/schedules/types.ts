@@ -151,9 +151,9 @@ export interface ScheduleInfo {
   /** The name of the schedule. */
   readonly name: string
   /**
-   * The cron expression. Processes may open the same schedule with different expressions. The expression that was
-   * passed most recently then applies. If all processes that use that expression stop, the schedule switches to the
-   * expression of a process that still has the schedule open.
+   * The cron expression. Processes may open the same schedule with different expressions. The job then runs at the
+   * times of all these expressions, and this field shows the one that was passed most recently. If all processes that
+   * use that expression stop, the field changes to the expression of a process that still has the schedule open.
    */
   readonly cron: string
   /** The time zone of that expression. */
