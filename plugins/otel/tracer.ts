@@ -16,14 +16,17 @@ const nameOf = (operation: string): string =>
 
 export class CallSpans {
   readonly #tools: SpanTools
+  /** The operations that renew something, such as a lock. They begin no trace, whoever calls them. */
+  readonly #renewals: ReadonlySet<string>
   /** False if the sampler may record a trace that its caller in another process does not record. */
   readonly #isParentBased: boolean
   /** Whether there is a tracer provider. The application may register its own after it has opened the store. */
   #hasProvider = false
   readonly #names = new Map<string, string>()
 
-  constructor(tools: SpanTools, isParentBased = true) {
+  constructor(tools: SpanTools, renewals: ReadonlySet<string>, isParentBased = true) {
     this.#tools = tools
+    this.#renewals = renewals
     this.#isParentBased = isParentBased
   }
 
@@ -38,7 +41,7 @@ export class CallSpans {
       if ((parent.traceFlags & SAMPLED) === 0 && (this.#isParentBased || !isRemote)) return undefined
       return this.#start(operation, active, isRemote)
     }
-    if (within !== undefined || caller === 'plugin') return undefined
+    if (within !== undefined || caller === 'plugin' || this.#renewals.has(operation)) return undefined
     // Decided here, because the SDK needs about a third of the time of a put to find out that a span is not recorded.
     if (!this.#tools.selection.shouldRecord()) return undefined
     return this.#start(operation, active.setValue(PRESELECTED, true), caller === 'client')

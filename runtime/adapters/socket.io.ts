@@ -2,6 +2,7 @@
 import '../../core/base/supported-node.cts'
 import * as nodeModule from 'node:module'
 import type * as Library from 'socket.io-adapter'
+import { notify } from '../../core/base/untraced.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { type StoreSource, checkOptions, checkPrefix, checkStore } from './arguments.ts'
@@ -138,6 +139,6 @@ function reporter(onError: SocketIoAdapterOptions['onError']): Report {
     const reason = cause instanceof Error ? cause.message : String(cause)
     const error = new Error(`Socket.IO adapter: ${what}: ${reason}`, { cause })
     if (onError === undefined) warn(error)
-    else (async () => onError(error))().catch(warn)
+    else notify(onError, error, warn)
   }
 }

@@ -1,12 +1,12 @@
 /**
  * Calls of a client in a traced application: each one within a sampled span has a span of its own, and
  * requests tell the node which span is active, so that its spans are in the same trace. Without tracing a
- * call costs two checks.
+ * call costs a few checks.
  */
 import { VERSION } from '../../core/base/version.ts'
 import { codeOf } from '../../core/store/call-events.ts'
-import { type TraceContext, traceRegistry } from '../../core/base/untraced.ts'
-import type { TraceFields } from '../protocol/messages.ts'
+import { isUntraced, SPAN, type TraceContext, traceRegistry } from '../../core/base/untraced.ts'
+import { NO_TRACE, type TraceFields } from '../protocol/messages.ts'
 
 interface SpanContext {
   readonly traceId: string
@@ -31,7 +31,6 @@ interface TracerProvider {
   ): { startSpan(name: string, options: { readonly kind: number }, within: TraceContext): Span }
 }
 
-const SPAN = Symbol.for('OpenTelemetry Context Key SPAN')
 const SAMPLED = 1
 /** `SpanKind.CLIENT` and `SpanStatusCode.ERROR`. */
 const CLIENT = 2
@@ -47,9 +46,10 @@ const spanIn = (context: TraceContext | undefined): Span | undefined =>
 
 /**
  * Trace context of the active span; undefined outside of one. Also for a span that is not sampled: then the
- * node records nothing either.
+ * node records nothing either. Background work gets `NO_TRACE`.
  */
 export function traceFields(): TraceFields | undefined {
+  if (isUntraced()) return { traceparent: NO_TRACE }
   const span = spanIn(traceRegistry()?.context?.active())
   if (span === undefined) return undefined
   const { traceId, spanId, traceFlags, traceState } = span.spanContext()

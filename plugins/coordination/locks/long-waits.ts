@@ -36,7 +36,7 @@ export function warnOfLongWait(ctx: WaitContext, request: LockRequest): () => vo
     const count = others === 0 ? lines.add() : 0
     if (count > 0) void warn(ctx, request, { waitedMs, count })
   }
-  const timer = untraced(() => ctx.clock.after(waitedMs, onLong, { keepAlive: false }))
+  const timer = ctx.clock.after(waitedMs, () => untraced(onLong), { keepAlive: false })
   return () => {
     if (!isLong) return ctx.clock.cancel(timer)
     const others = waiters.get(name)! - 1
