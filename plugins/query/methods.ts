@@ -29,8 +29,8 @@ export interface QueryOptions extends CallOptions {
 export interface Query<T = unknown> extends Selection<T> {
   /**
    * How the matches are sorted. The default, `ascending`, sorts by key and can stream any number of matches. For any
-   * other order, the node has to collect the matches in memory, and the query fails with `BATCH_TOO_LARGE` if they take
-   * more than 32 MiB.
+   * other order, including `descending`, the node collects the first `offset + limit` matches in memory. The query fails
+   * with `BATCH_TOO_LARGE` if they take more than 32 MiB.
    */
   readonly order?: Order | undefined
   /** The maximum number of matches to return, which may be 0. Default: no limit. */
@@ -47,8 +47,8 @@ export interface Query<T = unknown> extends Selection<T> {
    */
   readonly after?: Key | undefined
   /**
-   * Set this to false if you need only the keys. The values are then not read, and each entry's `value` is undefined.
-   * Default true.
+   * Set this to false if you need only the keys. Each entry's `value` is then undefined. If `order` names a field, the
+   * values still count towards the 32 MiB that a sorted query may collect. Default true.
    */
   readonly values?: boolean | undefined
 }
@@ -123,6 +123,9 @@ export interface QueryMethods {
    *
    * If `more` is true in the result, further matches follow. To get the next page, repeat the call with the result's
    * `next` as the option `after`.
+   *
+   * @throws `BATCH_TOO_LARGE` - `order` is not `ascending`, and the matches up to `limit` take more than 32 MiB. The
+   *   node collects them before it cuts the page, so pass a lower `limit`.
    */
   queryPage<T = unknown>(query: Query<T> & WithoutValues & QueryOptions): Promise<Page<undefined>>
   queryPage<T = unknown>(query?: Query<T> & QueryOptions): Promise<Page<T>>

@@ -20,8 +20,8 @@ export interface NewIndex {
   readonly paths?: readonly Path[] | undefined
   /**
    * If true, a write is refused if it would give two keys the same value in this index. A field is not checked if it is
-   * missing, null, an array or an object. Two keys can swap their values if you change both in one atomic write.
-   * Default false.
+   * missing, null, an array or an object. With `multi`, each item of an array is checked by the same rule. Two keys can
+   * swap their values if you change both in one atomic write. Default false.
    */
   readonly unique?: boolean | undefined
   /**
