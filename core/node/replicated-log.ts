@@ -21,6 +21,7 @@ import type { Deadline } from '../ports.ts'
 import type { Consistency, Member, MemberStatus, Status } from '../api/types.ts'
 import type { DueKey } from './expiry.ts'
 import type { AdminResult, AdminRequest } from './admin.ts'
+import type { MemoryQuota } from './memory-quota.ts'
 import type { ReadPoint } from './read-waiters.ts'
 import type { Readiness } from './readiness.ts'
 import type { ReplayProgress } from './replay.ts'
@@ -110,6 +111,7 @@ export interface ReplicatedLog {
   /** Yields to timers, sockets and the disk. For callers that read a great many keys. */
   pause(): Promise<void>
   status(): LogStatus
+  readonly memory: Pick<MemoryQuota, 'refusalOfIndex'>
   /**
    * Has the leader carry out an operation on the cluster, such as removing a member.
    *

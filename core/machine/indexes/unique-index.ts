@@ -25,10 +25,17 @@ export class UniqueIndex implements Derived {
    * already.
    */
   #checked: { readonly value: Encoded; readonly indexKeys: readonly string[] | undefined } | undefined
+  /** The key that `#has` decoded last. Two long arrays that share their items would otherwise be decoded for each item. */
+  #decoded: { readonly slot: number; readonly indexKeys: ReadonlySet<string> } | undefined
 
   constructor(definition: IndexDefinition, bound: string | undefined) {
     this.definition = definition
     this.bound = bound
+  }
+
+  /** The number of entries in the table. */
+  get count(): number {
+    return this.#table.count
   }
 
   inserted(space: Keyspace, slot: number): void {
@@ -99,7 +106,7 @@ export class UniqueIndex implements Derived {
 
   /** The slot of a key that has this index key, among those for which `may` holds; -1 when there is none. */
   owner(space: Keyspace, indexKey: string, may: (slot: number) => boolean): number {
-    // `may` comes first: for a key with many index keys, `#has` would otherwise decode all of them once per index key.
+    // `may` comes first: it is cheap, whereas `#has` may have to decode a long array.
     return this.#find(indexKey, (slot) => may(slot) && this.#has(space, slot, indexKey))
   }
 
@@ -108,7 +115,9 @@ export class UniqueIndex implements Derived {
   }
 
   #has(space: Keyspace, slot: number, indexKey: string): boolean {
-    return uniqueIndexKeysOf(encodedAt(space, slot), this.definition).includes(indexKey)
+    if (this.#decoded?.slot !== slot)
+      this.#decoded = { slot, indexKeys: new Set(uniqueIndexKeysOf(encodedAt(space, slot), this.definition)) }
+    return this.#decoded.indexKeys.has(indexKey)
   }
 
   #hasOther(space: Keyspace, slot: number, indexKey: string): boolean {
@@ -129,6 +138,7 @@ export class UniqueIndex implements Derived {
   }
 
   #drop(space: Keyspace, slot: number, value: Encoded): void {
+    this.#decoded = undefined
     for (const indexKey of uniqueIndexKeysOf(value, this.definition)) {
       dropSlot(this.#table, slot, hashKey(SEED, indexKey))
       if (!this.isInForce && this.#hasOther(space, slot, indexKey)) this.duplicates--

@@ -163,6 +163,10 @@ export class CatchUpLog implements ReplicatedLog {
     return this.#log.machine
   }
 
+  get memory(): ReplicatedLog['memory'] {
+    return this.#log.memory
+  }
+
   get isStopped(): boolean {
     return this.#log.isStopped
   }

@@ -84,6 +84,28 @@ describe('an index finds the same keys as a scan', () => {
     }
     checkIndexes(log.machine, 'after 45,000 changes')
   })
+
+  test('also after it was discarded for lack of room, with writes during both walks', () => {
+    const log = new Log([notes])
+    log.one(c.sliceRegister('notes', 1))
+    const chance = seededIntegers(6)
+    const put = () => ({ op: 'put', key: `k${chance(3000)}`, value: 'v'.repeat(chance(30)) }) as const
+    const write = () =>
+      log.commit(c.batch([...Array.from({ length: 200 }, put), { op: 'delete', key: put().key }]))
+    for (let i = 0; i < 15; i++) write()
+    log.one(c.slice(16, 1, { index: { prefix: '', paths: [[]], unique: false, multi: false } }))
+    const { users, indexes } = log.machine
+    const { list } = indexes.get('notes/')!
+    while (!list.catchUp(users)) write()
+    list.hasRoom = () => false
+    write()
+    assert.deepEqual([list.catchUp(users), list.isBuilt, list.heapBytes], [false, false, 0])
+    list.hasRoom = () => true
+    while (!list.catchUp(users)) write()
+    checkIndexes(log.machine, 'after the second build')
+    const { entries } = list.find({ ranges: [{ from: '', to: 'z' }] })!
+    assert.equal(list.heapBytes, entries.join('').length + 40 * entries.length)
+  })
 })
 
 test('index keys sort like their values, whatever key follows', () => {
