@@ -35,6 +35,8 @@ export interface IndexMethods {
    *   index was not created. If you may read both keys, `details.key` and `details.other` name them.
    * @throws `INVALID_ARGUMENT` - the definition is invalid, or a different index already has this name. The existing
    *   index is kept.
+   * @throws `MEMORY_FULL` - the index would exceed the memory quota, and was not created. If it existed already, it is
+   *   kept, but this node's process cannot hold it.
    * @throws `SLICE_MISSING` - a member of the cluster does not support indexes, or has the plugin `query` turned off.
    * @throws `UNSUPPORTED` - a plugin has transformed the field in a stored value, for example by encrypting it, so the
    *   index could not see the real content. `details.plugin` names the plugin. The index was not created.
@@ -42,7 +44,10 @@ export interface IndexMethods {
   create(index: NewIndex & GuardedOptions): Promise<{ readonly created: boolean }>
   /** Returns all indexes that this node knows of. */
   list(options?: CallOptions): Promise<readonly IndexInfo[]>
-  /** Drops an index. `dropped` is false if no index has this name. */
+  /**
+   * Drops an index. `dropped` is false if no index has this name. A running node that has the index in its config
+   * creates it again.
+   */
   drop(index: { readonly name: string } & WriteOptions): Promise<{ readonly dropped: boolean }>
   /**
    * Makes every node rebuild its copy of the index. During the rebuild, a unique index keeps refusing duplicates.
