@@ -174,7 +174,6 @@ export async function peersOf(
     plan: planOf(cluster),
     lookUp,
     maxAgeMs: lookUp && dns?.maxAgeMs,
-    asksAllMembers: isManaged,
     rejoins: isManaged,
     candidates: () => discovery.candidates(),
     call: (at, request, deadline) => peering.call({ address: at }, request, deadline),

@@ -66,8 +66,6 @@ export interface BootstrapPorts {
    */
   readonly lookUp?: Discovery['lookUp']
   readonly maxAgeMs?: Discovery['maxAgeMs']
-  /** Whether this node tries the other members in the same round if one member does not admit it. Default false. */
-  readonly asksAllMembers?: boolean | undefined
   /**
    * Whether this node joins again as a new incarnation when it finds that it was removed from its cluster.
    * runtime/open/managed/removal-watch.ts does that. Default false.
@@ -465,15 +463,15 @@ export class ClusterBootstrap {
     return all.slice(0, count)
   }
 
-  /** Asks members of an existing cluster to admit this node. */
+  /** Asks the members of a cluster in turn to admit this node, because some may be cut off from their leader. */
   async #join(members: readonly NodeInfo[]): Promise<void> {
-    const { identity, lookUp, asksAllMembers } = this.#parts
+    const { identity, lookUp } = this.#parts
     // A cluster exists, so this node's own attempt can no longer complete, and is given up. With `lookUp`, the stored
     // founding is kept instead. A later answer of DNS may be a cached one from before this cluster existed, and must
     // not lead to a second cluster.
     if (identity.founding !== null && lookUp === undefined) await identity.update({ founding: null })
     const problems: string[] = []
-    for (const member of asksAllMembers ? members : members.slice(0, 1)) {
+    for (const member of members) {
       const problem = await this.#requestAdmission(member)
       if (problem === undefined || this.#stopped) return
       problems.push(problem)

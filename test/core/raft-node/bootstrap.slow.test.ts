@@ -404,7 +404,7 @@ function listedWorld(list?: () => readonly string[]): World {
     await new Promise<void>((resolve) => world.clock.soon(resolve))
     return list?.() ?? [...world.nodes.keys()]
   }
-  world.ports = { lookUp, asksAllMembers: true }
+  world.ports = { lookUp }
   return world
 }
 
@@ -499,6 +499,17 @@ test('a node joins through another member if the first does not admit it, and wa
   world.hangs = (to) => to === 'x'
   startAll(world, 'd')
   await world.clock.advance(200)
+  assertOneCluster(world)
+})
+
+test('without a list, a new node joins although the first member cannot admit it', async () => {
+  const world = new World()
+  const founders = ['a', 'b', 'c']
+  for (const name of founders) world.start(name, expected, founders)
+  await world.clock.advance(1000)
+  world.admits = (name) => name !== 'a'
+  world.start('d', expected, founders)
+  await world.clock.advance(1000)
   assertOneCluster(world)
 })
 
