@@ -27,16 +27,9 @@ import { inShell } from '../core/base/hints.ts'
 import type { Dialer } from './client/client.ts'
 import { type Endpoint, dialerOf } from './client/dialer.ts'
 import { dialPath, ignoreFailedWrites } from './system/local-socket.ts'
-import {
-  describeStore,
-  filesIn,
-  isConnectionString,
-  postgresIn,
-  storeKeyOf,
-  type WithStorage,
-} from './config/storage.ts'
+import { describeStore, filesIn, isConnectionString, postgresIn, storeKeyOf } from './config/storage.ts'
 import { isGone, socketDirectoriesOf } from './protocol/socket-directories.ts'
-import type { PostgresConfig } from './config/index.ts'
+import type { PostgresConfig, ResolvedConfig } from './config/index.ts'
 import { endpointFilePath, foreignOrigin, readEndpointFile } from './protocol/socket-path.ts'
 import { ConcordError } from '../core/errors.ts'
 import { isForbidden, describeOwner } from '../core/base/permission.ts'
@@ -113,8 +106,11 @@ const RULES: CallRules = {
   pluginOptions: new Map(),
 }
 
-/** How a node of this machine is found: by its data directory, or by its store in PostgreSQL. */
-export type LocalNode = string | { readonly postgres: PostgresConfig }
+/**
+ * How a node of this machine is found: by its data directory, or by its store in PostgreSQL. Among the processes of
+ * such a store, one that has `plugins` is preferred.
+ */
+export type LocalNode = string | { readonly postgres: PostgresConfig; readonly plugins: readonly string[] }
 
 /** Implements `connect` of runtime/index.ts, whose docstring lists the errors. */
 export async function createClient(
@@ -331,17 +327,19 @@ async function localNodeAt(dir: string, builtins: BuiltinPlugins): Promise<Local
 }
 
 /** Returns where the node of this config can be found. Undefined for a node in memory, which has no socket. */
-export function localNodeOf(config: WithStorage): LocalNode | undefined {
+export function localNodeOf(config: ResolvedConfig): LocalNode | undefined {
   const postgres = postgresIn(config)
-  return postgres === undefined ? filesIn(config)?.dir : { postgres }
+  return postgres === undefined
+    ? filesIn(config)?.dir
+    : { postgres, plugins: Object.keys(config.definitions) }
 }
 
 const dial = (node: LocalNode, { lazy }: ConnectOptions): Promise<Socket> =>
-  typeof node === 'string' ? dialDirectory(node, lazy) : dialStore(node.postgres)
+  typeof node === 'string' ? dialDirectory(node, lazy) : dialStore(node.postgres, node.plugins)
 
 /** Connects to any node of this user on this machine that has opened this store in PostgreSQL. */
-async function dialStore(postgres: PostgresConfig): Promise<Socket> {
-  for (const dir of await socketDirectoriesOf(storeKeyOf(postgres))) {
+async function dialStore(postgres: PostgresConfig, plugins: readonly string[]): Promise<Socket> {
+  for (const dir of await socketDirectoriesOf(storeKeyOf(postgres), plugins)) {
     const socket = await dialDirectory(dir).catch(() => undefined)
     if (socket !== undefined) return socket
   }

@@ -39,7 +39,7 @@ export async function runStandalone(
   let connecting: Promise<ConnectedNode> | undefined
   const connect = (): Promise<ConnectedNode> =>
     (connecting ??= guardStore()
-      .then(() => connectNode(cli))
+      .then(() => connectNode(cli, verb.plugin))
       .then((store) => {
         opened.push({ close: () => store[DISCONNECT]() })
         return { store, run: (given) => runOn(store, given) }

@@ -88,6 +88,7 @@ export function sessionsOf(parts: SessionsParts): Sessions {
       methods: parts.methods,
       offPlugins: config.offPlugins,
     },
+    plugins: Object.keys(config.definitions),
     cluster: () => clusterOf(parts),
     progress: () => ({ revision: machine().revision, contactMs: contactMs() }),
     succession: parts.succession,

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { existsSync, readdirSync, rmSync } from 'node:fs'
 import { mkdir, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, test, type TestContext } from 'node:test'
 import { CONTROL } from '../../../../core/store/internal.ts'
@@ -156,6 +157,19 @@ test('connect() finds a node on a thread by the directory of its config', async 
   const client = await connect(cwd, { timeoutMs: 60_000 })
   atEnd(t, () => client.close())
   assert.equal(await client.get('a'), 1)
+})
+
+test('commands and connect() choose a process that has the plugin, although another is younger', async (t) => {
+  const having = (plugins: Config['plugins']): Config => configOf({ name: 'mixed' }, { plugins })
+  await opened(t, having({ 'audit-log': true }))
+  await opened(t, having({ query: true }))
+  await opened(t, having({}))
+  const { cwd, run } = await project(t, having({ query: true }))
+  const client = await connect(cwd, { timeoutMs: 60_000 })
+  atEnd(t, () => client.close())
+  assert.equal(await client.count({ prefix: 'a' }), 0)
+  const { code, stderr } = await run(['audit', 'stats'], { env: { TMPDIR: tmpdir() } })
+  assert.equal(code, 0, stderr)
 })
 
 test('a deleted socket is created again', async () => {
