@@ -6,7 +6,7 @@ import { succeeds } from '../../core/base/succeeds.ts'
 import type { Context, Timer } from '../../core/plugin.ts'
 import type { WriteFailure } from './writer/log-queue.ts'
 
-/** Followed by the name of the node. */
+/** Followed by the name of the node. On PostgreSQL, where processes may share it, a `/` and the incarnation follow. */
 export const REPORTS = 'node/'
 /** Time after which a failed report is repeated, in milliseconds. */
 const RETRY_MS = 5000
@@ -35,11 +35,19 @@ export class MemberReports {
     this.#beforeReport = beforeReport
   }
 
-  /** For each member, why it cannot write its log; null if it can. */
+  /**
+   * For each member, why it cannot write its log; null if it can. If running processes share a name, it is null only if
+   * all of them can.
+   */
   get all(): Readonly<Record<string, string | null>> {
     try {
-      const found = this.#ctx.space.local.scan<string | null>({ prefix: REPORTS })
-      return Object.fromEntries(Array.from(found, ({ key, value }) => [key.slice(REPORTS.length), value]))
+      const running = new Set(this.#ctx.figures().members.map(({ id }) => REPORTS + id))
+      const all = new Map<string, string | null>()
+      for (const { key, value } of this.#ctx.space.local.scan<string | null>({ prefix: REPORTS })) {
+        const [name, incarnation] = key.slice(REPORTS.length).split('/') as [string, string?]
+        if (incarnation === undefined || running.has(key)) all.set(name, all.get(name) ?? value)
+      }
+      return Object.fromEntries(all)
     } catch {
       return {} // the node is still starting, or has stopped
     }
@@ -51,10 +59,9 @@ export class MemberReports {
     clock.cancel(this.#timer)
     const failure = this.#failure()
     const report = failure?.message ?? null
+    const key = REPORTS + (node.storage === 'postgres' ? `${node.id}/${node.incarnation}` : node.id)
     const isReported = await succeeds(
-      this.#beforeReport(failure).then(() =>
-        space.put(REPORTS + node.id, report, { ttl: TTL_SECONDS, signal }),
-      ),
+      this.#beforeReport(failure).then(() => space.put(key, report, { ttl: TTL_SECONDS, signal })),
     )
     if (signal.aborted) return
     clock.cancel(this.#timer)

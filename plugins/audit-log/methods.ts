@@ -6,9 +6,9 @@ import type { Problem } from './chain/verify.ts'
  * One entry of the audit log. Most entries record one call to the store. Your application can also add entries of its
  * own with `db.audit.log`. Fields that do not apply to an entry are absent.
  *
- * By default, the log hides store keys and the names of your users. It writes a pseudonym (a hash made with a secret)
- * in their place, in the fields that end in `_hash` or `_hashes`. With the plugin's option `plainKeys`, it writes them
- * in plain text instead.
+ * By default, the log hides store keys and the user names that you pass to `db.audit.log`. It writes a pseudonym (a
+ * hash made with a secret) in their place, in the fields that end in `_hash` or `_hashes`. With the plugin's option
+ * `plainKeys`, it writes them in plain text instead. The fields `user`, `target` and `metadata` are always plain text.
  */
 export interface AuditEntry {
   /** The version of the format in which the entry was written. */
@@ -39,7 +39,10 @@ export interface AuditEntry {
    * have been applied despite the error.
    */
   readonly outcome?: 'not-applied' | 'unknown'
-  /** The access token that made the call, written as `token:ID`. */
+  /**
+   * The access token that made the call, written as `token:ID`. If your application passes the name of a creator to
+   * `db.plugin('auth').createToken`, this field has that name, in plain text.
+   */
   readonly user?: string
   /** The user name that your application passed to `db.audit.log` as `user`. Present only with `plainKeys`. */
   readonly on_behalf_of?: string
@@ -230,6 +233,8 @@ export interface AuditMethods {
    * A log whose newest entries were cut off still looks valid. To detect that too, save the `head` of each report,
    * which has the sequence number (`seq`) and `hash` of the newest entry. Pass it to the next check as the string
    * `head: 'SEQ:HASH'`. The check then notices if that entry is missing or has changed.
+   *
+   * Checking a large log takes long, so the default `timeoutMs` of this call is one day.
    *
    * @throws `INVALID_ARGUMENT` - `head` does not have the form `SEQ:HASH`.
    */

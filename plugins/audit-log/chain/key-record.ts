@@ -22,6 +22,15 @@ export interface KeyUse {
   readonly incarnation?: string | undefined
 }
 
+/** Returns `uses` with this key as the newest. Adds nothing if it is the newest already, or if there is no key. */
+export const withKey = (
+  uses: readonly KeyUse[],
+  keyId: string | undefined,
+  from: number,
+): readonly KeyUse[] =>
+  keyId === undefined || uses.at(-1)?.keyId === keyId ? uses : [...uses, { keyId, from }].slice(-MAX_USES)
+
+/** The record of a node whose `node.id` is unique. For PostgreSQL, see log-key-record.ts. */
 export class KeyRecord {
   readonly #space: Context['space']
   readonly #key: string
@@ -49,15 +58,13 @@ export class KeyRecord {
    */
   async keep(from: number): Promise<void> {
     if (this.#keyId === undefined || this.#isRecorded || from === 0) return
-    const uses = await this.all()
-    const last = uses.at(-1)
+    const stored = await this.all()
+    const uses = withKey(stored, this.#keyId, from)
     const incarnation = this.#incarnation
-    const own = { ...(incarnation && { incarnation }) }
-    if (last?.keyId !== this.#keyId)
-      await this.#space.put(this.#key, [...uses, { keyId: this.#keyId, from, ...own }].slice(-MAX_USES))
-    // Otherwise the record would count as a predecessor's if the log were deleted.
-    else if (last.incarnation !== incarnation && incarnation !== undefined)
-      await this.#space.put(this.#key, uses.with(uses.length - 1, { ...last, ...own }))
+    const last = { ...uses.at(-1)!, ...(incarnation && { incarnation }) }
+    // Without this incarnation, the record would count as a predecessor's if the log were deleted.
+    if (uses !== stored || stored.at(-1)!.incarnation !== last.incarnation)
+      await this.#space.put(this.#key, uses.with(uses.length - 1, last))
     this.#isRecorded = true
   }
 }

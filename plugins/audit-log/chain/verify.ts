@@ -11,14 +11,18 @@ import { quote } from '../../../core/plugin.ts'
 /** Maximum number of times that a verification starts again because the node has removed a file meanwhile. */
 const MAX_RESTARTS = 20
 
-/** @param keys the keys that may have signed entries. */
+/**
+ * @param keys the keys that may have signed entries.
+ * @param signal stops the reading, which would otherwise keep the process alive after its node has closed.
+ */
 export async function verify(
   dir: string,
   keys: readonly string[],
   known: VerifyReferences = {},
+  signal?: AbortSignal,
 ): Promise<AuditReport> {
   for (let restarts = 0; ; restarts++) {
-    const report = await checkFiles(dir, new ChainCheck(keys, known), restarts < MAX_RESTARTS)
+    const report = await checkFiles(dir, new ChainCheck(keys, known), restarts < MAX_RESTARTS, signal)
     if (report !== undefined) return report
   }
 }
@@ -31,6 +35,7 @@ async function checkFiles(
   dir: string,
   check: ChainCheck,
   mayRestart: boolean,
+  signal: AbortSignal | undefined,
 ): Promise<AuditReport | undefined> {
   let rest = ''
   for (const file of await listFiles(dir)) {
@@ -40,6 +45,7 @@ async function checkFiles(
     check.enter(file)
     let isEmpty = true
     for await (const chunk of linesOf(file.path)) {
+      signal?.throwIfAborted()
       for (const line of chunk.lines) check.take(line)
       ;({ rest } = chunk)
       isEmpty = false

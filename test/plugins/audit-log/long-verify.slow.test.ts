@@ -1,0 +1,50 @@
+// A verification that takes longer than an ordinary call may.
+import assert from 'node:assert/strict'
+import { type FileHandle, open } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test, type TestContext } from 'node:test'
+import { connect } from '../../../runtime/index.ts'
+import { commands } from '../../support/cli/command.ts'
+import { stopSystemClock } from '../../support/clock.ts'
+import { apiOf } from '../../support/http-api.ts'
+import { atEnd } from '../../support/node.ts'
+import { audited } from './log.ts'
+
+/** Runs `during` in each read that returns entries of an audit log. */
+async function whileReading(t: TestContext, during: () => Promise<unknown>): Promise<void> {
+  const file = await open(import.meta.filename)
+  await file.close()
+  const files = Object.getPrototypeOf(file) as {
+    read: (...given: unknown[]) => ReturnType<FileHandle['read']>
+  }
+  const { read } = files
+  t.mock.method(files, 'read', async function (this: FileHandle, ...given: unknown[]) {
+    const result = await read.apply(this, given)
+    if (result.bytesRead > 0 && (result.buffer as Buffer).includes('{"v":1,"seq":')) await during()
+    return result
+  })
+}
+
+test('verify outlasts timeoutMs in the application, a client, HTTP and a command', async (t) => {
+  const clock = stopSystemClock(t)
+  const { db, dir } = await audited(t, {}, { timeoutMs: 1000, plugins: { http: { port: 0 } } })
+  const client = await connect(join(dir, 'data'))
+  atEnd(t, () => client.close())
+  const { call, url } = apiOf(db)
+  await whileReading(t, () => clock.advance(3000))
+  assert.equal((await db.audit.verify()).result, 'intact')
+  assert.equal((await client.audit.verify()).result, 'intact')
+  assert.equal((await call('GET', '/api/v1/audit/verify')).body.data.result, 'intact')
+  const { code, stderr } = await commands(t, dir)(['audit', 'verify', '--endpoint', url])
+  assert.equal(code, 0, stderr)
+  // A search reads the whole log too.
+  for (const { audit } of [db, client]) assert.deepEqual(await audit.query({ key: 'none' }).toArray(), [])
+  assert.equal((await call('GET', '/api/v1/audit/export?key=none')).status, 200)
+  await assert.rejects(db.audit.verify({ timeoutMs: 1000 }), { code: 'TIMEOUT' })
+})
+
+test('closing the node ends a verification', async (t) => {
+  const { db } = await audited(t)
+  await whileReading(t, () => db.close())
+  await assert.rejects(db.audit.verify(), { code: 'STOPPED' })
+})
