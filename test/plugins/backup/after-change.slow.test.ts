@@ -359,7 +359,8 @@ test('a backup that is deleted during a listing is left out', async (t) => {
   const fleet = await Fleet.of(t)
   const node = await fleet.found()
   await fleet.save(node, 1, 2, 3, 4)
-  const stale = await fleet.place.list()
+  // With another time the files are read anew, even if a sweep has already cached their headers.
+  const stale = (await fleet.place.list()).map(({ name, sizeBytes }) => ({ name, sizeBytes, modifiedMs: 0 }))
   await fleet.save(node, 5)
   t.mock.method(fleet.place, 'list', async () => stale, { times: 1 })
   assert.deepEqual(
