@@ -70,7 +70,11 @@ export async function ageDirectory(dir: string): Promise<void> {
   try {
     for (let run = 0; run < RESTARTS; run++) {
       const db = await open({ ...AGED, storage: { dir, fsync: 'never' }, log: { level: 'silent' } })
-      await useForOneRun(db, run).finally(() => db.close())
+      try {
+        await useForOneRun(db, run)
+      } finally {
+        await db.close()
+      }
     }
   } finally {
     past.mock.restore()
@@ -90,7 +94,13 @@ export async function agedCluster(
 ): Promise<TestCluster> {
   const cluster = await testCluster({ config: AGED })
   let stopWriting = (): Promise<void> => Promise.resolve()
-  t.after(() => stopWriting().finally(() => cluster.close()))
+  t.after(async () => {
+    try {
+      await stopWriting()
+    } finally {
+      await cluster.close()
+    }
+  })
   const names = cluster.nodes.map(({ name }) => name)
   for (let run = 1; run <= RESTARTS; run++) {
     const { db } = await cluster.leader()

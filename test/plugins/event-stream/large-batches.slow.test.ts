@@ -62,7 +62,7 @@ test('touching more than 64 MiB at once costs only the values of these touches',
   for (const key of keys) await db.put(key, new Uint8Array(1_000_000))
   const { revision: after } = await db.put('flag', 'on')
   const { revision } = await db.txn({
-    success: [...keys, 'flag'].map((key) => ({ op: 'touch', key, ttl: 3600 })),
+    success: [...keys, 'flag'].map((key) => ({ op: 'touch' as const, key, ttl: 3600 })),
   })
   await db.put('end', 1)
 
