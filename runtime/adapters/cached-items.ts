@@ -50,7 +50,8 @@ async function mapInPool<T, R>(items: readonly T[], run: (item: T) => Promise<R>
   const workers = items.slice(0, PUTS_AT_ONCE).map(async () => {
     for (const [at, item] of left) results[at] = await run(item)
   })
-  await Promise.all(workers).finally(() => Promise.allSettled(workers))
+  await Promise.allSettled(workers)
+  await Promise.all(workers)
   return results
 }
 

@@ -43,7 +43,7 @@ export async function writeInOrder<Item extends Keyed, R>(
   items: readonly Item[],
   keyOf: (name: string) => string,
   write: (item: Item) => Promise<R>,
-  map: <T>(all: readonly T[], run: (each: T) => Promise<R>) => Promise<R[]>,
+  map: <T, U>(all: readonly T[], run: (each: T) => Promise<U>) => Promise<U[]>,
 ): Promise<R[]> {
   const queues = queuesByStore.get(db) ?? new Map<string, Set<Start>>()
   queuesByStore.set(db, queues)
