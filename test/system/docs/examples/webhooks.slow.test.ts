@@ -139,22 +139,27 @@ test('when the sender dies before it has the answer, another node repeats that m
 test('after other keys have filled the change log, a crash causes no gap', async (t) => {
   const receiver = await startReceiver(t)
   // A small log keeps the test cheap.
+  const retention = { retainBytes: 1_000_000, retainMs: 0 }
   const withSmallLog = definePlugin({
     ...(plugin as object),
     setup: (ctx: Context, options: object) =>
       (plugin as unknown as { setup(ctx: Context, options: object): void }).setup(
-        { ...ctx, keepChanges: () => ctx.keepChanges({ retainBytes: 1_000_000, retainMs: 0 }) },
+        { ...ctx, keepChanges: () => ctx.keepChanges(retention) },
         options,
       ),
   } as never)
-  const config = { ...configOf({ ...receiver.options, timeoutMs: 600_000 }), use: [withSmallLog] }
+  const webhooks = { ...receiver.options, timeoutMs: 600_000 }
+  const config = { ...configOf(webhooks, { 'event-stream': retention }), use: [withSmallLog] }
   const cluster = await testCluster({ nodes: 1, config })
   t.after(() => cluster.close())
   const { db } = await cluster.leader()
-  for (let puts = 0; puts < 12; puts++) {
-    await db.put('sessions/ada', randomBytes(200_000))
+  // Dropped changes are gone for good only with their file, which holds 8 MiB.
+  for (let puts = 0; puts < 28; puts++) {
+    await db.put('sessions/ada', randomBytes(400_000))
     await cluster.advance(1000)
   }
+  // Without a snapshot, the restart would record all changes again.
+  await cluster.settle(db.cluster.snapshot())
   cluster.crash('n1')
   await cluster.start('n1')
   await (await cluster.leader()).db.put('orders/1', 1)
