@@ -24,7 +24,7 @@ const digits = definePlugin({
       access: 'store',
       effect: 'read',
       async run(call, { spans }) {
-        const members = (spans as unknown as Span[]).map(([least, most]) => ({ least, most }))
+        const members = (spans as Span[]).map(([least, most]) => ({ least, most }))
         const index = { name: 'value', members }
         let keys = ''
         for await (const page of call.scan({ index }, ({ key }) => key)) keys += page.join('')
