@@ -53,7 +53,19 @@ suite('backups in a bucket', () => {
     ] as const) {
       server.intercept = (_request, response) => Boolean(response.writeHead(200, headers).end(body))
       await assert.rejects(db.backup.list(), refusal)
+      await assert.rejects(db.backup.create(), refusal)
     }
+    server.intercept = ({ isUpload }, response) => isUpload && Boolean(response.end())
+    await assert.rejects(db.backup.create(), refusal)
+    assert.partialDeepStrictEqual((await db.status()).reports['backup'], { failed: 3, lastGood: null })
+
+    // A proxy may drop the ETag of an upload that has arrived.
+    server.intercept = ({ isUpload, key, body }, response) => {
+      if (isUpload) server.objects.set(key, body)
+      return isUpload && Boolean(response.end())
+    }
+    const { name } = await db.backup.create()
+    assert.deepEqual(await namesIn(db), [name])
   })
 
   test('work where newer checksums are not supported', async (t) => {
