@@ -32,7 +32,10 @@ export async function identityOf(
   // Do not write to a directory that could not be locked.
   if (guard?.state.id === undefined) return { id: undefined, place }
   const reading = readOrCreateId(join(guard.path, 'log.id')).catch(() => undefined)
-  return { id: await withDeadline(clock, config.deadlineMs, reading, () => undefined), place }
+  return {
+    id: await withDeadline(clock, config.deadlineMs, reading, () => undefined, { keepAlive: true }),
+    place,
+  }
 }
 
 /** Also replaces an incomplete id, which a full disk may have left. */

@@ -287,7 +287,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     const { details = {} } = error as ConcordError
     // The errors for a batch that is too large, and for previous values that were not kept, pass unchanged. The other
     // `COMPACTED` errors are replaced by errors that tell the caller of a watch how to continue.
-    if (details['bytes'] !== undefined || details['field'] === 'previous') throw error
+    if (details['bytes'] !== undefined || details['field'] !== undefined) throw error
     const { position } = this.#reading!
     if (details['restored'] === true) throw restored(position, details['oldest'] as Revision)
     throw compacted(position, watching.changes.range.oldest)

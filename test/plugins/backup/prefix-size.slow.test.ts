@@ -5,7 +5,7 @@ import { fileNode, temporary } from '../../support/node.ts'
 
 const CONFIG = { limits: { memoryBytes: 1024 * 1024 }, plugins: { backup: true } }
 
-const items = (prefix, length, bytes) =>
+const items = (prefix: string, length: number, bytes: number) =>
   Array.from({ length }, (_, n) => ({ key: prefix + n, value: 'v'.repeat(bytes) }))
 
 test('a prefix of few large values is restored if it fits', async (t) => {
@@ -14,7 +14,7 @@ test('a prefix of few large values is restored if it fits', async (t) => {
   const { name } = await db.backup.create()
   await db.delete('photos/0')
   await db.backup.restore({ name, prefix: 'photos/' })
-  assert.equal((await db.get('photos/0')).length, 100_000)
+  assert.equal(await db.get('photos/0'), 'v'.repeat(100_000))
 })
 
 test('a prefix of many small values is refused if the restored ones do not fit', async (t) => {

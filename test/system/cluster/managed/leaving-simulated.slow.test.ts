@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { type TestContext, suite, test } from 'node:test'
 import { pino } from 'pino'
 
-import { definePlugin } from '../../../../core/plugin.ts'
+import { type OperationCall, definePlugin } from '../../../../core/plugin.ts'
 import { type TestCluster, testCluster } from '../../../../runtime/testing/index.ts'
 import { rolesOf } from '../../../support/local-cluster.ts'
 
@@ -208,7 +208,7 @@ suite('cluster.leave', () => {
     test(`inside an operation, ends when the operation is aborted (auth: ${auth})`, async (t) => {
       const caller = new AbortController()
       const ended = Promise.withResolvers()
-      const run = ({ store }) => {
+      const run = ({ store }: OperationCall) => {
         store.cluster.leave().then(ended.resolve, ended.resolve)
         return ended.promise
       }
@@ -229,11 +229,14 @@ suite('cluster.leave', () => {
         : undefined
       // Without the other members the node cannot hand over its vote, so it keeps waiting.
       for (const other of cluster.nodes) if (other.name !== name) await cluster.crash(other.name)
-      const draining = db.drain({ token, signal: caller.signal })
+      const draining = (db as unknown as { drain(options: object): Promise<unknown> }).drain({
+        token,
+        signal: caller.signal,
+      })
       await cluster.advance(20)
       caller.abort()
       await assert.rejects(draining, { name: 'AbortError' })
-      const error = await ended.promise
+      const error = (await ended.promise) as Error
       assert.equal(error.name, 'AbortError', error.message)
     })
   }
