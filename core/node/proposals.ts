@@ -21,7 +21,7 @@ import { addAbortListener, removeAbortListener } from '../base/abort-listeners.t
 import { Writer } from '../codec/bytes.ts'
 import { holdSlab, type Release } from '../codec/slabs.ts'
 import { AbortError, ConcordError } from '../errors.ts'
-import { type CommandResult, carriesRequestId, encodeInto } from '../machine/index.ts'
+import { type CommandResult, encodeInto } from '../machine/index.ts'
 import type { EntryId, Index, Term } from '../raft/index.ts'
 import { CommandSlabs } from './command-slabs.ts'
 import type { NodeState } from './node-state.ts'
@@ -82,7 +82,7 @@ export function propose<R>(
     return rejected(noSpaceError(node), observer)
   }
   const bytes = writer.length - start
-  const isRemembered = carriesRequestId(writer.buffer, start)
+  const isRemembered = deadline.requestId !== undefined
   if (memory.isFarFromQuota(proposals.queuedBytes, isRemembered) || deadline.freesMemory === true)
     return node.pacing.pace(addWaiter(node, start, deadline, map, observer), bytes, deadline)
   let release: (() => void) | undefined

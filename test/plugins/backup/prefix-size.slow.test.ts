@@ -25,3 +25,25 @@ test('a prefix of many small values is refused if the restored ones do not fit',
   await assert.rejects(db.backup.restore({ name, prefix: 'notes/' }), { code: 'MEMORY_FULL' })
   assert.equal(await db.get('notes/0'), 'v')
 })
+
+test('text outside Latin-1 counts with the same size in the store and in the backup', async (t) => {
+  const db = await fileNode(t, await temporary(t), CONFIG)
+  await db.putMany(items('notes/', 450, 0).map(({ key }) => ({ key, value: '語'.repeat(650) })))
+  const { name } = await db.backup.create()
+  await db.backup.restore({ name, prefix: 'notes/' })
+})
+
+test('restored keys count with all their entries in the indexes that will exist', async (t) => {
+  const db = await fileNode(t, await temporary(t), { ...CONFIG, plugins: { backup: true, query: true } })
+  const key = 'notes/'.padEnd(1000, 'k')
+  await db.indexes.create({ name: 'tags', path: 'tags', multi: true })
+  await db.put(key, { tags: Array.from({ length: 700 }, (_, at) => at) })
+  const { name } = await db.backup.create()
+  await db.backup.restore({ name, prefix: 'notes/' })
+  await db.backup.restore({ name })
+  await db.delete(key)
+  await db.putMany(items('photos/', 7, 100_000))
+  await assert.rejects(db.backup.restore({ name, prefix: 'notes/' }), { code: 'MEMORY_FULL' })
+  await db.indexes.drop({ name: 'tags' })
+  await db.backup.restore({ name, prefix: 'notes/' })
+})
