@@ -102,7 +102,7 @@ function reduced(error: unknown, path: Path, seen: Set<object>): unknown {
   return Object.assign(copy, fields)
 }
 
-/** Lets an error under any other name appear as it does under `err`. */
+/** pino serializes only the field `err`. As `toJSON`, this gives the same format to an error in any other field. */
 function serialized(this: Error): object {
   return stdSerializers.err(this)
 }

@@ -1,5 +1,5 @@
 /**
- * Writes log lines to stderr in such a way that stderr can never stop the process. The volume behind stderr may be full,
+ * Writes log lines to stderr in such a way that stderr can never stop a node. The volume behind stderr may be full,
  * and the reader of a pipe may stall or go away. pino's own stream would then repeat its write for ever, and
  * `process.stderr` would block or throw its error into the application.
  *
@@ -12,7 +12,7 @@ import { sleep, waitAtMost } from '../../core/base/time.ts'
 import { systemPorts } from '../system/system-ports.ts'
 
 export const STDERR = 2
-/** Lines are joined into chunks of this size, each of which takes one write. A longer line is a chunk of its own. */
+/** Lines are joined into chunks of this size. A longer line is a chunk of its own. */
 const CHUNK_BYTES = 16 * 1024
 const MAX_QUEUED_BYTES = 8 * 1024 * 1024
 /** The pause before a full pipe is tried again. */
@@ -31,6 +31,7 @@ class StderrLog {
 
   constructor() {
     // On first access, Node.js makes a pipe non-blocking. A write that blocks would keep the process from exiting.
+    // That can still happen on Windows, or after a child process has inherited the pipe, which makes it blocking again.
     void process.stderr
     process.on('exit', () => {
       this.#isExiting = true
@@ -57,7 +58,7 @@ class StderrLog {
 
   async #writeInBackground(): Promise<void> {
     while (this.#chunks.length > 0) {
-      const chunk = this.#chunks.shift()!
+      const chunk = this.#takeChunks()
       const done = await new Promise<number>((resolve, reject) => {
         write(STDERR, chunk, (error, written) => (error === null ? resolve(written) : reject(error)))
       }).catch((error: unknown) => bytesToDrop(chunk, error))
@@ -65,6 +66,17 @@ class StderrLog {
       if (done === 0) await sleep(systemPorts.clock, PAUSE_MS, { keepAlive: false })
     }
     this.#writing = undefined
+  }
+
+  /**
+   * Takes the bytes for one write from the queue. Only one write ends in each turn of the event loop, so writes must grow
+   * with the queue to keep up with a busy process. They never take all of a long queue: if the process exits during a
+   * write, the part that did not fit into a pipe is lost.
+   */
+  #takeChunks(): Buffer {
+    const first = this.#chunks.shift()!
+    if (first.length > CHUNK_BYTES) return first
+    return Buffer.concat([first, ...this.#chunks.splice(0, Math.floor(this.#chunks.length / 16))])
   }
 
   #writeAtExit(): void {

@@ -73,3 +73,18 @@ test('the lines before and during an exit arrive', async (t) => {
   )
   assert.deepEqual(numbersIn(readFileSync(file, 'utf8')), upTo(502))
 })
+
+test('a file gets every line of a process that logs much in each turn of its event loop', async (t) => {
+  const file = await emptyFile(t)
+  // Each round lasts until the file has grown, so a slow disk cannot fill the queue.
+  const busy = `
+    const { fstatSync } = await import('node:fs')
+    for (let round = 0; round < 120; round++) {
+      const { size } = fstatSync(2)
+      say(100)
+      do await new Promise(setImmediate)
+      while (fstatSync(2).size === size)
+    }`
+  await once(run(t, openSync(file, 'w'), busy), 'exit')
+  assert.equal(numbersIn(readFileSync(file, 'utf8')).length, 12_000)
+})
