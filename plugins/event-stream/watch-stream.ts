@@ -285,7 +285,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     }
     if (!isReading || code !== 'COMPACTED') throw error
     const { details = {} } = error as ConcordError
-    // The errors for a batch that is too large, and for previous values that were not kept, pass unchanged. The other
+    // The errors for a batch that is too large, and for values that were not kept, pass unchanged. The other
     // `COMPACTED` errors are replaced by errors that tell the caller of a watch how to continue.
     if (details['bytes'] !== undefined || details['field'] !== undefined) throw error
     const { position } = this.#reading!

@@ -156,7 +156,7 @@ describe('the recorded changes of an entry', () => {
     assert.deepEqual(keptWithin(1500), [10, 0, 0, 0, 0, 10])
   })
 
-  test('lose the value of a touch only after all other previous values', () => {
+  test('keep the value of a touch when the disk is far behind', () => {
     const log = new Log()
     for (const key of ['touched', 'deleted']) log.commit(c.put(key, 'x'.repeat(10_000)))
     log.commit(
@@ -167,7 +167,7 @@ describe('the recorded changes of an entry', () => {
     )
     const machine = createMachine()
     const recorder = new Recorder(new Writer())
-    recorder.roomBytes = 15_000
+    recorder.roomBytes = 5000
     for (const entry of log.entries) apply(machine, entry, false, recorder)
     const reader = new RecordedReader(Buffer.from(recorder.writer.take()))
     const [touched, deleted] = log.entries.map(() => reader.next()).at(-1)!.changes

@@ -71,7 +71,10 @@ test('touching more than 64 MiB at once costs only the values of these touches',
     unrelated.flatMap(({ changes }) => changes.map(({ value }) => value)),
     ['on', 'on', 1],
   )
-  await assert.rejects(untilEnd(db, { after }), { code: 'COMPACTED' })
+  await assert.rejects(untilEnd(db, { after }), {
+    code: 'COMPACTED',
+    details: { field: 'value', after, oldest: revision },
+  })
   const reloaded = await untilEnd(db, { keys: ['pages/0', 'end'], after, snapshot: true })
   assert.ok(reloaded.some(({ snapshot }) => snapshot === 'begin'))
 
