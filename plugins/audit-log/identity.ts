@@ -38,7 +38,7 @@ export async function identityOf(
   }
 }
 
-/** Also replaces an incomplete id, which a full disk may have left. */
+/** Returns the id in the file. Writes a new one if the file is missing, or if a full disk has left it incomplete. */
 async function readOrCreateId(path: string): Promise<string> {
   const found = await readFile(path, 'utf8').catch((error: Error) =>
     isMissing(error) ? '' : Promise.reject(error),

@@ -1,6 +1,7 @@
 /**
  * The key record (see key-record.ts) of a process on PostgreSQL. Several logs may have one `node.id` there, and each
- * changes its key at another entry. So each log has its own record, under `keys/NODE/PLACE/ID` (see identity.ts).
+ * changes its key at a different entry. So each log has its own record, under `keys/NODE/PLACE/ID`. The "place" is
+ * a hash of the configured `dir`, and the id comes from a file in that directory (see identity.ts).
  *
  * A forger must not get rid of the record by deleting or replacing the file with the id. So a signed log without a
  * record inherits one. It takes the first that exists of these:
@@ -44,7 +45,7 @@ export class LogKeyRecord {
 
   /** All recorded keys, oldest first. */
   async all(): Promise<readonly KeyUse[]> {
-    // A record without an id may be outdated, or of another log. So it can only be inherited.
+    // All logs of one place that lack an id write to the same record, so none of them can take it for its own.
     const own = this.#identity.id === undefined ? undefined : await this.#space.get<KeyUse[]>(this.#key)
     return own ?? (this.#keyId === undefined ? [] : this.#inherited())
   }
@@ -60,7 +61,10 @@ export class LogKeyRecord {
       await this.#space.put(this.#key, withKey(await this.all(), this.#keyId, from), { ttl: this.#ttl })
   }
 
-  /** Among several records, prefers the one that demands the current key soonest, and then the newest. */
+  /**
+   * Finds the record to inherit. If several match, takes the strictest, in which the current key begins at the lowest
+   * entry. Among equally strict records, takes the newest.
+   */
   async #inherited(): Promise<readonly KeyUse[]> {
     const { place, id } = this.#identity
     // This read also brings the local state up to date for the scan.

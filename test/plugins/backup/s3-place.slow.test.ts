@@ -68,6 +68,15 @@ suite('backups in a bucket', () => {
     assert.deepEqual(await namesIn(db), [name])
   })
 
+  test('an upload that S3 confirms needs no permission to list', async (t) => {
+    withAws(t, KEYS)
+    const server = await s3Server(t)
+    server.refuse = ({ method }) => (method === 'GET' ? { status: 403, code: 'AccessDenied' } : undefined)
+    const db = await opened(t, server)
+    const { name } = await db.backup.create()
+    assert.ok([...server.objects.keys()].some((key) => key.endsWith(name)))
+  })
+
   test('work where newer checksums are not supported', async (t) => {
     withAws(t, KEYS)
     const server = await s3Server(t)
