@@ -1,4 +1,5 @@
 /** Prepares the values of a mirror: estimates their memory, compares, validates and freezes them. */
+import { retraced } from '../../../core/base/untraced.ts'
 import { deepEqualValues } from '../../../core/plugin.ts'
 import type { SchemaResult, StandardSchema } from './types.ts'
 
@@ -46,7 +47,7 @@ export function deepFreeze<T>(value: T): T {
 /** A schema that throws has refused the value: one odd value must not end a mirror. */
 export async function validate<T>(schema: StandardSchema<T>, value: unknown): Promise<SchemaResult<T>> {
   try {
-    return await schema['~standard'].validate(value)
+    return await retraced(() => schema['~standard'].validate(value))
   } catch (error) {
     return { issues: [{ message: error instanceof Error ? error.message : String(error) }] }
   }
