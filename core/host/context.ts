@@ -40,7 +40,6 @@ import type { Hold } from '../store/write/held-answers.ts'
 import type { BegunCall, CalledVerb } from '../store/call-events.ts'
 import { type ServiceCall, reportedRoute, runAsOperation } from './operations/command-run.ts'
 import type { AnyDefinition } from './definition.ts'
-import { withTrackedWrites } from './routes/route-outcome.ts'
 import type { Route, Routes } from './routes/routes.ts'
 import type { PluginIndexes } from './state/slice.ts'
 import type { Handler } from './steps.ts'
@@ -59,8 +58,6 @@ import { discardPromise } from '../base/guards.ts'
 export interface HostPorts {
   readonly node: NodeOfPlugins
   readonly clock: Clock
-  /** Whether a plugin ships with Concord. By default none does. */
-  isBuiltin?(plugin: string): boolean
   store(plugin: string): Store
   /** See `Context.applicationStore`. */
   readonly applicationStore: Store
@@ -339,11 +336,10 @@ function routesOf({ definition }: Installed, host: ContextHost) {
   return Object.freeze({
     add: (route: Route) => {
       if (host.phase() !== 'setup') throw calledTooLate(name, 'routes.add', 'during setup')
-      const reported = reportedRoute(definition, route, (called) => ports.begin(called, 'plugin'))
-      // Built-in routes know their outcomes. For example, a refused lock is `not-applied` although its waiter has written.
-      // A route without a handler must reach `routes.add` as it is, which refuses it.
-      const isTracked = ports.isBuiltin?.(name) !== true && typeof route.handle === 'function'
-      routes.add(name, isTracked ? withTrackedWrites(reported) : reported)
+      routes.add(
+        name,
+        reportedRoute(definition, route, (called) => ports.begin(called, 'plugin')),
+      )
     },
     get all() {
       return routes.all

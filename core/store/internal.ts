@@ -17,9 +17,6 @@ export const READ_HOOKS = Symbol.for('concord.readHooks')
 export const FOR_ANOTHER_CALLER = Symbol.for('concord.forAnotherCaller')
 export const BEGIN_OTHER = Symbol.for('concord.beginOther')
 
-// A field of a store's defaults: a function that the store calls when it has written something, or may have.
-export const ON_CHANGE = Symbol.for('concord.onChange')
-
 // A field of an operation's input: how long the call has waited in its client.
 export const WAITED_MS = Symbol.for('concord.waitedMs')
 

@@ -8,7 +8,7 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { ConnectionLimit } from './server/connection-limit.ts'
 import { EVENTS, hasReceivedEnd, lastEventOf } from './routes/event-source.ts'
 import type { HttpConfig } from './options.ts'
-import { INTERNAL_ERROR, type Problem, problemOf } from './problem.ts'
+import { INTERNAL_ERROR, type Problem, problemOf, withUnknownOutcome } from './problem.ts'
 import { sendProblem } from './routes/reply.ts'
 import type { RequestEvents } from './request-events.ts'
 import { acceptedOf, authenticationHint } from './routes/route-call.ts'
@@ -24,8 +24,9 @@ export interface RefusalOwner {
 }
 
 /**
- * The requests to writing routes whose handler has returned a stream. The stream may still be refused, or fail before its
- * first chunk, but the client must not take that for a request without effect.
+ * The requests that may have changed something, whatever their error says. Suppose that a route makes two puts, and the
+ * second is refused with `OVERLOADED`. That error has the outcome `not-applied`, so the client would repeat the request,
+ * and with it the first put.
  */
 export const mayHaveWritten = new WeakSet<FastifyRequest>()
 
@@ -36,7 +37,7 @@ export function sendError(
   reply: FastifyReply,
 ): FastifyReply {
   let problem = toClientProblem(owner, error)
-  if (mayHaveWritten.has(request)) problem = { ...problem, outcome: 'unknown', retryable: false, headers: {} }
+  if (mayHaveWritten.has(request)) problem = withUnknownOutcome(problem)
   owner.requestEvents.refused(request, routeNameOf(request), problem.code)
   const hint = problem.code === 'UNAUTHORIZED' ? authenticationHint(request.headers) : undefined
   const message = hint === undefined ? problem.message : `${problem.message}. ${hint}`

@@ -34,7 +34,6 @@ export interface OpeningNode {
   readonly clock: Clock
   readonly config: {
     readonly membershipPlugin: string | undefined
-    readonly use: readonly string[]
     readonly definitions: TransientFlags
     readonly cluster?: { readonly name: string } | undefined
   }
@@ -86,7 +85,6 @@ export function hostPortsOf(
   return {
     node: description,
     clock,
-    isBuiltin: (plugin) => !opening.config.use.includes(plugin),
     store: () => new PluginStore((): Kv => running()[CONTROL].forPlugins),
     applicationStore: new PluginStore((): Kv => running()[CONTROL].asApplication),
     space: stateOf,

@@ -5,7 +5,14 @@ import { createReadStream } from 'node:fs'
 import { PassThrough, type Readable } from 'node:stream'
 import { test, type TestContext } from 'node:test'
 import { pino } from 'pino'
-import { answer, definePlugin, derivedStream, operation, type Route } from '../../../core/plugin.ts'
+import {
+  answer,
+  type Context,
+  definePlugin,
+  derivedStream,
+  operation,
+  type Route,
+} from '../../../core/plugin.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { memoryNode } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
@@ -19,6 +26,7 @@ const streamed = (body: AsyncIterable<string | Uint8Array>, status = 200, type =
 /** A node with a route whose handler each request chooses, and an operation that streams a file. */
 async function served(t: TestContext) {
   let handle: Route['handle']
+  let context!: Context
   const files: Readable[] = []
   const read = (path: string): Readable => files[files.push(createReadStream(path)) - 1]!
   const plugin = definePlugin({
@@ -26,6 +34,12 @@ async function served(t: TestContext) {
     version: '1.0.0',
     apiVersion: 1,
     operations: {
+      'shop.order': operation({
+        summary: 'write',
+        access: 'store',
+        effect: 'write',
+        run: ({ store }) => store.tokens.list(),
+      }),
       'shop.file': operation({
         summary: 'read',
         access: 'public',
@@ -35,6 +49,7 @@ async function served(t: TestContext) {
       }),
     },
     setup(ctx) {
+      context = ctx
       const responses = { 200: { description: 'Anything.', streams: ['text/event-stream'] } }
       const route = { path: '/shop', tag: 'Shop', summary: 'Shop', permission: 'token', responses } as const
       for (const method of ['GET', 'POST'] as const)
@@ -61,7 +76,7 @@ async function served(t: TestContext) {
     return fetch(url, { method, signal, headers: { authorization: `Bearer ${token}` } })
   }
   const allClosed = () => until('all files are closed', () => files.every(({ closed }) => closed))
-  return { db, url, id, errors, send, read, allClosed }
+  return { db, context, url, id, errors, send, read, allClosed }
 }
 
 async function failureOf(response: Response): Promise<unknown[]> {
@@ -135,26 +150,31 @@ for (const [name, end] of Object.entries({
   })
 }
 
-test('an error has the outcome unknown once the route has written', async (t) => {
-  const { send } = await served(t)
-  const steps: [Route['handle'], string][] = [
-    [({ store }) => store.get('a'), 'not-applied'],
-    [({ store }) => store.put('a', 1), 'unknown'],
-    [({ store }) => store.with({ timeoutMs: 60_000 }).increment('a'), 'unknown'],
-    [({ store }) => store.txn(async (tx) => tx.put('a', 1)), 'unknown'],
-    [({ store }) => store.limit('logins', { limit: 100, window: 60 }), 'unknown'],
+test('an error has the outcome unknown however the route has written, and keeps its code', async (t) => {
+  const { context, url, send } = await served(t)
+  const steps: [string, Route['handle'], string][] = [
+    ['GET', ({ store }) => store.get('a'), 'not-applied'],
+    ['POST', ({ store }) => store.put('a', 1), 'unknown'],
+    ['POST', () => context.store.put('a', 1), 'unknown'],
+    ['POST', () => context.space.put('a', 1), 'unknown'],
   ]
-  for (const [step, outcome] of steps) {
-    const failure = async (fail: Route['handle']): Promise<unknown[]> =>
-      failureOf(await send('POST', async (call) => (await step(call), fail(call))))
-    assert.deepEqual(await failure(({ store }) => store.put('', 1)), ['INVALID_KEY', outcome])
-    assert.deepEqual(await failure(({ store }) => store.tokens.list()), ['FORBIDDEN', outcome])
-    assert.deepEqual(await failure(({ store }) => store.get('a', { signal: AbortSignal.abort() })), [
-      'STOPPED',
-      outcome,
-    ])
-    // The route may have changed something outside the store before such an error.
-    const foreign = Object.assign(new Error('declined'), { statusCode: 402 })
-    assert.deepEqual(await failure(() => Promise.reject(foreign)), ['INTERNAL', 'unknown'])
+  const failures: Record<string, Route['handle']> = {
+    INVALID_KEY: ({ store }) => store.put('', 1),
+    FORBIDDEN: ({ store }) => store.tokens.list(),
+    STOPPED: ({ store }) => store.get('a', { signal: AbortSignal.abort() }),
+    INVALID_REQUEST: () => Promise.reject(Object.assign(new Error('declined'), { statusCode: 402 })),
   }
+  for (const [method, step, outcome] of steps) {
+    for (const [code, fail] of Object.entries(failures)) {
+      const response = await send(method, async (call) => (await step(call), fail(call)))
+      assert.deepEqual(await failureOf(response), [code, outcome])
+      if (outcome === 'unknown') assert.equal(response.headers.get('retry-after'), null)
+    }
+  }
+  // A refusal before the handler keeps its outcome, and so does the error of an operation.
+  for (const target of [url, `${url}/order`])
+    assert.deepEqual(await failureOf(await fetch(target, { method: 'POST' })), [
+      'UNAUTHORIZED',
+      'not-applied',
+    ])
 })
