@@ -189,7 +189,7 @@ class CachedItems implements Items {
   }
 
   async clear(base = ''): Promise<void> {
-    // The cache itself keeps an invalidation behind the sets that it has got, so that need wait only for batches.
+    // Without `base`, wait only for batches, because the cache itself sends an invalidation after the sets in progress.
     const end = base === '' ? endOfWrites(this.#db, this.#prefix) : endOfWritesBelow(this.#db, this.#prefix)
     if (end !== undefined) await end
     if (base === '') return this.#clearAll(undefined)

@@ -15,7 +15,7 @@ import { withDeadline } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import type { StoreSource } from './arguments.ts'
-import { startQueued } from './queued-writes.ts'
+import { queuedKeys, startQueued } from './queued-writes.ts'
 
 const endsByStore = new WeakMap<StoreSource, Map<string, Promise<true>>>()
 
@@ -25,9 +25,13 @@ export function endOfWrites(db: StoreSource, key: string): Promise<true> | undef
   return endsByStore.get(db)?.get(key)
 }
 
-/** Resolves when the writes and batches that are now in progress below `prefix` have ended. */
-export const endOfWritesBelow = (db: StoreSource, prefix: string): Promise<unknown> =>
-  Promise.all([...(endsByStore.get(db) ?? [])].flatMap(([key, end]) => (key.startsWith(prefix) ? [end] : [])))
+/** Waits for the writes that are now queued or in progress below `prefix`, and resolves with their keys. */
+export async function endOfWritesBelow(db: StoreSource, prefix: string): Promise<string[]> {
+  const ends = endsByStore.get(db) ?? new Map<string, Promise<true>>()
+  const keys = [...ends.keys(), ...queuedKeys(db)].filter((key) => key.startsWith(prefix))
+  await Promise.all(keys.flatMap((key) => ends.get(key) ?? []))
+  return keys
+}
 
 /** Makes later reads of `key` wait for `write`, and returns `write`. */
 export function trackWrite<R>(db: StoreSource, key: string, write: Promise<R>): Promise<R> {

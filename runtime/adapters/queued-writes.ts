@@ -18,6 +18,8 @@ type Start = () => Promise<unknown>
 
 const queuesByStore = new WeakMap<StoreSource, Map<string, Set<Start>>>()
 
+export const queuedKeys = (db: StoreSource): Iterable<string> => queuesByStore.get(db)?.keys() ?? []
+
 /** Starts the queued writes to `key` in their order: all of them, or those up to `last`. */
 export function startQueued(db: StoreSource, key: string, last?: Start): void {
   const queues = queuesByStore.get(db)

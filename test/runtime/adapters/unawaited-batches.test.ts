@@ -44,6 +44,13 @@ for (const cache of [undefined, 'items']) {
   })
 }
 
+test('clear spares a new key that is set while it waits for earlier writes', async (t) => {
+  const driver = storageDriver(await memoryNode(t))
+  const items = Array.from({ length: 130 }, (_, n) => ({ key: String(n), value: 'old' }))
+  await Promise.all([driver.setItems(items), driver.clear(), driver.setItem('later', 'new')])
+  assert.deepEqual(await driver.getKeys(), ['later'])
+})
+
 test('a read does not start a write of a batch that has failed', async (t) => {
   const keyv = keyvStore(await memoryNode(t))
   const items = Array.from({ length: 130 }, (_, n) => ({ key: String(n), value: n === 0 ? Symbol() : n }))
