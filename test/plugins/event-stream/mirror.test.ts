@@ -147,6 +147,27 @@ describe('a mirror', () => {
     })
   }
 
+  test('that lags behind is stale, although heartbeats wait among its changes', async (t) => {
+    const clock = stopSystemClock(t)
+    const dir = await temporary(t)
+    const node = await fileNode(t, dir, { ...on, storage: { dir, fsync: 'never' } })
+    const client = await connect(dir)
+    atEnd(t, () => client.close())
+    const gate = Promise.withResolvers<boolean>()
+    const schema = z.number().refine(() => gate.promise)
+    const mirror = await client.mirror({ prefix: '', schema, heartbeatMs: 100 })
+    const isStale: boolean[] = []
+    mirror.on('change', () => isStale.push(mirror.isStale))
+    for (let n = 1; n <= 20; n++) {
+      await client.put('a', n)
+      await client.get('a')
+      await clock.advance(50)
+    }
+    gate.resolve(true)
+    await mirror.reached((await node.put('a', 0)).revision)
+    assert.deepEqual([isStale[9], isStale[20]], [true, false])
+  })
+
   test('shows a new order of fields and items, and keeps a value that is written again', async (t) => {
     const db = await memoryNode(t, on)
     const mirror = await db.mirror({ prefix: '' })
