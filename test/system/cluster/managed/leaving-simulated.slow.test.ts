@@ -228,7 +228,7 @@ suite('cluster.leave', () => {
         ? (await db.plugin('auth').createToken({ name: 'ops', roles: ['admin'] })).token
         : undefined
       // Without the other members the node cannot hand over its vote, so it keeps waiting.
-      for (const other of cluster.nodes) if (other.name !== name) await cluster.crash(other.name)
+      for (const other of cluster.nodes) if (other.name !== name) cluster.crash(other.name)
       const draining = (db as unknown as { drain(options: object): Promise<unknown> }).drain({
         token,
         signal: caller.signal,
