@@ -1,4 +1,4 @@
-// Generates the option types, the editor's schema, and the references of options, errors and methods.
+// Generates the option types, the editor's schema, and the references of options, errors, methods and helpers.
 // It also derives docs/llms.txt from the index.
 // `npm run schema`; with --check it writes nothing, and fails when a file is outdated.
 
@@ -21,6 +21,7 @@ import { configSchema } from '../runtime/config/schema.ts'
 import type { AnyDefinition } from '../core/host/definition.ts'
 import { builtins } from '../plugins/index.ts'
 import { errorsPage } from './errors-page.ts'
+import { helpersTable } from './helpers-table.ts'
 import { llmsText, sectionsOf } from './index-pages.ts'
 import { cell, withBlock } from './marked-block.ts'
 import { methodsPage } from './methods/page.ts'
@@ -30,6 +31,7 @@ import { verbsTables } from './verbs-table.ts'
 type Json = Record<string, unknown>
 
 const root = fileURLToPath(new URL('..', import.meta.url))
+const read = (file: string): string => readFileSync(root + file, 'utf8')
 const core: Schema = configSchema
 
 /** Every generated file with its expected content. */
@@ -45,7 +47,8 @@ export async function generate(): Promise<ReadonlyMap<string, string>> {
     ['docs/cli.md', withBlock(readFileSync(`${root}docs/cli.md`, 'utf8'), 'verbs', await verbsTables())],
     ['docs/http.md', withBlock(readFileSync(`${root}docs/http.md`, 'utf8'), 'routes', await routesTables())],
     ['docs/errors.md', errorsPage(readFileSync(`${root}core/errors.ts`, 'utf8'))],
-    ['docs/methods.md', await methodsPage((file) => readFileSync(root + file, 'utf8'))],
+    ['docs/methods.md', await methodsPage(read)],
+    ['docs/plugin-extras.md', withBlock(read('docs/plugin-extras.md'), 'helpers', helpersTable(read))],
   ])
 }
 

@@ -72,6 +72,8 @@ export function optionElsewhere(name: string): string | undefined {
 }
 
 /**
+ * Suggests the option that a caller probably meant, for the end of an error message.
+ *
  * ` Did you mean "ttl", in seconds?` with its leading space: for a misspelt option, and for its name in another store.
  * Empty when none of the `known` options was meant.
  */

@@ -4,6 +4,8 @@ import { ConcordError } from '../errors.ts'
 const NOT_FOUND = new Set<unknown>(['ERR_MODULE_NOT_FOUND', 'MODULE_NOT_FOUND'])
 
 /**
+ * Turns the failed import of an optional package into an error that says how to install it.
+ *
  * What to throw when the import of an optional package fails: `PLUGIN_FAILED` with the command that installs it, when one of
  * `packages` is not installed; otherwise `error` unchanged, for example if an installed package lacks a dependency.
  *

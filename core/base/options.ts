@@ -29,6 +29,8 @@ export interface OptionsShape {
 }
 
 /**
+ * Creates a check for the options of a call.
+ *
  * Returns a function that checks that `given` is an object, has only the options of `shape`, and that each follows its
  * rule. Keep the function if it is needed often. `call` begins the message of its error.
  *

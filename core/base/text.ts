@@ -7,7 +7,7 @@ import { TextDecoder } from 'node:util'
 
 export type Encoding = 'utf-8' | 'utf-16le' | 'utf-16be'
 
-/** The bytes are not text in one of these encodings. The message begins with the line. */
+/** Thrown by `decodeText` for bytes that are not text in a supported encoding. The message begins with the line. */
 export class UndecodableText extends Error {
   override readonly name = 'UndecodableText'
   /** Counts from 1. */

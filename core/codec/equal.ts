@@ -7,6 +7,8 @@ import { MAX_DEPTH } from './format.ts'
 import { kindOf } from './kinds.ts'
 
 /**
+ * Returns whether two values have the same content.
+ *
  * Compares numbers with `Object.is` (NaN equals itself, 0 and -0 differ), and containers by their content. The order
  * of an object's fields, and of the items of a map or a set, does not matter. A value that cannot be stored equals
  * only itself.

@@ -7,7 +7,11 @@
 const ISO_DATE =
   /^((?:\d{4}|[+-]\d{6})-(\d\d)-(\d\d))[T ](\d\d:\d\d)(?::(\d\d(?:[.,]\d+)?))?(?:(Z)|([+-]\d\d)(?::?(\d\d))?)$/i
 
-/** Undefined for any other text, and for a date that does not exist. */
+/**
+ * Parses a date in ISO 8601 form.
+ *
+ * Undefined for any other text, and for a date that does not exist.
+ */
 export function dateIn(text: string): Date | undefined {
   const [, day = '', month, dayOfMonth, minutes = '', seconds = '00', z, hours = '+00', rest = '00'] =
     ISO_DATE.exec(text) ?? []

@@ -42,7 +42,11 @@ function describe(found: unknown): string {
 
 const FROM_SURROGATES = /[\ud800-\uffff]/
 
-/** Negative, 0 or positive, by the order of the UTF-8 bytes of two well-formed strings. */
+/**
+ * Compares two keys in the order of the store.
+ *
+ * Negative, 0 or positive, by the order of the UTF-8 bytes of two well-formed strings.
+ */
 export function compareKeys(a: string, b: string): number {
   if (a === b) return 0
   // The orders of units and of bytes differ only where both strings have a unit of U+D800 or above.

@@ -34,7 +34,11 @@ const NUMBERS: Readonly<Record<string, number>> = {
   '-0': -0,
 }
 
-/** Returns a value that `JSON.stringify` writes unchanged. */
+/**
+ * Converts a value to JSON data, with tagged forms for types that JSON lacks.
+ *
+ * Returns a value that `JSON.stringify` writes unchanged.
+ */
 export function toJson(value: unknown): unknown {
   switch (typeof value) {
     case 'bigint':
@@ -119,7 +123,7 @@ export function parseJsonOrText(text: string): unknown {
 }
 
 /**
- * Parses JSON, and leaves the forms as they are. `fromJson` converts them to values.
+ * Parses JSON, and leaves the tagged forms of `toJson` as they are. `fromJson` converts them to values.
  *
  * @throws `INVALID_VALUE` - invalid JSON, a number that JavaScript cannot represent exactly, a duplicate field, or
  * more than 200 levels.
@@ -173,7 +177,11 @@ function exactNumbers(
   )
 }
 
-/** @throws `INVALID_VALUE` - an invalid form. */
+/**
+ * Converts parsed JSON with the tagged forms of `toJson` back to a value.
+ *
+ * @throws `INVALID_VALUE` - an invalid form.
+ */
 export function fromJson(json: unknown): unknown {
   if (typeof json !== 'object' || json === null) return json
   if (Array.isArray(json)) return eachItem(json, fromJson)
