@@ -22,7 +22,6 @@ import { clusterTimeNow as clusterTimeIn } from './clock.ts'
 import { commitRecord as commitRecordOf } from './committed-conflict.ts'
 import { type Storing, contactAtMs, storing as storingIn } from './contact.ts'
 import type { Input } from './input.ts'
-import { checkInvariants as checkInvariantsOf, type CheckedState } from './invariants.ts'
 import { effectiveMembership, lastStamp } from './log.ts'
 import { isJoint, isSoleVoter, isVoter, type MembershipChange } from './membership.ts'
 import type { CurrentMembership } from './next-membership.ts'
@@ -95,7 +94,6 @@ export { quorumValue } from './quorum.ts'
 export type { Removal } from './removal.ts'
 export type { TransferEnd } from './transfer.ts'
 export type { PeerStatus, Status } from './status.ts'
-export type { CheckedState } from './invariants.ts'
 
 const inside = (raft: Raft) => raft as unknown as RaftState
 
@@ -363,9 +361,4 @@ export function commitRecord(raft: Raft): CommitRecord | undefined {
 
 export function status(raft: Raft): Status {
   return statusOf(inside(raft))
-}
-
-/** Throws when the state violates an invariant of Raft, or cannot have followed from `previous`. */
-export function checkInvariants(raft: Raft, previous?: CheckedState): CheckedState {
-  return checkInvariantsOf(inside(raft), previous)
 }

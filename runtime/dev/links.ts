@@ -1,6 +1,6 @@
 /**
- * The link by which one node dials another, as a proxy on this machine that can be impaired: cut, silent,
- * slow, narrow. A link has the direction of the dialling; over its connections bytes go both ways, `forward`
+ * The link by which one node dials another, as a proxy on this machine that can be impaired: cut or silent.
+ * A link has the direction of the dialling; over its connections bytes go both ways, `forward`
  * (from the dialling node) and `backward`. Nodes use whichever connection is up, their own or their peer's: to
  * separate two nodes, impair both links.
  */
@@ -10,7 +10,7 @@ import { sleep } from '../../core/base/time.ts'
 import type { Clock } from '../../core/ports.ts'
 import { addressOf, formatAddress } from '../../core/base/address.ts'
 import type { SystemPorts } from '../system/system-ports.ts'
-import { Lane, Pipe } from './pipe.ts'
+import { Lane, type Pipe } from './pipe.ts'
 
 const HOST = '127.0.0.1'
 const MAX_CONNECTIONS = 256
@@ -61,21 +61,19 @@ export class Link {
   #isClosed = false
   #listening: Promise<void> = Promise.resolve()
 
-  constructor(system: SystemPorts) {
+  constructor(
+    system: SystemPorts,
+    lanes: Readonly<Record<Direction, Lane>> = { forward: new Lane(), backward: new Lane() },
+  ) {
     const { clock } = system
     this.#system = system
     this.#clock = clock
-    this.#lanes = { forward: new Lane(), backward: new Lane() }
+    this.#lanes = lanes
   }
 
   /** Where to dial, `host:port`; the same for as long as the link lives. */
   get address(): string {
     return formatAddress(HOST, this.#port)
-  }
-
-  /** Bytes that were passed on, since the link was made. */
-  get passed(): Readonly<Record<Direction, number>> {
-    return { forward: this.#lanes.forward.bytes, backward: this.#lanes.backward.bytes }
   }
 
   /** Connections that are up, dead ones among them. */
@@ -95,7 +93,7 @@ export class Link {
   }
 
   /**
-   * Ends `cut` and `silence`; delay and throttle stay. Delayed data passes now, ends of connections included;
+   * Ends `cut` and `silence`. Delayed data passes now, ends of connections included;
    * connections that were made in the silence are reset.
    *
    * Rejects when the link was cut and another process has taken its port meanwhile.
@@ -104,7 +102,7 @@ export class Link {
     this.#isCut = false
     for (const lane of Object.values(this.#lanes)) lane.isSilent = false
     for (const socket of this.#dead) reset(socket)
-    for (const connection of this.#connections) this.#wake(connection)
+    this.wakeAll()
     return this.#settle()
   }
 
@@ -125,18 +123,8 @@ export class Link {
     for (const each of direction === undefined ? (['forward', 'backward'] as const) : [direction]) {
       this.#lanes[each].isSilent = true
     }
-    for (const connection of this.#connections) this.#wake(connection)
+    this.wakeAll()
     return this.#settle()
-  }
-
-  /** Delays each byte by `ms`, in each direction; 0: not at all. */
-  delay(ms: number): void {
-    this.#change((lane) => (lane.delayMs = ms))
-  }
-
-  /** Limits each direction, for all connections together; Infinity: no limit. */
-  throttle(bytesPerSecond: number): void {
-    this.#change((lane) => (lane.bytesPerSecond = bytesPerSecond))
   }
 
   async close(): Promise<void> {
@@ -213,10 +201,7 @@ export class Link {
     const far = connect({ ...addressOf(to, 'link'), allowHalfOpen: true, noDelay: true })
     far.on('error', () => undefined)
     const { forward, backward } = this.#lanes
-    const pipes = [
-      new Pipe(near, far, forward, this.#clock),
-      new Pipe(far, near, backward, this.#clock),
-    ] as const
+    const pipes = [forward.pipe(near, far), backward.pipe(far, near)] as const
     const connection: Connection = { near, far, pipes, isBroken: false }
     this.#connections.add(connection)
     near.on('close', (hasFailed) => this.#closed(connection, pipes[0], hasFailed))
@@ -237,11 +222,8 @@ export class Link {
     if (connection.isBroken && !this.#isSilent) this.#reset(connection)
   }
 
-  #change(change: (lane: Lane) => void): void {
-    for (const lane of Object.values(this.#lanes)) {
-      change(lane)
-      lane.forget()
-    }
+  /** Tells every connection that a lane has changed. */
+  protected wakeAll(): void {
     for (const connection of this.#connections) this.#wake(connection)
   }
 

@@ -7,7 +7,6 @@
  * support multicast; use DNS there.
  */
 import { createSocket, type Socket } from 'node:dgram'
-import { isIPv4 } from 'node:net'
 
 import { invalidArgument } from '../../core/base/arguments.ts'
 import type { Clock, Discovery, Entropy, Timer } from '../../core/ports.ts'
@@ -51,20 +50,15 @@ interface AnnouncedNode {
   readonly atMs: number
 }
 
-/** @throws `INVALID_OPTION` - an invalid group, port, interface or address. */
+/** @throws `INVALID_OPTION` - an invalid address. */
 export function multicastDiscovery(
   options: MulticastOptions,
   system: { readonly clock: Clock; readonly entropy: Entropy },
 ): Discovery {
   const { group = GROUP, port = PORT, address } = options
-  const [first = 0] = group.split('.').map(Number)
-  const invalid = (field: string, found: unknown, expected: string) =>
-    invalidArgument(field, found, expected, { code: 'INVALID_OPTION', details: { field, found, expected } })
-  if (!isIPv4(group) || first < 224 || first > 239) throw invalid('group', group, 'an IPv4 multicast address')
-  if (!isAddress(`x:${port}`)) throw invalid('port', port, 'a port of 1 to 65535')
-  if (!isAddress(address)) throw invalid('address', address, 'host:port')
-  if (options.interface !== undefined && !isIPv4(options.interface)) {
-    throw invalid('interface', options.interface, 'an IPv4 address of this machine')
+  if (!isAddress(address)) {
+    const details = { field: 'address', found: address, expected: 'host:port' }
+    throw invalidArgument(details.field, address, details.expected, { code: 'INVALID_OPTION', details })
   }
   return new MulticastDiscovery({ ...options, group, port }, system)
 }

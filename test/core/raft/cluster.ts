@@ -5,7 +5,6 @@
  */
 import assert from 'node:assert/strict'
 import {
-  checkInvariants,
   createRaft,
   hasReady,
   nextDeadline,
@@ -17,7 +16,6 @@ import {
   takeReady,
 } from '../../../core/raft/index.ts'
 import type {
-  CheckedState,
   CommitRecord,
   Entry,
   EntryId,
@@ -36,6 +34,7 @@ import type {
   SnapshotRead,
   SnapshotWrite,
 } from '../../../core/raft/index.ts'
+import { checkInvariants, type CheckedState } from '../../support/raft-invariants.ts'
 import { showEntries, showLeadership, showMessage, showPersist } from './show.ts'
 
 export const DEFAULTS = {

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { type AddressInfo, type Socket, connect, createServer } from 'node:net'
 import { PassThrough } from 'node:stream'
 import { type TestContext, describe, test } from 'node:test'
-import { type Link, openLink } from '../../../runtime/dev/links.ts'
+import { type SlowLink, openSlowLink } from '../../support/slow-link.ts'
 import { Lane, Pipe } from '../../../runtime/dev/pipe.ts'
 import type { Clock } from '../../../core/ports.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
@@ -30,7 +30,7 @@ class End {
 
 /** A server that keeps what has come to it, with a link to it. */
 interface Street {
-  readonly link: Link
+  readonly link: SlowLink
   readonly guests: readonly End[]
   dial(): End
   /** Both ends of a new connection. */
@@ -39,7 +39,7 @@ interface Street {
 
 async function street(t: TestContext, clock: Clock = systemPorts.clock): Promise<Street> {
   const { address, guests } = await house(t)
-  const link = await openLink(address, { ...systemPorts, clock })
+  const link = await openSlowLink(address, { ...systemPorts, clock })
   atEnd(t, () => link.close())
   const dial = (): End => {
     const socket = connect({ host: '127.0.0.1', port: portOf(link.address), allowHalfOpen: true })
@@ -218,7 +218,7 @@ describe('a link', () => {
 
   test('resets a connection when its target refuses it', async (t) => {
     const { link, dial } = await street(t)
-    const gone = await openLink(undefined, systemPorts)
+    const gone = await openSlowLink(undefined, systemPorts)
     await gone.close()
     await link.leadTo(gone.address)
     const near = dial()
@@ -229,7 +229,7 @@ describe('a link', () => {
   test('reads no more than its limit while its target does not read', async () => {
     const source = new PassThrough()
     const target = new PassThrough({ highWaterMark: 1 })
-    const pipe = new Pipe(source as never, target as never, new Lane(), systemPorts.clock)
+    const pipe = new Pipe(source as never, target as never, new Lane())
     const piece = Buffer.alloc(64 * 1024)
     let given = 0
     while (!source.isPaused() && given < 1000) {

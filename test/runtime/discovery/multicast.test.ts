@@ -162,20 +162,11 @@ test('an announcement round-trips, and any flipped bit is refused', () => {
   assert.equal(readAnnouncement(nowhere, 'test', key), undefined)
 })
 
-test('an invalid group, port, interface or address is refused by name', () => {
-  const base = { cluster: 'test', incarnation: 'a', address: 'a:4100' }
-  for (const [field, wrong] of [
-    ['group', '10.0.0.1'],
-    ['group', 'ff02::1'],
-    ['port', 0],
-    ['interface', 'eth0'],
-    ['address', 'a'],
-  ] as const) {
-    assert.throws(() => multicastDiscovery({ ...base, [field]: wrong }, systemPorts), {
-      code: 'INVALID_OPTION',
-      message: new RegExp(`^${field}: `),
-    })
-  }
+test('an invalid address is refused by name', () => {
+  assert.throws(() => multicastDiscovery({ cluster: 'test', incarnation: 'a', address: 'a' }, systemPorts), {
+    code: 'INVALID_OPTION',
+    message: /^address: /,
+  })
 })
 
 test('a machine without the network reports this once, and keeps trying', async (t) => {

@@ -3,7 +3,6 @@
  * into steps. True time is `now`; nothing here uses a clock or randomness except that of the seed.
  */
 import type {
-  CheckedState,
   Input,
   Leadership,
   Message,
@@ -12,6 +11,7 @@ import type {
   Raft,
   SnapshotMeta,
 } from '../../../core/raft/index.ts'
+import type { CheckedState } from '../../support/raft-invariants.ts'
 import { EventQueue } from '../../../runtime/testing/event-queue.ts'
 import type { Clocks } from '../../../runtime/testing/clocks.ts'
 import { type Counters, createCounters } from './counters.ts'

@@ -6,7 +6,6 @@
  * then each `Ready` (carry-out.ts).
  */
 import {
-  checkInvariants,
   commitRecord,
   createRaft,
   hasReady,
@@ -23,6 +22,7 @@ import {
   takeReady,
   type Time,
 } from '../../../core/raft/index.ts'
+import { checkInvariants } from '../../support/raft-invariants.ts'
 import { carryOut } from './carry-out.ts'
 import { dropPending, receivePacket, runOperation } from './clients.ts'
 import { suspendMachine, readClocks, trueTimeOf } from '../../../runtime/testing/clocks.ts'

@@ -2,7 +2,7 @@
  * The links between all nodes: one for each node that dials another. A connection carries data in both
  * directions, so stopping the data from one node to another affects two links.
  */
-import { type Link, openLink } from '../../../runtime/dev/links.ts'
+import { type SlowLink, openSlowLink } from '../../support/slow-link.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import type { Routes } from './rerouted.ts'
 
@@ -16,26 +16,26 @@ export interface NetCounts {
 export class Net {
   readonly #where: Readonly<Record<string, string>>
   /** From the dialling to the dialled node. */
-  readonly #links: ReadonlyMap<string, Link>
+  readonly #links: ReadonlyMap<string, SlowLink>
   #parted = 0
 
-  private constructor(where: Readonly<Record<string, string>>, links: ReadonlyMap<string, Link>) {
+  private constructor(where: Readonly<Record<string, string>>, links: ReadonlyMap<string, SlowLink>) {
     this.#where = where
     this.#links = links
   }
 
   /** @param where the address of each node. */
   static async open(where: Readonly<Record<string, string>>): Promise<Net> {
-    const links = new Map<string, Link>()
+    const links = new Map<string, SlowLink>()
     for (const from of Object.keys(where)) {
       for (const [to, address] of Object.entries(where)) {
-        if (to !== from) links.set(`${from} ${to}`, await openLink(address, systemPorts))
+        if (to !== from) links.set(`${from} ${to}`, await openSlowLink(address, systemPorts))
       }
     }
     return new Net(where, links)
   }
 
-  #link(from: string, to: string): Link {
+  #link(from: string, to: string): SlowLink {
     return this.#links.get(`${from} ${to}`)!
   }
 

@@ -3,12 +3,13 @@
  * every step. Invariants between nodes (one leader per term, one entry per index) are checked where all nodes
  * are visible.
  */
-import { assert } from '../base/assert.ts'
-import { isElectable } from './election.ts'
-import { effectiveMembership, lastIndex } from './log.ts'
-import type { RaftState } from './raft.ts'
-import type { Leader } from './role.ts'
-import type { Index, NodeId, Term } from './types.ts'
+import { assert } from '../../core/base/assert.ts'
+import { isElectable } from '../../core/raft/election.ts'
+import type { Raft } from '../../core/raft/index.ts'
+import { effectiveMembership, lastIndex } from '../../core/raft/log.ts'
+import type { RaftState } from '../../core/raft/raft.ts'
+import type { Leader } from '../../core/raft/role.ts'
+import type { Index, NodeId, Term } from '../../core/raft/types.ts'
 
 /** The state of a node that is compared with the next check. */
 export interface CheckedState {
@@ -21,7 +22,8 @@ export interface CheckedState {
 }
 
 /** Throws when the state violates an invariant of Raft, or cannot have followed from `previous`. */
-export function checkInvariants(raft: RaftState, previous?: CheckedState): CheckedState {
+export function checkInvariants(node: Raft, previous?: CheckedState): CheckedState {
+  const raft = node as unknown as RaftState
   checkPointers(raft)
   checkEnds(raft)
   checkRole(raft)
