@@ -51,7 +51,7 @@ export interface DiskScheduler {
 const AT_ONCE: DiskScheduler = { later: queueMicrotask, hand: (answer) => answer() }
 
 /** Converts a path to the form that this disk uses, with `/` as the separator on Windows too. */
-const nameOf = (path: string): string => (sep === '/' ? path : path.replaceAll(sep, '/'))
+export const nameOf = (path: string): string => (sep === '/' ? path : path.replaceAll(sep, '/'))
 
 export class CrashDisk implements Disk {
   /** The live directory entries: the file at each path, as a process sees it. */
@@ -75,7 +75,7 @@ export class CrashDisk implements Disk {
   totalBytes = 1024 ** 3
   /** If a test sets this to an array, each operation is appended to it, so that the test can check their order. */
   journal: string[] | undefined
-  readonly #scheduler: DiskScheduler
+  readonly scheduler: DiskScheduler
   /**
    * The operations that are scheduled but have not run yet. Each maps to a function that performs the part of it that
    * may still take effect in a crash. For a write that includes a sync, this part is the write without the sync.
@@ -83,7 +83,7 @@ export class CrashDisk implements Disk {
   readonly #pending = new Map<() => unknown, () => unknown>()
 
   constructor(scheduler: DiskScheduler = AT_ONCE) {
-    this.#scheduler = scheduler
+    this.scheduler = scheduler
     this.crashed = new Promise((resolve) => (this.#announce = resolve))
   }
 
@@ -137,16 +137,16 @@ export class CrashDisk implements Disk {
     started: () => unknown = operation,
   ): void {
     this.#pending.set(operation, started)
-    this.#scheduler.later(() => {
+    this.scheduler.later(() => {
       if (!this.#pending.delete(operation)) return
       let value: T
       try {
         value = operation()
       } catch (error) {
-        this.#scheduler.hand(() => failed(error as Error))
+        this.scheduler.hand(() => failed(error as Error))
         return
       }
-      this.#scheduler.hand(() => done(value))
+      this.scheduler.hand(() => done(value))
     }, work)
   }
 
@@ -154,7 +154,7 @@ export class CrashDisk implements Disk {
 
   /** Returns the disk as the next process finds it. Nothing is lost, and what was not synced is still not synced. */
   processCrash(): CrashDisk {
-    const next = new CrashDisk(this.#scheduler)
+    const next = new CrashDisk(this.scheduler)
     next.names = this.names
     next.durableNames = this.durableNames
     next.#dirChanges = this.#dirChanges
@@ -168,7 +168,7 @@ export class CrashDisk implements Disk {
    * which of the unsynced changes survive.
    */
   powerLoss(chance: () => number): CrashDisk {
-    const next = new CrashDisk(this.#scheduler)
+    const next = new CrashDisk(this.scheduler)
     const names = new Map(this.durableNames)
     for (const { apply } of this.#dirChanges) if (chance() < 0.5) apply(names)
     const kept = new Map<Inode, Inode>()
@@ -272,7 +272,7 @@ export class CrashDisk implements Disk {
 
   /** Allocates the blocks that a write needs, and returns how many of its bytes fit. Throws ENOSPC if none fit. */
   #allocate(inode: Inode, position: number, bytes: number): number {
-    let free = this.#freeBytes()
+    let free = this.freeBytes()
     for (let at = position; at < position + bytes; at = (Math.floor(at / BLOCK) + 1) * BLOCK) {
       const block = Math.floor(at / BLOCK)
       if (inode.blocks.has(block)) continue
@@ -286,7 +286,7 @@ export class CrashDisk implements Disk {
     return bytes
   }
 
-  #freeBytes(): number {
+  freeBytes(): number {
     let used = 0
     for (const inode of new Set(this.names.values())) used += inode.blocks.size * BLOCK
     return Math.max(0, this.totalBytes - used)
@@ -346,47 +346,7 @@ export class CrashDisk implements Disk {
   }
 
   space(): Promise<{ freeBytes: number; totalBytes: number }> {
-    return this.#run('space', '', () => ({ freeBytes: this.#freeBytes(), totalBytes: this.totalBytes }))
-  }
-
-  // ------------------------------------------------------------------------------------------- for a test
-
-  /** Returns a copy of the contents of a file, as a process would read them. */
-  contents(path: string): Buffer {
-    return Buffer.from(this.names.get(nameOf(path))!.live)
-  }
-
-  /** Replaces the contents of a file, in both the live and the durable state. Tests damage or swap files with it. */
-  replace(path: string, bytes: Uint8Array): void {
-    this.#set(path, Buffer.from(bytes))
-  }
-
-  #set(path: string, bytes: Buffer): void {
-    path = nameOf(path)
-    const inode = Inode.of(bytes)
-    for (let block = 0; block * BLOCK < bytes.length; block++) inode.blocks.add(block)
-    this.names.set(path, inode)
-    this.durableNames.set(path, inode)
-  }
-
-  /** Fills the disk, as another program might, by creating a file at `path` that takes all free space. */
-  fillUp(path: string): void {
-    this.#set(path, Buffer.alloc(this.#freeBytes()))
-  }
-
-  remove(path: string): void {
-    path = nameOf(path)
-    this.names.delete(path)
-    this.durableNames.delete(path)
-  }
-
-  /** Returns an independent disk with the live contents of this one, all of them durable. */
-  copy(): CrashDisk {
-    const next = new CrashDisk(this.#scheduler)
-    for (const dir of this.dirs) next.dirs.add(dir)
-    next.totalBytes = this.totalBytes
-    for (const [path, inode] of this.names) next.replace(path, inode.live)
-    return next
+    return this.#run('space', '', () => ({ freeBytes: this.freeBytes(), totalBytes: this.totalBytes }))
   }
 }
 

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 
 import type { Discovery } from '../../../core/ports.ts'
-import type { DnsAnswer, DnsResolver } from '../../../runtime/discovery/dns-resolver.ts'
+import { type DnsAnswer, type DnsResolver, SystemResolver } from '../../../runtime/discovery/dns-resolver.ts'
 import { dnsDiscovery, type DnsOptions } from '../../../runtime/discovery/dns.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { until } from '../../support/until.ts'
@@ -29,7 +29,10 @@ test('the pods of a headless service are found by their SRV records, as they com
   const server = await startDnsServer(t)
   const pod = (n: number) => ({ type: 'SRV' as const, port: 4100, target: `app-${n}.${HOST}` })
   server.records.set(SERVICE, [pod(1), pod(0)])
-  const discovery = await looking(t, { questions: [{ srv: SERVICE }], servers: [server.address] })
+  const discovery = await looking(t, {
+    questions: [{ srv: SERVICE }],
+    resolver: new SystemResolver([server.address], systemPorts),
+  })
   await becomes(discovery, [`app-0.${HOST}:4100`, `app-1.${HOST}:4100`])
   server.records.set(SERVICE, [pod(0), pod(1), pod(2)])
   await becomes(discovery, [`app-0.${HOST}:4100`, `app-1.${HOST}:4100`, `app-2.${HOST}:4100`])
@@ -44,7 +47,11 @@ test('the pods of a headless service are found by their SRV records, as they com
 test('lookUp asks at once, and rejects instead of giving an old or a cut list', async (t) => {
   const server = await startDnsServer(t)
   const questions = [{ host: HOST, port: 4100 }]
-  const discovery = await looking(t, { questions, servers: [server.address], intervalMs: 3_600_000 })
+  const discovery = await looking(t, {
+    questions,
+    resolver: new SystemResolver([server.address], systemPorts),
+    intervalMs: 3_600_000,
+  })
   assert.deepEqual(await discovery.lookUp!(), [])
   server.records.set(HOST, [{ type: 'A', address: '10.0.0.1' }])
   assert.deepEqual(await discovery.lookUp!(), ['10.0.0.1:4100'])
@@ -67,7 +74,10 @@ test('merges A, AAAA and SRV records', async (t) => {
   ])
   server.records.set(SERVICE, [{ type: 'SRV', port: 4101, target: 'other.example' }])
   const questions = [{ host: HOST, port: 4100 }, { srv: SERVICE }]
-  const discovery = await looking(t, { questions, servers: [server.address] })
+  const discovery = await looking(t, {
+    questions,
+    resolver: new SystemResolver([server.address], systemPorts),
+  })
   await becomes(discovery, ['10.0.0.1:4100', '10.0.0.2:4100', '[fd00::1:7]:4100', 'other.example:4101'])
 })
 
@@ -77,7 +87,7 @@ test('a server that fails or does not respond removes no peer, and is reported o
   const problems: string[] = []
   const discovery = await looking(t, {
     questions: [{ host: HOST, port: 4100 }],
-    servers: [server.address],
+    resolver: new SystemResolver([server.address], systemPorts),
     report: (problem) => problems.push(problem),
   })
   await becomes(discovery, ['10.0.0.1:4100'])
@@ -115,7 +125,10 @@ async function listingSix(
     hosts.map((target) => ({ type: 'SRV', target, port: 4100 })),
   )
   const clock = new HeldClock()
-  const discovery = dnsDiscovery({ questions, servers: [server.address] }, { ...systemPorts, clock })
+  const discovery = dnsDiscovery(
+    { questions, resolver: new SystemResolver([server.address], { ...systemPorts, clock }) },
+    { ...systemPorts, clock },
+  )
   t.after(() => discovery.close())
   return { server, discovery, clock }
 }
@@ -245,7 +258,7 @@ test('an invalid lookup is refused by name', () => {
     assert.throws(() => dnsDiscovery({ questions }, systemPorts), { code: 'INVALID_OPTION' })
   }
   const servers = ['not an address']
-  assert.throws(() => dnsDiscovery({ questions: [{ srv: 'x' }], servers }, systemPorts), {
+  assert.throws(() => new SystemResolver(servers, systemPorts), {
     code: 'INVALID_OPTION',
     message: /expected addresses of DNS servers/,
   })

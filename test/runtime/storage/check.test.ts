@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { type DirectoryContents, readDirectory } from '../../../runtime/storage/file/check.ts'
 import { CrashDisk } from '../../../runtime/testing/disk.ts'
 import { settled } from '../../support/clock.ts'
+import { contentsOf, removeFile, replaceFile } from '../../support/disk-files.ts'
 import { command, DIR, metaAt, recoverOn, takeSnapshot } from './fixtures.ts'
 
 async function check(disk: CrashDisk): Promise<DirectoryContents> {
@@ -52,9 +53,9 @@ test('reports damage with file, offset and the readable part', async () => {
     [/\.snap$/, 'state'],
   ] as const) {
     const path = [...disk.names.keys()].find((name) => file.test(name))!
-    const bytes = disk.contents(path)
+    const bytes = contentsOf(disk, path)
     bytes[bytes.indexOf(text)]! ^= 4
-    disk.replace(path, bytes)
+    replaceFile(disk, path, bytes)
   }
   const { problems, readable, log, snapshots } = await check(disk)
   assert.deepEqual(
@@ -74,9 +75,9 @@ test('each damaged segment is reported once, also behind the first one', async (
   const segments = [...disk.names.keys()].filter((name) => name.includes('/segment-')).sort()
   assert.ok(segments.length > 1)
   for (const path of [segments[0]!, segments.at(-1)!]) {
-    const bytes = disk.contents(path)
+    const bytes = contentsOf(disk, path)
     bytes[0]! ^= 4
-    disk.replace(path, bytes)
+    replaceFile(disk, path, bytes)
   }
   const { problems, readable } = await check(disk)
   assert.deepEqual(
@@ -92,10 +93,10 @@ test('a torn tail is not reported as damage', async () => {
     .filter((name) => name.includes('/segment-'))
     .sort()
     .at(-1)!
-  const bytes = disk.contents(path)
+  const bytes = contentsOf(disk, path)
   const end = bytes.findLastIndex((byte) => byte !== 0)
   bytes.write('torn', end + 9)
-  disk.replace(path, bytes)
+  replaceFile(disk, path, bytes)
   const { problems, log } = await check(disk)
   assert.deepEqual(problems, [])
   assert.ok(log!.usedTo > log!.last.end)
@@ -103,8 +104,8 @@ test('a torn tail is not reported as damage', async () => {
 
 test('a missing identity and a half-written file are reported', async () => {
   const disk = await someData(true)
-  disk.remove(`${DIR}/identity.json`)
-  disk.replace(`${DIR}/identity.json.tmp`, Buffer.from('{'))
+  removeFile(disk, `${DIR}/identity.json`)
+  replaceFile(disk, `${DIR}/identity.json.tmp`, Buffer.from('{'))
   const { problems, halfWritten } = await check(disk)
   assert.match(problems[0]!.message, /identity\.json, offset 0: the file is missing/)
   assert.deepEqual(halfWritten, [join(DIR, 'identity.json.tmp')])

@@ -6,6 +6,7 @@ import { test } from 'node:test'
 import type { CommitRecord } from '../../../core/raft/types.ts'
 import { commitPath } from '../../../runtime/storage/file/layout.ts'
 import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
+import { contentsOf, copyDisk, replaceFile } from '../../support/disk-files.ts'
 import { DIR, recoverOn } from './fixtures.ts'
 
 const PATH = commitPath(DIR)
@@ -24,7 +25,7 @@ async function withRecords(
   const { storage } = await recoverOn(disk, { seed: 1, ...options })
   assert.equal(storage.commits.recovered, undefined)
   for (const index of indexes) await storage.commits.write(recordAt(index))
-  return disk.copy()
+  return copyDisk(disk)
 }
 
 const recoveredFrom = async (disk: CrashDisk, options = {}): Promise<CommitRecord | undefined> =>
@@ -37,28 +38,29 @@ test('a start finds the last commit record, in either slot', async () => {
 
 test('a damaged commit record leaves the one before it', async () => {
   const disk = await withRecords([5, 9])
-  const bytes = disk.contents(PATH)
+  const bytes = contentsOf(disk, PATH)
   for (const at of [0, 8, 12, 15, 16, 30]) {
-    const damaged = disk.copy()
-    damaged.replace(
+    const damaged = copyDisk(disk)
+    replaceFile(
+      damaged,
       PATH,
       bytes.map((byte, offset) => (offset === at ? byte ^ 0x40 : byte)),
     )
     assert.deepEqual(await recoveredFrom(damaged), recordAt(5), `byte ${at}`)
   }
-  disk.replace(PATH, bytes.subarray(0, 10))
+  replaceFile(disk, PATH, bytes.subarray(0, 10))
   assert.equal(await recoveredFrom(disk), undefined)
 })
 
 test('the commit record of another incarnation is ignored', async () => {
   const disk = await withRecords([], { seed: 3 })
-  disk.replace(PATH, (await withRecords([5])).contents(PATH))
+  replaceFile(disk, PATH, contentsOf(await withRecords([5]), PATH))
   assert.equal(await recoveredFrom(disk), undefined)
 })
 
 test('a log in doubt keeps its term starts and forgets its committed entry, so that a loss can be accepted', async () => {
   const disk = await withRecords([5], { fsync: 'never' })
-  assert.deepEqual(await recoveredFrom(disk.copy()), recordAt(5))
+  assert.deepEqual(await recoveredFrom(copyDisk(disk)), recordAt(5))
   const found = await recoveredFrom(disk, { bootId: 'another boot' })
   assert.deepEqual(found, { ...recordAt(5), entry: { index: 0, term: 0 } })
 })
@@ -72,5 +74,5 @@ test('a failed write of a commit record can be repeated', async () => {
   await assert.rejects(storage.commits.write(recordAt(6)), { code: 'EIO' })
   disk.faults = {}
   await storage.commits.write(recordAt(7))
-  assert.deepEqual(await recoveredFrom(disk.copy()), recordAt(7))
+  assert.deepEqual(await recoveredFrom(copyDisk(disk)), recordAt(7))
 })

@@ -10,6 +10,7 @@ import type { Entry } from '../../../core/raft/types.ts'
 import { CrashDisk } from '../../../runtime/testing/disk.ts'
 import { settled } from '../../support/clock.ts'
 import { seeded } from '../../support/seeds.ts'
+import { contentsOf, copyDisk, removeFile, replaceFile } from '../../support/disk-files.ts'
 import { command, DIR, recoverOn, voteFor } from './fixtures.ts'
 
 const SEGMENT = (n: number) => `${DIR}/log/segment-${String(n).padStart(16, '0')}.log`
@@ -78,15 +79,15 @@ for (const clean of [true, false]) {
     const chance = seeded(7)
     const seen = new Set<string>()
     for (const file of [SEGMENT(1), SEGMENT(2)]) {
-      const bytes = disk.contents(file)
+      const bytes = contentsOf(disk, file)
       for (let at = 0; at < bytes.length; at++) {
         // In long stretches of the same, one byte in some is enough.
         const dull = at > 64 && bytes[at] === bytes[at - 8] && bytes[at] === bytes[at + 8]
         if (dull && at % 131 !== 0) continue
         const bent = Buffer.from(bytes)
         bent[at]! ^= 1 << Math.floor(chance() * 8)
-        const copy = disk.copy()
-        copy.replace(file, bent)
+        const copy = copyDisk(disk)
+        replaceFile(copy, file, bent)
         const found = await checkRecovered(copy, batches, clean, `${file} bent at ${at}`, file)
         if (clean) assert.notEqual(found, 'cut')
         seen.add(found)
@@ -98,10 +99,10 @@ for (const clean of [true, false]) {
   test(`H32: a log cut short at any offset after ${after} is refused`, async () => {
     const { disk, batches } = await smallLog(clean)
     for (const file of [SEGMENT(1), SEGMENT(2)]) {
-      const bytes = disk.contents(file)
+      const bytes = contentsOf(disk, file)
       for (let at = 0; at < bytes.length; at += at < 800 ? 1 : 61) {
-        const copy = disk.copy()
-        copy.replace(file, bytes.subarray(0, at))
+        const copy = copyDisk(disk)
+        replaceFile(copy, file, bytes.subarray(0, at))
         assert.equal(await checkRecovered(copy, batches, clean, `${file} cut at ${at}`, file), 'refused')
       }
     }
@@ -110,10 +111,10 @@ for (const clean of [true, false]) {
 
 test('H32: a bad record followed by one that proves it was durable is refused, with the first index that is affected', async () => {
   const { disk } = await smallLog(false)
-  const bytes = disk.contents(SEGMENT(1))
+  const bytes = contentsOf(disk, SEGMENT(1))
   const at = bytes.indexOf('entry 1 ')
   bytes[at] = 0
-  disk.replace(SEGMENT(1), bytes)
+  replaceFile(disk, SEGMENT(1), bytes)
   await assert.rejects(recoverOn(disk), (error) => {
     assert.ok(ConcordError.is(error))
     assert.equal(error.code, 'CORRUPTED')
@@ -125,10 +126,10 @@ test('H32: a bad record followed by one that proves it was durable is refused, w
 
 test('H32: a log that was refused is refused again: a later start does not truncate it', async () => {
   const { disk, batches } = await smallLog(true)
-  const bytes = disk.contents(SEGMENT(2))
+  const bytes = contentsOf(disk, SEGMENT(2))
   const at = bytes.indexOf('entry 7 ')
   bytes[at]! ^= 1
-  disk.replace(SEGMENT(2), bytes)
+  replaceFile(disk, SEGMENT(2), bytes)
   for (let start = 0; start < 3; start++) {
     assert.equal(await checkRecovered(disk, batches, true, `start ${start}`, SEGMENT(2)), 'refused')
   }
@@ -136,14 +137,14 @@ test('H32: a log that was refused is refused again: a later start does not trunc
 
 test('H32: after a clean stop a missing closing mark is refused: it is no torn tail', async () => {
   const { disk, batches } = await smallLog(true)
-  const bytes = disk.contents(SEGMENT(2))
+  const bytes = contentsOf(disk, SEGMENT(2))
   const end = Math.ceil((bytes.findLastIndex((byte) => byte !== 0) + 1) / 8) * 8
   // A header of 24 bytes, 21 of the entry's own; the mark is a record of 48 and its commit of 40.
   const lastBatch = bytes.indexOf('entry 7 ') - 45
   for (const from of [end - 88, lastBatch]) {
     assert.equal(from % 8, 0)
-    const found = disk.copy()
-    found.replace(SEGMENT(2), Buffer.from(bytes).fill(0, from))
+    const found = copyDisk(disk)
+    replaceFile(found, SEGMENT(2), Buffer.from(bytes).fill(0, from))
     assert.equal(await checkRecovered(found, batches, true, `zeros from ${from}`, SEGMENT(2)), 'refused')
   }
 })
@@ -153,14 +154,14 @@ test('H32: a value that contains a copy of a log is not taken for records of the
   const disk = new CrashDisk()
   const { storage } = await recoverOn(disk, { seed: 5 })
   await storage.log.append({ entries: [command(1, 1, 'kept')], mustSync: false })
-  const start = disk.contents(SEGMENT(1)).indexOf('kept')
+  const start = contentsOf(disk, SEGMENT(1)).indexOf('kept')
   // Placed so that each copied record lies at the offset that it contains.
-  const stolen = other.contents(SEGMENT(1)).subarray(start + 120, 14_000)
-  const end = disk.contents(SEGMENT(1)).lastIndexOf('kept')
+  const stolen = contentsOf(other, SEGMENT(1)).subarray(start + 120, 14_000)
+  const end = contentsOf(disk, SEGMENT(1)).lastIndexOf('kept')
   await storage.log.append({ entries: [command(2, 1, stolen)], mustSync: false })
-  const bytes = disk.contents(SEGMENT(1))
+  const bytes = contentsOf(disk, SEGMENT(1))
   bytes.fill(0, end + 60, end + 70)
-  disk.replace(SEGMENT(1), bytes)
+  replaceFile(disk, SEGMENT(1), bytes)
   const { log } = await recoverOn(disk, { seed: 6 })
   assert.deepEqual(
     log.entries.map(({ index }) => index),
@@ -175,7 +176,7 @@ test('H49: a missing segment in the middle is refused, and named', async () => {
     await storage.log.append({ entries: [command(index, 1, Buffer.alloc(5000))], mustSync: false })
   }
   await settled()
-  disk.remove(SEGMENT(2))
+  removeFile(disk, SEGMENT(2))
   await assert.rejects(recoverOn(disk), {
     code: 'CORRUPTED',
     message: /segment-0+3\.log.*segment-0+2\.log, is missing/,
@@ -184,7 +185,7 @@ test('H49: a missing segment in the middle is refused, and named', async () => {
 
 test('H49: a missing last segment is detected, because the one before is sealed', async () => {
   const { disk } = await smallLog(false)
-  disk.remove(SEGMENT(2))
+  removeFile(disk, SEGMENT(2))
   await assert.rejects(recoverOn(disk), {
     code: 'CORRUPTED',
     message: /the next segment, 2, is missing/,
@@ -193,7 +194,7 @@ test('H49: a missing last segment is detected, because the one before is sealed'
 
 test('H49: a log that begins after the end of the newest snapshot is refused', async () => {
   const { disk } = await smallLog(false)
-  disk.remove(SEGMENT(1))
+  removeFile(disk, SEGMENT(1))
   await assert.rejects(recoverOn(disk), {
     code: 'CORRUPTED',
     message: /the newest readable snapshot ends at 0/,
@@ -202,10 +203,10 @@ test('H49: a log that begins after the end of the newest snapshot is refused', a
 
 test('a directory whose log is gone is refused, and so is one without an identity', async () => {
   const { disk } = await smallLog(false)
-  const orphan = disk.copy()
-  orphan.remove(`${DIR}/identity.json`)
+  const orphan = copyDisk(disk)
+  removeFile(orphan, `${DIR}/identity.json`)
   await assert.rejects(recoverOn(orphan), { code: 'CORRUPTED', message: /no identity\.json/ })
-  for (const path of [...disk.names.keys()]) if (path.startsWith(`${DIR}/log/`)) disk.remove(path)
+  for (const path of [...disk.names.keys()]) if (path.startsWith(`${DIR}/log/`)) removeFile(disk, path)
   await assert.rejects(recoverOn(disk), { code: 'CORRUPTED', message: /the log is missing/ })
 })
 
@@ -213,7 +214,7 @@ test('H44: a segment of another incarnation, and an identity of another name, ar
   const { disk } = await smallLog(false)
   const other = new CrashDisk()
   await (await recoverOn(other, { seed: 99 })).storage.close(false)
-  other.replace(SEGMENT(1), disk.contents(SEGMENT(1)))
+  replaceFile(other, SEGMENT(1), contentsOf(disk, SEGMENT(1)))
   await assert.rejects(recoverOn(other, { seed: 98 }), { code: 'IDENTITY_MISMATCH' })
   await assert.rejects(recoverOn(disk, { name: 'n2' }), {
     code: 'IDENTITY_MISMATCH',
@@ -227,7 +228,7 @@ test('H45: a record of an unknown kind is refused, not skipped', async () => {
   const { crc32 } = await import('node:zlib')
   const { decodeSegmentHeader } = await import('../../../runtime/storage/file/log/segment.ts')
   const { writeSeal } = await import('../../../runtime/storage/file/log/record.ts')
-  const bytes = disk.contents(SEGMENT(2))
+  const bytes = contentsOf(disk, SEGMENT(2))
   const { salt } = decodeSegmentHeader(bytes)
   const end = bytes.findLastIndex((byte) => byte !== 0)
   const start = Math.ceil((end + 1) / 8) * 8
@@ -237,6 +238,6 @@ test('H45: a record of an unknown kind is refused, not skipped', async () => {
   record[20] = 77
   record.writeUInt32LE(crc32(record.subarray(4, 24), salt), 0)
   record.copy(bytes, start)
-  disk.replace(SEGMENT(2), bytes)
+  replaceFile(disk, SEGMENT(2), bytes)
   await assert.rejects(recoverOn(disk), { code: 'UNSUPPORTED', message: /record kind 77/ })
 })

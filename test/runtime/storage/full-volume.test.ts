@@ -9,6 +9,7 @@ import { readIdentity } from '../../../runtime/storage/file/identity-files.ts'
 import { Computer, DIRECTORY } from '../../../runtime/testing/computer.ts'
 import { type CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
 import { testCluster, type TestClusterOptions } from '../../../runtime/testing/index.ts'
+import { contentsOf, copyDisk, fillUp, removeFile } from '../../support/disk-files.ts'
 
 /** A cluster, and the current disk of each of its nodes. */
 async function clusterWithDisks(context: TestContext, options: TestClusterOptions) {
@@ -17,7 +18,8 @@ async function clusterWithDisks(context: TestContext, options: TestClusterOption
   context.after(() => cluster.close())
   const diskOf = (name: string): CrashDisk =>
     mock.calls.map((call) => call.this as Computer).find((computer) => computer.name === name)!.disk
-  const onDisk = async (name: string) => (await cluster.settle(readIdentity(diskOf(name).copy(), DIRECTORY)))!
+  const onDisk = async (name: string) =>
+    (await cluster.settle(readIdentity(copyDisk(diskOf(name)), DIRECTORY)))!
   return { cluster, diskOf, onDisk }
 }
 
@@ -28,12 +30,12 @@ function keepFull(disk: CrashDisk, isActive = () => true): () => void {
   disk.faults.write = () => {
     if (!isActive()) return undefined
     files.push(`/other-${files.length}`)
-    disk.fillUp(files.at(-1)!)
+    fillUp(disk, files.at(-1)!)
     return undefined
   }
   return () => {
     disk.faults = {}
-    for (const file of files) disk.remove(file)
+    for (const file of files) removeFile(disk, file)
   }
 }
 
@@ -42,7 +44,7 @@ test('a member that learns the name of its cluster on a full volume keeps runnin
   const leader = await cluster.leader()
   const { db } = await cluster.start('n4')
   const disk = diskOf('n4')
-  const hasJoined = () => /"clusterId": "[^"]/.test(disk.contents(`${DIRECTORY}/identity`).toString())
+  const hasJoined = () => /"clusterId": "[^"]/.test(contentsOf(disk, `${DIRECTORY}/identity`).toString())
   const free = keepFull(disk, hasJoined)
   await leader.db.cluster.addMember('n4:4100')
   await db.ready()

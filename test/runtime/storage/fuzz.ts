@@ -33,6 +33,7 @@ import { commitPath } from '../../../runtime/storage/file/layout.ts'
 import { CrashDisk } from '../../../runtime/testing/disk.ts'
 import { settled } from '../../support/clock.ts'
 import { seeded } from '../../support/seeds.ts'
+import { contentsOf, copyDisk, replaceFile } from '../../support/disk-files.ts'
 import { alone, command, DIR, metaAt, recoverOn, takeSnapshot, voteFor } from './fixtures.ts'
 
 const MS_PER_64_KIB = 50
@@ -123,7 +124,7 @@ async function corpus(): Promise<Corpus> {
   await settled()
   const paths = [...disk.names.keys()]
   return {
-    disk: disk.copy(),
+    disk: copyDisk(disk),
     segments: paths.filter((path) => path.includes('/segment-')),
     snapshot: paths.find((path) => path.endsWith('.snap'))!,
     identity: `${DIR}/identity.json`,
@@ -178,16 +179,16 @@ function fixIdentity(bytes: Buffer): Buffer {
 }
 
 async function fuzzSegment(c: Corpus, chance: Chance): Promise<void> {
-  const disk = c.disk.copy()
+  const disk = copyDisk(c.disk)
   const path = c.segments[below(chance, c.segments.length)]!
-  const bytes = disk.contents(path)
+  const bytes = contentsOf(disk, path)
   const how = chance()
   const honest = how < 0.4
-  if (honest) disk.replace(path, mutate(bytes, chance, 1 + below(chance, 4)))
-  else if (how < 0.8) disk.replace(path, mutateRecord(bytes, chance))
+  if (honest) replaceFile(disk, path, mutate(bytes, chance, 1 + below(chance, 4)))
+  else if (how < 0.8) replaceFile(disk, path, mutateRecord(bytes, chance))
   else {
     mutate(bytes.subarray(8, 120), chance, 1 + below(chance, 2))
-    disk.replace(path, fixSegmentHeader(bytes))
+    replaceFile(disk, path, fixSegmentHeader(bytes))
   }
   const expected = { ...c.owner, hasLog: true, closedBy: null, snapshotIndex: 0 }
   const log = await bounded(bytes.length, () => readLog(disk, `${DIR}/log`, expected))
@@ -201,9 +202,9 @@ async function fuzzSegment(c: Corpus, chance: Chance): Promise<void> {
 }
 
 async function fuzzSnapshot(c: Corpus, chance: Chance): Promise<void> {
-  const disk = c.disk.copy()
-  const mutant = mutate(disk.contents(c.snapshot), chance, 1 + below(chance, 4))
-  disk.replace(c.snapshot, chance() < 0.7 ? fixSnapshot(mutant) : mutant)
+  const disk = copyDisk(c.disk)
+  const mutant = mutate(contentsOf(disk, c.snapshot), chance, 1 + below(chance, 4))
+  replaceFile(disk, c.snapshot, chance() < 0.7 ? fixSnapshot(mutant) : mutant)
   await bounded(mutant.length, async () => {
     const snapshot = await openSnapshotFile(disk, c.snapshot)
     await verifySnapshot(snapshot)
@@ -211,20 +212,20 @@ async function fuzzSnapshot(c: Corpus, chance: Chance): Promise<void> {
 }
 
 async function fuzzIdentity(c: Corpus, chance: Chance): Promise<void> {
-  const mutant = mutate(c.disk.contents(c.identity), chance, 1 + below(chance, 4))
+  const mutant = mutate(contentsOf(c.disk, c.identity), chance, 1 + below(chance, 4))
   const bytes = chance() < 0.9 ? fixIdentity(mutant) : mutant
   await bounded(bytes.length, async () => decodeIdentity(bytes, c.identity))
 }
 
 /** A node starts without this file, so no damage may be an error. The other slot still counts. */
 async function fuzzCommitted(c: Corpus, chance: Chance): Promise<void> {
-  const disk = c.disk.copy()
-  const bytes = disk.contents(commitPath(DIR))
+  const disk = copyDisk(c.disk)
+  const bytes = contentsOf(disk, commitPath(DIR))
   const slot = bytes.subarray(4096 * below(chance, 2)).subarray(0, 4096)
   mutate(slot.subarray(0, 120), chance, 1 + below(chance, 3))
   const isFixed = chance() < 0.7
   if (isFixed) fixFileHeader(slot)
-  disk.replace(commitPath(DIR), bytes)
+  replaceFile(disk, commitPath(DIR), bytes)
   const file = new CommitFile(disk, DIR, () => c.owner)
   await bounded(bytes.length, () => file.open())
   assert.ok(file.recovered !== undefined)
@@ -233,7 +234,7 @@ async function fuzzCommitted(c: Corpus, chance: Chance): Promise<void> {
 
 /** The change log is a copy of what the log had, so only a newer format is an error. */
 async function fuzzChangeFile(c: Corpus, chance: Chance): Promise<void> {
-  const disk = c.disk.copy()
+  const disk = copyDisk(c.disk)
   const data = Buffer.from('the changes of a block')
   const header = encodeFileHeader(Buffer.from('CNCDCHG\n'), 1, c.owner)
   const head = encodeBlockHead(
@@ -245,7 +246,7 @@ async function fuzzChangeFile(c: Corpus, chance: Chance): Promise<void> {
   fixFileHeader(header)
   head.writeUInt32LE(crc32(head.subarray(4)), 0)
   // Any file of the disk serves.
-  disk.replace(c.snapshot, Buffer.concat([header, head, data]))
+  replaceFile(disk, c.snapshot, Buffer.concat([header, head, data]))
   const file = await disk.open(c.snapshot, 'read')
   await bounded(data.length, async () => {
     const owner = await readHeader(file, c.snapshot)

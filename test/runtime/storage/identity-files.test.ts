@@ -5,6 +5,7 @@ import { test } from 'node:test'
 
 import { decodeIdentity, encodeIdentity } from '../../../runtime/storage/file/identity.ts'
 import { CrashDisk } from '../../../runtime/testing/disk.ts'
+import { removeFile, replaceFile } from '../../support/disk-files.ts'
 import { DIR, recoverOn } from './fixtures.ts'
 
 const BASE = `${DIR}/identity.json`
@@ -62,13 +63,13 @@ test('identity.json wins if identity is missing or outdated', async () => {
   const one = await run(disk, 1)
   await one.storage.close(true)
   const base = await contentOf(disk)
-  disk.remove(LATEST)
+  removeFile(disk, LATEST)
   const two = await run(disk, 2)
   assert.equal(two.previousRunId, one.runId)
   await two.storage.close(true)
 
   const older = decodeIdentity(base, BASE)
-  disk.replace(BASE, encodeIdentity({ ...older, run: { ...older.run!, id: 'of-an-earlier-version' } }))
+  replaceFile(disk, BASE, encodeIdentity({ ...older, run: { ...older.run!, id: 'of-an-earlier-version' } }))
   const three = await run(disk, 3)
   assert.equal(three.previousRunId, 'of-an-earlier-version')
   await three.storage.close(true)
@@ -85,7 +86,7 @@ test('damage in the second identity file is refused, with its name', async () =>
   for (let at = 0; at < bytes.length; at += 7) {
     const bent = Buffer.from(bytes)
     bent[at]! ^= 1
-    disk.replace(LATEST, bent)
+    replaceFile(disk, LATEST, bent)
     await assert.rejects(
       run(disk, 2),
       { code: 'CORRUPTED', message: /^[/\\]data[/\\]identity, offset/ },

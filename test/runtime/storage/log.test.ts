@@ -11,6 +11,7 @@ import { writeAll } from '../../../runtime/storage/file/disk.ts'
 import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
 import { ManualClock, settled } from '../../support/clock.ts'
 import { seeded } from '../../support/seeds.ts'
+import { contentsOf, copyDisk, removeFile, replaceFile } from '../../support/disk-files.ts'
 import { alone, command, DIR, metaAt, openOn, recoverOn, takeSnapshot, voteFor } from './fixtures.ts'
 
 const SEGMENT = (n: number) => `${DIR}/log/segment-${String(n).padStart(16, '0')}.log`
@@ -46,7 +47,7 @@ describe('entries that are read while the log is open', () => {
       await storage.log.append({ truncateFrom, entries, hardState: voteFor(term), mustSync: true })
     }
     assert.ok(segmentsOf(disk).length > 5 && expected.length > 20)
-    for (const opened of [storage, (await recoverOn(disk.copy(), { seed: 2 })).storage]) {
+    for (const opened of [storage, (await recoverOn(copyDisk(disk), { seed: 2 })).storage]) {
       assert.deepEqual(await readAll(opened, 1, expected.length), expected)
       for (const entry of expected) assert.deepEqual(await readAll(opened, entry.index, entry.index), [entry])
     }
@@ -57,17 +58,17 @@ describe('entries that are read while the log is open', () => {
     const { log } = (await recoverOn(disk)).storage
     const append = (index: number) => log.append({ entries: [filled(index, 1)], mustSync: false })
     for (let index = 1; index <= 20; index++) await append(index)
-    const bytes = disk.contents(SEGMENT(1))
+    const bytes = contentsOf(disk, SEGMENT(1))
     bytes[2000]! ^= 1
-    disk.replace(SEGMENT(1), bytes)
+    replaceFile(disk, SEGMENT(1), bytes)
     await assert.rejects(log.readEntries!(1, 2), {
       code: 'CORRUPTED',
       message: /segment-0+1\.log, offset \d+/,
     })
-    disk.remove(SEGMENT(1))
+    removeFile(disk, SEGMENT(1))
     await assert.rejects(log.readEntries!(1, 2), { code: 'STORAGE_FAILED', message: /cannot read/ })
     await append(21)
-    disk.replace(SEGMENT(1), bytes)
+    replaceFile(disk, SEGMENT(1), bytes)
     await log.compact(18)
     assert.deepEqual(await log.readEntries!(1, 2), [])
     assert.deepEqual(await log.readEntries!(21, 21), [filled(21, 1)])
@@ -143,18 +144,18 @@ test('H33: a torn tail is erased durably before the first append, twice in a row
   await storage.log.append({ entries: [command(1, 1, 'kept')], mustSync: false })
   for (let round = 2; round <= 3; round++) {
     // Torn: the first sector of a batch of three entries is missing, the others are whole.
-    const bytes = disk.contents(SEGMENT(1))
+    const bytes = contentsOf(disk, SEGMENT(1))
     const end = bytes.findLastIndex((byte) => byte !== 0) + 1
     // Otherwise files that the previous storage creates in the background would be removed.
     await settled()
     const live = (await recoverOn(disk, { seed: round })).storage
     const torn = [0, 1, 2].map((i) => command(round + i, 1, Buffer.alloc(700, 'torn')))
     await live.log.append({ entries: torn, mustSync: false })
-    const after = disk.contents(SEGMENT(1))
+    const after = contentsOf(disk, SEGMENT(1))
     const hole = Math.ceil(end / 512) * 512
     after.fill(0, end, hole + 512)
-    disk = disk.copy()
-    disk.replace(SEGMENT(1), after)
+    disk = copyDisk(disk)
+    replaceFile(disk, SEGMENT(1), after)
 
     const { storage: next, log } = await recoverOn(disk, { seed: 10 + round })
     assert.equal(log.entries.length, round - 1)
@@ -306,14 +307,14 @@ describe('H41, H42: compaction', () => {
   test('H42: a crash may bring back any of the removed files: the log is still read, and they are removed again', async () => {
     const { disk, storage } = await longLog()
     await takeSnapshot(storage, metaAt(25, 3), Buffer.from('state'))
-    const before = disk.copy()
+    const before = copyDisk(disk)
     await storage.log.compact(25)
     const dropped = segmentsOf(before).filter((path) => !disk.names.has(path))
     assert.ok(dropped.length >= 3)
     for (let subset = 0; subset < 2 ** dropped.length; subset++) {
-      const found = disk.copy()
+      const found = copyDisk(disk)
       dropped.forEach((path, i) => {
-        if (subset & (1 << i)) found.replace(path, before.contents(path))
+        if (subset & (1 << i)) replaceFile(found, path, contentsOf(before, path))
       })
       const { log } = await recoverOn(found, { seed: 2 })
       assert.equal(log.entries.at(-1)!.index, 30)
@@ -327,11 +328,11 @@ describe('a snapshot received from the leader (Figure 5.3)', () => {
     const disk = new CrashDisk()
     const { storage } = await recoverOn(disk)
     await storage.log.append({ entries: [command(1, 1, 'old'), command(2, 1, 'old')], mustSync: false })
-    const before = disk.copy()
+    const before = copyDisk(disk)
     await takeSnapshot(storage, metaAt(10, 4), Buffer.from('state'))
     await storage.log.reset(metaAt(10, 4), voteFor(4))
     await storage.log.append({ entries: [command(11, 4, 'new')], mustSync: false })
-    disk.replace(SEGMENT(1), before.contents(SEGMENT(1)))
+    replaceFile(disk, SEGMENT(1), contentsOf(before, SEGMENT(1)))
     const { log } = await recoverOn(disk, { seed: 2 })
     assert.deepEqual(indexes(log.entries), [11])
     assert.deepEqual(log.hardState, voteFor(4))

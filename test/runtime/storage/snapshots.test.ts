@@ -10,6 +10,7 @@ import { openMemoryStorage } from '../../../runtime/storage/memory.ts'
 import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
 import { omitStacks } from '../../support/stacks.ts'
 import { seeded } from '../../support/seeds.ts'
+import { contentsOf, copyDisk, replaceFile } from '../../support/disk-files.ts'
 import { command, DIR, metaAt, openOn, readSnapshot, recoverOn, takeSnapshot } from './fixtures.ts'
 
 const SNAPSHOT = (index: number, term: number) =>
@@ -96,8 +97,8 @@ test('H38: a half-written snapshot is removed at the next start, and other files
   const { storage } = await recoverOn(disk)
   const writer = await storage.snapshots.create(metaAt(3, 1))
   await writer.write(bytesOf(600_000))
-  disk.replace(`${DIR}/snapshots/snapshot-3.snap`, Buffer.from('none of ours'))
-  disk.replace(`${DIR}/snapshots/notes.tmp`, Buffer.from('none of ours either'))
+  replaceFile(disk, `${DIR}/snapshots/snapshot-3.snap`, Buffer.from('none of ours'))
+  replaceFile(disk, `${DIR}/snapshots/notes.tmp`, Buffer.from('none of ours either'))
   const { snapshot } = await recoverOn(disk, { seed: 2 })
   assert.equal(snapshot, undefined)
   assert.ok(!disk.names.has(`${SNAPSHOT(3, 1)}.tmp`))
@@ -112,10 +113,10 @@ test('H38: a snapshot damaged or truncated at any offset is not read', async (t)
   const { storage } = await recoverOn(disk)
   await storage.log.append({ entries: [command(1, 1, 'a')], mustSync: true })
   await takeSnapshot(storage, metaAt(1, 1), bytesOf(70_000))
-  const bytes = disk.contents(SNAPSHOT(1, 1))
+  const bytes = contentsOf(disk, SNAPSHOT(1, 1))
   const unreadable = async (content: Buffer, what: string) => {
-    const copy = disk.copy()
-    copy.replace(SNAPSHOT(1, 1), content)
+    const copy = copyDisk(disk)
+    replaceFile(copy, SNAPSHOT(1, 1), content)
     const { snapshots } = await openOn(copy, { seed: 2 })
     assert.equal(await snapshots.latest(), undefined, what)
   }
@@ -139,11 +140,11 @@ test('H38: an older snapshot is used when the log covers the gap; otherwise the 
   await takeSnapshot(storage, metaAt(8, 1), Buffer.from('older'))
   await append(11, 30)
   await takeSnapshot(storage, metaAt(28, 1), Buffer.from('newer'))
-  const bent = disk.contents(SNAPSHOT(28, 1))
+  const bent = contentsOf(disk, SNAPSHOT(28, 1))
   bent[bent.indexOf('newer')]! ^= 1
-  disk.replace(SNAPSHOT(28, 1), bent)
+  replaceFile(disk, SNAPSHOT(28, 1), bent)
 
-  const covered = await recoverOn(disk.copy(), { seed: 2 })
+  const covered = await recoverOn(copyDisk(disk), { seed: 2 })
   assert.equal(covered.snapshot?.meta.index, 8)
   assert.equal(covered.log.entries.at(-1)?.index, 30)
 

@@ -16,6 +16,7 @@ import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
 import { ManualClock, settled } from '../../support/clock.ts'
 import { canMount } from '../../support/mount.ts'
 import { seeded } from '../../support/seeds.ts'
+import { fillUp, removeFile, replaceFile } from '../../support/disk-files.ts'
 import { command, DIR, metaAt, recoverOn, seededEntropy, takeSnapshot, voteFor } from './fixtures.ts'
 
 const MiB = 1024 * 1024
@@ -77,7 +78,7 @@ test('H37: a full disk refuses commands before they are appended, still saves vo
   assert.equal(storage.log.hasRoom(1000), false, 'the disk is as full as before')
 
   // A snapshot fits, because its space was reserved; the log before it is removed, which frees space.
-  disk.fillUp('/other')
+  fillUp(disk, '/other')
   await takeSnapshot(storage, metaAt(done, 1), Buffer.alloc(20_000, 's'))
   await storage.log.compact(done)
   await settled()
@@ -97,7 +98,7 @@ test('H37: when another program fills the disk no acknowledged entry is lost, an
   const clock = new ManualClock()
   const { storage } = await recoverOn(disk, { clock })
   await settled()
-  disk.fillUp('/other')
+  fillUp(disk, '/other')
   const done = await fill(storage, 1, 700)
   assert.ok(done > 0 && !storage.log.hasRoom(700))
   const { storage: next, log } = await recoverOn(disk.processCrash(), { seed: 2, clock })
@@ -112,7 +113,7 @@ test('H37: an append without space is refused, leaves nothing behind, and succee
   const clock = new ManualClock()
   const { storage } = await recoverOn(disk, { clock })
   await settled()
-  disk.fillUp('/other')
+  fillUp(disk, '/other')
   let done = 0
   let refusal: unknown
   const write = async (): Promise<void> => {
@@ -136,7 +137,7 @@ test('H37: an append without space is refused, leaves nothing behind, and succee
   // Smaller writes do not wait behind it: term and vote, and entries that are known to fit.
   assert.ok(storage.log.room().entryBytes < 1500)
   await storage.log.append({ entries: [], hardState: voteFor(2, 'n1/a'), mustSync: true })
-  disk.remove('/other')
+  removeFile(disk, '/other')
   for (let i = 0; i < 2000 && done < 300; i++) {
     await write()
     await clock.advance(1000)
@@ -156,7 +157,7 @@ test('H37: a sparse segment on a full disk is continued in preallocated space', 
   await storage.log.append({ entries: [command(1, 1, Buffer.alloc(1_200_000))], mustSync: false })
   await storage.log.append({ entries: [command(2, 1, big)], mustSync: false })
   await settled()
-  disk.fillUp('/other')
+  fillUp(disk, '/other')
   await storage.log.append({ entries: [command(3, 1, big)], mustSync: false })
   const { log } = await recoverOn(disk.powerLoss(seeded(2)), { seed: 2 })
   assert.equal(log.entries.length, 3)
@@ -197,8 +198,8 @@ test('H37: space that a sparse segment has used since the volume was last checke
   const disk = new CrashDisk()
   disk.totalBytes = 64 * MiB
   const leave = async (bytes: number): Promise<void> => {
-    if (disk.names.has('/other')) disk.remove('/other')
-    disk.replace('/other', Buffer.alloc((await disk.space()).freeBytes - bytes))
+    if (disk.names.has('/other')) removeFile(disk, '/other')
+    replaceFile(disk, '/other', Buffer.alloc((await disk.space()).freeBytes - bytes))
   }
   await leave(8 * MiB) // a small segment lies ready then
   const { storage } = await recoverOn(disk, { segmentBytes: 2 * MiB })
@@ -225,7 +226,7 @@ for (const clean of [false, true]) {
     disk.totalBytes = 2 * MiB
     const { storage } = await recoverOn(disk)
     await settled()
-    disk.fillUp('/other')
+    fillUp(disk, '/other')
     let done = 0
     const work = (async () => {
       for (let index = 1; ; index++) {

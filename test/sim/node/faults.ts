@@ -3,6 +3,7 @@ import { logDir } from '../../../runtime/storage/file/layout.ts'
 import { suspendMachine, stepWall } from '../../../runtime/testing/clocks.ts'
 import { DIRECTORY } from '../../../runtime/testing/computer.ts'
 import { errorWith } from '../../../runtime/testing/disk.ts'
+import { contentsOf, replaceFile } from '../../support/disk-files.ts'
 import type { Fault, Target } from './draw-faults.ts'
 import { kill, replace, start } from './nodes.ts'
 import { addMember, fail, leaderOf, type Member, running, log, type SimulatedCluster } from './cluster.ts'
@@ -209,11 +210,11 @@ function rot(cluster: SimulatedCluster, member: Member, bits: number, downMs: nu
     const files = [...disk.names.keys()].filter((path) => path.startsWith(logDir(DIRECTORY))).sort()
     const path = files[bits % files.length]
     if (path !== undefined) {
-      const bytes = disk.contents(path)
+      const bytes = contentsOf(disk, path)
       const used = bytes.findLastIndex((byte) => byte !== 0) + 1
       const at = used === 0 ? 0 : (bits >>> 4) % used
       bytes[at]! ^= 1 << (bits & 7)
-      disk.replace(path, bytes)
+      replaceFile(disk, path, bytes)
       member.log.isRotten = true
       cluster.wounded = member.name
       log(cluster, `${path} of ${member.name} has another byte at ${at}`)

@@ -11,6 +11,7 @@ import { DIRECTORY } from '../../../runtime/testing/computer.ts'
 import { Stream } from '../../../runtime/testing/prng.ts'
 import { Violation } from '../raft/invariants.ts'
 import type { PlanOptions } from '../raft/simulator.ts'
+import { copyDisk } from '../../support/disk-files.ts'
 import { log, type Member, type SimulatedCluster, streamOf } from './cluster.ts'
 import { configOf } from './nodes.ts'
 import { passes } from './passing.ts'
@@ -54,7 +55,7 @@ export async function requireOlderCopyNoticed(cluster: SimulatedCluster): Promis
   // Without an election before the lost writes, no term is used twice, and only their commit reveals the loss.
   const keepsRunning = random.chance(0.5)
   for (const { computer } of keepsRunning ? [behind] : members) computer.kill()
-  const copy = restored.computer.disk.copy()
+  const copy = copyDisk(restored.computer.disk)
 
   const running = keepsRunning ? [holder, restored].map((member) => all[members.indexOf(member)]!) : undefined
   await writeHistory(cluster, random, [holder, restored], 'order', random.pick([1, 2, 30]), running)
