@@ -26,7 +26,7 @@ export default {
     'docs/examples/nestjs/src/*.ts',
     'concord.config.ts',
   ],
-  project: ['{core,plugins,runtime,bench,test,scripts}/**/*.{ts,tsx}'],
+  project: ['{core,engine,plugins,runtime,bench,test,scripts}/**/*.{ts,tsx}'],
   ignore: ['test/**/fixtures/**'],
   ignoreBinaries: [
     'bindfs',

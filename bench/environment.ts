@@ -2,7 +2,7 @@
 import { spawnSync } from 'node:child_process'
 import { readFile, statfs } from 'node:fs/promises'
 import { cpus, loadavg, release, tmpdir, totalmem } from 'node:os'
-import { VERSION } from '../core/base/version.ts'
+import { VERSION } from '../engine/helpers/version.ts'
 import { locate } from '../test/support/postgres/daemon.ts'
 import { versionOfServer } from './servers.ts'
 

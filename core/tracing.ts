@@ -8,7 +8,7 @@
  * returns a `FollowedCall` or a `FollowedRequest`. The node does the work inside that object's `run`, and reports the
  * outcome to its `ended`. Without a tracer, or if the tracer returns undefined, the node runs the work directly.
  *
- * A traceparent is the W3C text form of a trace id and a span id. This file has only types, which core/plugin.ts
+ * A traceparent is the W3C text form of a trace id and a span id. This file has only types, which engine/plugin.ts
  * exports to plugins.
  */
 import type { FinishedCall } from './api/finished-call.ts'

@@ -12,13 +12,13 @@
  *   methods       Calls that run in the caller's process, such as `db.lock`, and how to import their code.
  *   callOptions   Options that the plugin adds to the store's calls, such as `token`.
  *
- * These lists repeat the plugins' definitions. test/core/host/builtins.test.ts checks that they agree.
+ * These lists repeat the plugins' definitions. test/engine/plugin-host/builtins.test.ts checks that they agree.
  *
  * This file also exports the plugins' public types, and the package's entry exports them again. A program that imports
  * `concord-kv` thereby gets the types that each plugin declares for its options and for its service, the object that
  * `db.plugin(name)` returns.
  */
-import type { BuiltinPlugins, OperationNames } from '../core/plugin.ts'
+import type { BuiltinPlugins, OperationNames } from '../engine/plugin.ts'
 
 export type { AuditEntry, AuditFilter, AuditReport, AuditStats } from './audit-log/index.ts'
 export type { AuthService } from './auth/index.ts'

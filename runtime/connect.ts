@@ -19,9 +19,9 @@ import { X509Certificate } from 'node:crypto'
 import { readFile, stat } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { dirname, isAbsolute, join, resolve } from 'node:path'
-import { succeeds } from '../core/base/succeeds.ts'
-import { type CallRules, checkCall, invalidOption } from '../core/store/call-options.ts'
-import { addWaitingMethods } from '../core/store/waiting-methods.ts'
+import { succeeds } from '../engine/helpers/succeeds.ts'
+import { type CallRules, checkCall, invalidOption } from '../engine/calls/call-options.ts'
+import { addWaitingMethods } from '../engine/calls/waiting-methods.ts'
 import { describe } from '../core/base/arguments.ts'
 import { inShell } from '../core/base/hints.ts'
 import type { Dialer } from './client/client.ts'
@@ -32,9 +32,9 @@ import { isGone, socketDirectoriesOf } from './protocol/socket-directories.ts'
 import type { PostgresConfig, ResolvedConfig } from './config/index.ts'
 import { endpointFilePath, foreignOrigin, readEndpointFile } from './protocol/socket-path.ts'
 import { ConcordError } from '../core/errors.ts'
-import { isForbidden, describeOwner } from '../core/base/permission.ts'
-import type { BuiltinPlugins, ClientPlugin, Log } from '../core/plugin.ts'
-import { isNonArrayObject } from '../core/host/definition-checks.ts'
+import { isForbidden, describeOwner } from './system/permission.ts'
+import type { BuiltinPlugins, ClientPlugin, Log } from '../engine/plugin.ts'
+import { isNonArrayObject } from '../engine/plugin-host/definition-checks.ts'
 import type { ClientParts } from './client/open-client.ts'
 import type { Remote, RemoteStore } from './client/remote-store.ts'
 import { outside, systemPorts } from './system/system-ports.ts'
@@ -243,7 +243,7 @@ function partsOver(
 
 /** Creates the client's logger on demand. Most clients never log, and so need not wait for pino to load. */
 async function clientLog(logger: Log | undefined): Promise<Log> {
-  const { createLog } = await import('./open/node-log.ts')
+  const { createLog } = await import('./lifecycle/node-log.ts')
   return createLog({ node: 'client', level: 'warn', logger }).log
 }
 

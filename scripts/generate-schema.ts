@@ -18,7 +18,7 @@ import {
   type Schema,
 } from '../runtime/config/options.ts'
 import { configSchema } from '../runtime/config/schema.ts'
-import type { AnyDefinition } from '../core/host/definition.ts'
+import type { AnyDefinition } from '../engine/plugin-host/definition.ts'
 import { builtins } from '../plugins/index.ts'
 import { errorsPage } from './errors-page.ts'
 import { helpersTable } from './helpers-table.ts'

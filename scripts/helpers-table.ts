@@ -1,11 +1,11 @@
 // The table of helpers in docs/plugin-extras.md, from their docstrings. `npm run schema` writes it.
 
 import { posix } from 'node:path'
-import * as exported from '../core/plugin.ts'
+import * as exported from '../engine/plugin.ts'
 import { cell } from './marked-block.ts'
 import type { Read } from './methods/declarations.ts'
 
-const ENTRY = 'core/plugin.ts'
+const ENTRY = 'engine/plugin.ts'
 /** These make up a plugin's definition, and have sections of their own. */
 const NOT_HELPERS = new Set(['definePlugin', 'operation', 'optionsSchema'])
 

@@ -1,7 +1,7 @@
 // Renames and deletions for the scripts. On Windows a virus scanner opens files that were just written, and these wait for it.
 
 import { rename, rm } from 'node:fs/promises'
-import { retryWhileBusy } from '../core/base/busy-files.ts'
+import { retryWhileBusy } from '../engine/helpers/busy-files.ts'
 
 export const move = (from: string, to: string): Promise<void> => retryWhileBusy(() => rename(from, to))
 

@@ -3,7 +3,7 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { definePlugin, type JsonSchema, type OfferedRoute, type Route } from '../core/plugin.ts'
+import { definePlugin, type JsonSchema, type OfferedRoute, type Route } from '../engine/plugin.ts'
 import { pathOf } from '../plugins/http/openapi/openapi.ts'
 import { builtins } from '../plugins/index.ts'
 import { open } from '../runtime/index.ts'

@@ -12,7 +12,7 @@ const builtValidators = `${root}dist/runtime/config/validate/core-validators.js`
 /** Fixtures are left to Node.js: they may have a package.json of their own, or import a missing file on purpose. */
 const isSource = (url: string): boolean =>
   url.startsWith(root) &&
-  /^(?:core|plugins|runtime|test)\/(?!.*fixtures\/).*\.ts$/.test(url.slice(root.length))
+  /^(?:core|engine|plugins|runtime|test)\/(?!.*fixtures\/).*\.ts$/.test(url.slice(root.length))
 
 registerHooks({
   resolve(specifier, context, next) {

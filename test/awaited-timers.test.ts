@@ -52,7 +52,7 @@ function implicitTimers(source: string): CallExpression[] {
 }
 
 test('every awaited timer says whether it keeps the process alive', () => {
-  const files = globSync('{core,plugins,runtime}/**/*.ts', { cwd: root })
+  const files = globSync('{core,engine,plugins,runtime}/**/*.ts', { cwd: root })
     .map((path) => path.replaceAll('\\', '/'))
     // The console's app runs in a browser.
     .filter((file) => !file.startsWith('plugins/console/app/'))

@@ -8,7 +8,7 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 
 const [checkout, group] = process.argv.slice(2)
 const BENCH = new URL('../', import.meta.url).href
-const PRODUCT = /^(?:\.\.\/)+(?:dist\/)?((?:core|runtime)\/.*)\.[jt]s$/
+const PRODUCT = /^(?:\.\.\/)+(?:dist\/)?((?:core|engine|runtime)\/.*)\.[jt]s$/
 
 // A comparison starts dozens of these processes. The nodes that they start do not inherit the cache.
 enableCompileCache(fileURLToPath(new URL('../../node_modules/.cache/bench', import.meta.url)))

@@ -2,7 +2,7 @@
 import { globSync, readFileSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { brotliCompressSync } from 'node:zlib'
-import { encodeBody } from '../../core/plugin.ts'
+import { encodeBody } from '../../engine/plugin.ts'
 
 const root = join(import.meta.dirname, '../..')
 const KIB = 1024

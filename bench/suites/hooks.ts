@@ -3,7 +3,7 @@
  * hook. All nodes are in memory, so that nothing hides the cost.
  */
 import type { Config } from '../../runtime/index.ts'
-import { type PluginHooks, definePlugin } from '../../core/plugin.ts'
+import { type PluginHooks, definePlugin } from '../../engine/plugin.ts'
 import { interleave } from '../measure.ts'
 import { operations } from '../operations.ts'
 import { compare } from '../ratios.ts'

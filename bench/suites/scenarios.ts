@@ -5,7 +5,7 @@
  */
 import { randomUUID } from 'node:crypto'
 import type { Redis } from 'ioredis'
-import { definePlugin, operation } from '../../core/plugin.ts'
+import { definePlugin, operation } from '../../engine/plugin.ts'
 import type { Concord, Config } from '../../runtime/index.ts'
 import { type Case, expect, interleave, threadMicros } from '../measure.ts'
 import { startRedis } from '../peers/redis.ts'

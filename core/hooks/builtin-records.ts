@@ -5,7 +5,7 @@
  */
 import type { ReadRequest, Write } from '../api/hook-events.ts'
 import type { Key } from '../api/types.ts'
-import { READS_ONLY_RECORDS } from '../base/private/only-records.ts'
+import { READS_ONLY_RECORDS } from './only-records.ts'
 
 /** One kind of the records that a plugin keeps among the users' keys. */
 export interface RecordKind {

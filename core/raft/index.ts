@@ -1,6 +1,6 @@
 /**
  * The interface of the Raft core. The core does no I/O and reads no clock, so the same inputs always give the same
- * outputs, and a simulator can test it. The code that does the I/O for it is the "driver" (core/raft-node/). This file
+ * outputs, and a simulator can test it. The code that does the I/O for it is the "driver" (engine/raft-driver/). This file
  * exports what a driver needs, and hides the fields of the state behind the opaque type `Raft`.
  *
  * The driver works in "turns". In each turn it passes events to `step`, and new commands to `propose`. It then calls

@@ -2,7 +2,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { ConcordError } from '../../core/plugin.ts'
+import { ConcordError } from '../../engine/plugin.ts'
 import type { AuditConfig } from './options.ts'
 
 /** The configured directory; by default `audit` in the node's data directory. */

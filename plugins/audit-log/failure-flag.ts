@@ -2,7 +2,7 @@
  * Records in the store that this node cannot write its log. If the process ends in that state, the entries in its
  * memory are lost, and the files do not show it. The next run therefore logs since when entries may be missing.
  */
-import type { Context } from '../../core/plugin.ts'
+import type { Context } from '../../engine/plugin.ts'
 import type { LogIdentity } from './identity.ts'
 import type { WriteFailure } from './writer/log-queue.ts'
 

@@ -2,7 +2,7 @@
  * Removes from the store what the audit logs of former members have left there, since each deploy may bring new names. The
  * leader does that after each change of the members.
  */
-import type { Context, TelemetryEvents } from '../../core/plugin.ts'
+import type { Context, TelemetryEvents } from '../../engine/plugin.ts'
 import { ANCHORS } from './chain/anchors.ts'
 import { KEY_USES } from './chain/key-record.ts'
 import { FAILURE_FLAGS } from './failure-flag.ts'

@@ -6,7 +6,7 @@
 import crypto from 'node:crypto'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { withDeadline, type Context } from '../../core/plugin.ts'
+import { withDeadline, type Context } from '../../engine/plugin.ts'
 import { isMissing } from './files.ts'
 import type { AuditConfig } from './options.ts'
 import type { DirectoryGuard } from './writer/directory-guard.ts'

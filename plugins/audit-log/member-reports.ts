@@ -2,8 +2,8 @@
  * Reports to all members, through the store, whether each of them can write its log. Otherwise, a missing directory on
  * one member would be noticed only when its log is needed.
  */
-import { succeeds } from '../../core/base/succeeds.ts'
-import type { Context, Timer } from '../../core/plugin.ts'
+import { succeeds } from '../../engine/helpers/succeeds.ts'
+import type { Context, Timer } from '../../engine/plugin.ts'
 import type { WriteFailure } from './writer/log-queue.ts'
 
 /** Followed by the name of the node. On PostgreSQL, where processes may share it, a `/` and the incarnation follow. */

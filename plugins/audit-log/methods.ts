@@ -1,5 +1,5 @@
 /** The methods that the plugin adds to the store as `db.audit`. */
-import type { CallOptions } from '../../core/plugin.ts'
+import type { CallOptions } from '../../engine/plugin.ts'
 import type { Problem } from './chain/verify.ts'
 
 /**

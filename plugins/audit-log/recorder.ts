@@ -2,8 +2,8 @@
  * Creates entries from the events of calls. This runs on the node's thread, so it only collects the data, and sends it
  * to the writer in batches. Entries that do not fit are dropped and counted.
  */
-import { channelOfKey } from '../../core/base/message-keys.ts'
-import type { Clock, TelemetryEvents, Timer } from '../../core/plugin.ts'
+import { channelOfKey } from '../../engine/helpers/message-keys.ts'
+import type { Clock, TelemetryEvents, Timer } from '../../engine/plugin.ts'
 import { BatchBuilder, type Extra, type Keys, type Kind, OWN, type Trace, shortened } from './writer/batch.ts'
 import type { LogQueue } from './writer/log-queue.ts'
 import type { Losses } from './writer/losses.ts'

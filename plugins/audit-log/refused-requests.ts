@@ -3,7 +3,7 @@
  * can send any number of these at little cost to the node, so only the first ones of each second have their own entries, and the
  * rest share one.
  */
-import type { Clock, TelemetryEvents, Timer } from '../../core/plugin.ts'
+import type { Clock, TelemetryEvents, Timer } from '../../engine/plugin.ts'
 import { OWN } from './writer/batch.ts'
 import type { Recorder } from './recorder.ts'
 

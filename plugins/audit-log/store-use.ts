@@ -1,6 +1,6 @@
 /** Tells the writer how much of its volume the store uses. */
-import { storeNeeds } from '../../core/base/volume-plan.ts'
-import type { Context } from '../../core/plugin.ts'
+import { storeNeeds } from '../../engine/helpers/volume-plan.ts'
+import type { Context } from '../../engine/plugin.ts'
 import type { StoreUse } from './writer/room.ts'
 
 /** Time for which the figures are used again, in milliseconds. */

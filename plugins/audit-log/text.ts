@@ -2,7 +2,7 @@
 
 /**
  * The characters that core's `escapeLine` escapes; a test compares the two. The writer's thread uses this module, and
- * an import of core/plugin.ts would load most of core a second time.
+ * an import of engine/plugin.ts would load most of core a second time.
  */
 const CONTROL = /[\p{Cc}\p{Bidi_Control}\u2028\u2029\ufeff]/gu
 

@@ -1,5 +1,13 @@
 /** The command for a group of changes, and this node's tokens and roles as they will be after that command. */
-import type { Entry, Key, PluginSpace, Revision, TxnOperation, TxnRequest, Value } from '../../core/plugin.ts'
+import type {
+  Entry,
+  Key,
+  PluginSpace,
+  Revision,
+  TxnOperation,
+  TxnRequest,
+  Value,
+} from '../../engine/plugin.ts'
 import { PREDEFINED, type Role } from './policy.ts'
 import { EPOCH, ROLES, type RoleRecord, TOKENS, type TokenRecord } from './records.ts'
 import { newSecret } from './token.ts'

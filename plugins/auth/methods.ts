@@ -8,7 +8,7 @@
  * - `INVALID_ARGUMENT`: a field is invalid, or no token has the id. Nothing was changed.
  * - `TIMEOUT` and other errors of the store: see their `outcome`.
  */
-import type { CallOptions, GuardedOptions, Permission } from '../../core/plugin.ts'
+import type { CallOptions, GuardedOptions, Permission } from '../../engine/plugin.ts'
 import type { Decision, NewToken, TokenInfo } from './index.ts'
 import type { Grant, Role } from './policy.ts'
 

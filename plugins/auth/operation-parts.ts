@@ -2,7 +2,7 @@
  * Parts that several operations of auth share: permissions, input fields, grants on the command line, and HTTP
  * responses.
  */
-import type { CommandArgument, Field, OperationCall, OperationRoute } from '../../core/plugin.ts'
+import type { CommandArgument, Field, OperationCall, OperationRoute } from '../../engine/plugin.ts'
 import type { AuthService } from './index.ts'
 import { grantsIn } from './policy.ts'
 import { grantsSchema } from './schemas.ts'

@@ -2,7 +2,7 @@
  * Roles, grants, and the rule for permissions: a token has a permission on a key if any of its roles, or any of its
  * own grants, gives it on that key. There are no rules that deny.
  */
-import { ConcordError, type Access, type Permission, abridge, quote } from '../../core/plugin.ts'
+import { ConcordError, type Access, type Permission, abridge, quote } from '../../engine/plugin.ts'
 
 /** Gives permissions on every key that starts with a prefix, such as `{ prefix: 'app/', permissions: ['read'] }`. */
 export interface Grant {

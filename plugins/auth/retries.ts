@@ -1,5 +1,5 @@
 /** Schedules the retries of auth. After the node has begun to close, no retry starts. */
-import type { Context, Timer } from '../../core/plugin.ts'
+import type { Context, Timer } from '../../engine/plugin.ts'
 
 export class Retries {
   readonly #ctx: Context

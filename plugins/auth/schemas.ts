@@ -1,5 +1,5 @@
 /** Schemas of tokens and roles for the API document. */
-import type { JsonSchema } from '../../core/plugin.ts'
+import type { JsonSchema } from '../../engine/plugin.ts'
 import { PERMISSIONS } from './policy.ts'
 
 /** An object with exactly these members, all of them required. */

@@ -5,7 +5,7 @@ import {
   type ReadOptions,
   type TxnRequest,
   quote,
-} from '../../core/plugin.ts'
+} from '../../engine/plugin.ts'
 import type { Draft } from './draft.ts'
 import type { TokenInfo } from './index.ts'
 import { isName } from './policy.ts'

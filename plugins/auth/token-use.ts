@@ -2,7 +2,7 @@
  * Records when tokens were last used, so that operators can find unused ones. Each node writes the uses that it has
  * seen to its own keys. These records do not affect permissions.
  */
-import type { Context, Key, PluginSpace } from '../../core/plugin.ts'
+import type { Context, Key, PluginSpace } from '../../engine/plugin.ts'
 import { put, remove } from './draft.ts'
 import { TOKENS, USED } from './records.ts'
 import type { Retries } from './retries.ts'

@@ -7,7 +7,7 @@ import {
   type MembershipControl,
   type Timer,
   untraced,
-} from '../../core/plugin.ts'
+} from '../../engine/plugin.ts'
 import { Observer } from './observer.ts'
 import {
   type Situation,

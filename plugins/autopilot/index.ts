@@ -2,7 +2,7 @@
  * Keeps the votes of a cluster on members that run, so that instances can be deployed, scaled and killed without a membership
  * command. The leader decides (policy.ts) and acts (controller.ts). The plugin stores nothing.
  */
-import { type Context, definePlugin } from '../../core/plugin.ts'
+import { type Context, definePlugin } from '../../engine/plugin.ts'
 import { options } from './options.ts'
 import { Controller } from './controller.ts'
 import type { Timing } from './policy.ts'
@@ -26,7 +26,7 @@ export const autopilot = definePlugin({
   },
 })
 
-declare module '../../core/plugin.ts' {
+declare module '../../engine/plugin.ts' {
   interface PluginRegistry {
     autopilot: typeof autopilot
   }

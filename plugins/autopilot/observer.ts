@@ -1,5 +1,5 @@
 /** What a leader learns of its members over time, and one view does not show. */
-import type { MembershipView } from '../../core/plugin.ts'
+import type { MembershipView } from '../../engine/plugin.ts'
 import { ANSWERS_WITHIN_MS, type ObservedMember, type Situation } from './policy.ts'
 
 interface Observation extends ObservedMember {

@@ -1,5 +1,5 @@
 /** Options in the config under `plugins.autopilot`. */
-import { optionsSchema } from '../../core/plugin.ts'
+import { optionsSchema } from '../../engine/plugin.ts'
 import type { Timing } from './policy.ts'
 
 export interface AutopilotOptions {

@@ -19,7 +19,7 @@
  *   pinned    An operator has chosen the member as a voter.
  *   zone      The member's `node.zone`, such as a data centre. Members in one zone may fail together.
  */
-import type { ManagedMember } from '../../core/plugin.ts'
+import type { ManagedMember } from '../../engine/plugin.ts'
 
 /** A member, with what the leader has observed of it over time. */
 export interface ObservedMember extends ManagedMember {

@@ -1,5 +1,5 @@
 /** The caller of a backup or a restore. */
-import { ConcordError } from '../../core/plugin.ts'
+import { ConcordError } from '../../engine/plugin.ts'
 
 /** Who makes a call, and how to cancel it. */
 export interface Caller {

@@ -1,7 +1,7 @@
 /** Lists the backups in a storage place, from their first and last lines, and verifies them. */
 import { createHash } from 'node:crypto'
-import { isDesktopFile } from '../../core/base/desktop-files.ts'
-import { type Clock, ConcordError, abridge, quote, sleep } from '../../core/plugin.ts'
+import { isDesktopFile } from '../../engine/helpers/desktop-files.ts'
+import { type Clock, ConcordError, abridge, quote, sleep } from '../../engine/plugin.ts'
 import { usersKeys } from './format/contents.ts'
 import { type Header, LINE_BYTES_MAX, headerOf, problemOf, trailerOf } from './format/header.ts'
 import type { Keyring } from './format/keyring.ts'

@@ -2,7 +2,7 @@
  * Ensures that only one backup runs at a time in the whole cluster. The lock is a key with a TTL, so a killed node
  * does not block the others for long.
  */
-import { ConcordError, type Context } from '../../core/plugin.ts'
+import { ConcordError, type Context } from '../../engine/plugin.ts'
 
 /** Members of other versions use the same key. */
 const KEY = 'turn'

@@ -1,5 +1,5 @@
 /** Types of the operations of `db.backup`. */
-import type { CallOptions } from '../../core/plugin.ts'
+import type { CallOptions } from '../../engine/plugin.ts'
 
 /** Describes one backup, as `db.backup.create` and `db.backup.list` return it. */
 export interface BackupInfo {

@@ -1,6 +1,6 @@
 /** Uploads in parts, with one call for each part, for clients that cannot send a stream. */
 import { PassThrough } from 'node:stream'
-import { ConcordError, type Context, type Timer } from '../../core/plugin.ts'
+import { ConcordError, type Context, type Timer } from '../../engine/plugin.ts'
 import type { Received } from './transfers.ts'
 
 /** Maximum number of uploads at the same time on one node. */

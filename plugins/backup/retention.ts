@@ -1,5 +1,5 @@
 /** Selects the old backups that may be deleted, and deletes them. */
-import { type Clock, ConcordError } from '../../core/plugin.ts'
+import { type Clock, ConcordError } from '../../engine/plugin.ts'
 import { type Catalogue, type Listed, nameOf, recentNameOf } from './catalogue.ts'
 import type { BackupReport } from './methods.ts'
 import type { BackupPlace, KeptFile } from './targets/place.ts'

@@ -1,5 +1,5 @@
 /** Routes that transfer a backup as the body of a request or a response. */
-import { type Route, answer } from '../../core/plugin.ts'
+import { type Route, answer } from '../../engine/plugin.ts'
 import type { Backups } from './service.ts'
 
 const path = '/backups/:name'

@@ -1,5 +1,5 @@
 /** Estimates how long the last backup would take, so that a store which is too large for `close()` is reported while it runs. */
-import type { CheckResult, Context } from '../../core/plugin.ts'
+import type { CheckResult, Context } from '../../engine/plugin.ts'
 import { MIB } from './targets/timeouts.ts'
 
 const KEY = 'duration'

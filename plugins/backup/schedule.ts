@@ -3,7 +3,7 @@
  * fails, another node tries, and later the same one again. So each scheduled time has one backup, whichever nodes are
  * running.
  */
-import { ConcordError, type Context, Timetable, untraced } from '../../core/plugin.ts'
+import { ConcordError, type Context, Timetable, untraced } from '../../engine/plugin.ts'
 import { type BackupConfig, invalidOption } from './options.ts'
 import type { Backups } from './service.ts'
 import { withBackupLock } from './lock.ts'

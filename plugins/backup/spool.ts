@@ -8,9 +8,9 @@ import fs, { mkdtemp, readdir, rename, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import { retryWhileBusy } from '../../core/base/busy-files.ts'
-import { isDesktopFile } from '../../core/base/desktop-files.ts'
-import { ConcordError, makeDirectory } from '../../core/plugin.ts'
+import { retryWhileBusy } from '../../engine/helpers/busy-files.ts'
+import { isDesktopFile } from '../../engine/helpers/desktop-files.ts'
+import { ConcordError, makeDirectory } from '../../engine/plugin.ts'
 
 const PREFIX = 'backup-'
 /** What `mkdtemp` makes of the prefix. */

@@ -3,7 +3,7 @@
  * are never listed, never reach the storage place, and are deleted after a crash like all other files there.
  */
 import { createReadStream } from 'node:fs'
-import { ConcordError, type Context, type Timer } from '../../core/plugin.ts'
+import { ConcordError, type Context, type Timer } from '../../engine/plugin.ts'
 import type { Spool, SpooledFile } from './spool.ts'
 
 const MAX_FILES = 4

@@ -1,6 +1,6 @@
 /** What the verifications of backups have found. The members share the latest verdicts, so that they outlive an instance. */
 import { createHash } from 'node:crypto'
-import type { Clock, PluginSpace } from '../../core/plugin.ts'
+import type { Clock, PluginSpace } from '../../engine/plugin.ts'
 import type { KeptFile } from './targets/place.ts'
 
 const KEY = 'verdicts'

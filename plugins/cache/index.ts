@@ -1,5 +1,5 @@
 /** One replicated cache within a budget of bytes, outside the history and the backups. */
-import { type Plugin, definePlugin, optionsSchema } from '../../core/plugin.ts'
+import { type Plugin, definePlugin, optionsSchema } from '../../engine/plugin.ts'
 import type { CacheContext } from './budget.ts'
 import { Items } from './items.ts'
 import { methods } from './methods.ts'
@@ -37,7 +37,7 @@ export const cache: Plugin<'cache', CacheOptions> = definePlugin({
   methods,
 })
 
-declare module '../../core/base/private/fallback-methods.ts' {
+declare module '../../engine/private-interfaces/fallback-methods.ts' {
   interface FallbackPlugins {
     cache: typeof cache
   }

@@ -14,7 +14,7 @@
  * a tag or clearing a cache therefore only begins a sweep: it marks the items as invalid, and they are removed later.
  */
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
-import type { Revision, Slice, SliceSpace } from '../../core/plugin.ts'
+import type { Revision, Slice, SliceSpace } from '../../engine/plugin.ts'
 import { MAX_DELETED_KEYS, MAX_INDEXED_TAGS } from './limits.ts'
 import {
   ITEM,

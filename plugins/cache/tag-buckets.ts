@@ -1,6 +1,6 @@
 /** The hash table of the tag history. Its keys and bytes are a stored format. */
 import * as crypto from 'node:crypto'
-import type { Revision } from '../../core/plugin.ts'
+import type { Revision } from '../../engine/plugin.ts'
 
 /** A revision and a time that stand for some invalidations. Neither is earlier than any of them. */
 export type Moment = readonly [revision: Revision, wallMs: number]

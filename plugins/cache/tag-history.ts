@@ -10,10 +10,15 @@
  *   missed       a revalidation has arrived while the slice was not active
  *   h/NUMBER     a `Bucket` of the hash table of all tags
  */
-import { WAS_RESTORED } from '../../core/base/private/restored-state.ts'
-import { EVERY_TAG, HISTORY_TAG, type KnownInvalidations, softSecondsIn } from '../../core/base/cache-tags.ts'
-import { untraced } from '../../core/base/untraced.ts'
-import { type Revision, type Value, sleep } from '../../core/plugin.ts'
+import { WAS_RESTORED } from '../../engine/private-interfaces/restored-state.ts'
+import {
+  EVERY_TAG,
+  HISTORY_TAG,
+  type KnownInvalidations,
+  softSecondsIn,
+} from '../../engine/helpers/cache-tags.ts'
+import { untraced } from '../../engine/helpers/untraced.ts'
+import { type Revision, type Value, sleep } from '../../engine/plugin.ts'
 import type { CacheContext } from './budget.ts'
 import {
   INVALIDATION,

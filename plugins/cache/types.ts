@@ -1,5 +1,5 @@
 /** The public types of the cache. */
-import type { CallOptions, ConcordError, Consistency, Value } from '../../core/plugin.ts'
+import type { CallOptions, ConcordError, Consistency, Value } from '../../engine/plugin.ts'
 
 /** Options in the config under `plugins.cache`. */
 export interface CacheOptions {

@@ -7,7 +7,7 @@
  * the key gets a newer item. All builds record invalidations and plain sets. A set with a ticket leaves no
  * record, so it deletes the wide item.
  */
-import type { Revision, Value } from '../../core/plugin.ts'
+import type { Revision, Value } from '../../engine/plugin.ts'
 import { type Records, idOf, invalidationsOf, latestOf } from './records.ts'
 
 export type WideValue = readonly [tags: readonly string[], value: Value]

@@ -6,7 +6,7 @@
  * that time are therefore compressed on the event loop.
  */
 import * as zlib from 'node:zlib'
-import type { Compression } from '../../core/plugin.ts'
+import type { Compression } from '../../engine/plugin.ts'
 
 type Done = (error: Error | null, result: Buffer) => void
 

@@ -1,5 +1,5 @@
 /** Compresses the values of writes: small ones on the event loop, large ones in the thread pool. Counts the results. */
-import type { MaybeCompressed, ValueCompressor } from '../../core/plugin.ts'
+import type { MaybeCompressed, ValueCompressor } from '../../engine/plugin.ts'
 import { compressInThread, compressSync, isQuick, type Method } from './algorithms.ts'
 import type { ThreadLimiter } from './threads.ts'
 

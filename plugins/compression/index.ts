@@ -1,5 +1,5 @@
 /** Stores values compressed. Every node can read them without this plugin. */
-import { definePlugin, invalidArgument, type Context } from '../../core/plugin.ts'
+import { definePlugin, invalidArgument, type Context } from '../../engine/plugin.ts'
 import { Compressor, EMPTY_REPORT } from './compressor.ts'
 import { type GivenOptions, options, resolve } from './options.ts'
 import { type CompressionService, createService } from './service.ts'
@@ -42,7 +42,7 @@ export const compression = definePlugin({
   },
 })
 
-declare module '../../core/plugin.ts' {
+declare module '../../engine/plugin.ts' {
   interface PluginRegistry {
     compression: typeof compression
   }

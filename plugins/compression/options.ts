@@ -1,5 +1,5 @@
 /** Options in the config under `plugins.compression`. */
-import { ConcordError, invalidArgument, optionsSchema, type Compression } from '../../core/plugin.ts'
+import { ConcordError, invalidArgument, optionsSchema, type Compression } from '../../engine/plugin.ts'
 import { ALGORITHMS, hasZstd, type Method } from './algorithms.ts'
 
 export interface CompressionOptions {

@@ -6,7 +6,7 @@ import {
   invalidArgument,
   openCompressed,
   type Compression,
-} from '../../core/plugin.ts'
+} from '../../engine/plugin.ts'
 import { compressInThread, compressSync, isQuick, type Method } from './algorithms.ts'
 import { type CompressionConfig, methodOf } from './options.ts'
 import type { ThreadLimiter } from './threads.ts'

@@ -1,5 +1,5 @@
 /** Counts and latencies of this node's recent calls, in constant memory and without a timer. */
-import type { Clock, TelemetryEvents } from '../../core/plugin.ts'
+import type { Clock, TelemetryEvents } from '../../engine/plugin.ts'
 import { type CallSample, INTERVAL_MS, INTERVALS } from './report.ts'
 
 type FinishedCall = Pick<

@@ -2,7 +2,7 @@
  * A web page for the cluster and its keys, at `/console` of the HTTP API. The page (app/) is a client of that API like
  * any other. The node serves its files, reports the figures that it shows, and lists and saves keys for it.
  */
-import { definePlugin, type Context } from '../../core/plugin.ts'
+import { definePlugin, type Context } from '../../engine/plugin.ts'
 import { CallHistory } from './call-history.ts'
 import { listNames } from './list-names.ts'
 import type { ConsoleReport } from './report.ts'
@@ -43,7 +43,7 @@ function diskOf(ctx: Context): ConsoleReport['disk'] {
 }
 
 // Not in `PluginRegistry`, because an application's plugin named `console` replaces this one, and declares its type there.
-declare module '../../core/base/private/fallback-methods.ts' {
+declare module '../../engine/private-interfaces/fallback-methods.ts' {
   interface FallbackPlugins {
     console: typeof consolePlugin
   }

@@ -1,5 +1,5 @@
 /** What the caller may do with which keys: the page offers only that, and a listing begins at those keys. */
-import type { Context, Route } from '../../core/plugin.ts'
+import type { Context, Route } from '../../engine/plugin.ts'
 import type { Rights } from './keys-api.ts'
 
 /** Only a hint: the store still authorizes each call, and another plugin may refuse more. */

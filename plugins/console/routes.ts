@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto'
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
-import { answer, type Route, type RouteAnswer, type RouteCall } from '../../core/plugin.ts'
+import { answer, type Route, type RouteAnswer, type RouteCall } from '../../engine/plugin.ts'
 import { bundle } from './bundle.ts'
 
 const POLICY =

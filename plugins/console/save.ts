@@ -1,6 +1,6 @@
 /** Saves an edit. It keeps what the page cannot know or express: the time that the key has left, and which bytes are a `Buffer`. */
 import { isMap, isSet, isUint8Array } from 'node:util/types'
-import { fromJson, type Route, type RouteCall, type Value } from '../../core/plugin.ts'
+import { fromJson, type Route, type RouteCall, type Value } from '../../engine/plugin.ts'
 
 interface Edit {
   readonly key: string

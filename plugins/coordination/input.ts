@@ -1,5 +1,5 @@
 /** Checks of names and TTLs, which run before anything is sent or proposed. */
-import { ConcordError, describe } from '../../core/plugin.ts'
+import { ConcordError, describe } from '../../engine/plugin.ts'
 
 /** In seconds. Renewals are repeated for more than 5 s then, which outlasts a Raft election. */
 export const DEFAULT_TTL = 10

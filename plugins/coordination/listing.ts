@@ -1,5 +1,5 @@
 /** What `locks.list` and `schedules.list` have in common. Both scan keys, and return a page that is sorted by name. */
-import { type Entry, isFromReadTap, type ScannedRecord } from '../../core/plugin.ts'
+import { type Entry, isFromReadTap, type ScannedRecord } from '../../engine/plugin.ts'
 
 /** The input fields that select a page. */
 export const pageFields = (what: 'locks' | 'schedules') =>

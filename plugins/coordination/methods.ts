@@ -1,5 +1,5 @@
 /** The methods that run in the caller's process. Clients load this module, so it imports nothing of the node's side. */
-import { withInputAt } from '../../core/base/surplus-options.ts'
+import { withInputAt } from '../../engine/helpers/surplus-options.ts'
 import { add, limit, resetLimit } from './limits/methods.ts'
 import { elect } from './locks/election.ts'
 import { leader, observeLeader } from './locks/leader.ts'

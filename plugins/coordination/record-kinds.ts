@@ -1,5 +1,5 @@
 /** The plugin's records in the users' key space: tickets (locks/queue.ts), instances (registry.ts) and schedules (schedules/record.ts). */
-import type { RecordKind } from '../../core/plugin.ts'
+import type { RecordKind } from '../../engine/plugin.ts'
 import { LOCKS } from './locks/queue.ts'
 import { hasFormat, SCHEDULES } from './schedules/record.ts'
 

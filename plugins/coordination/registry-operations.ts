@@ -1,5 +1,5 @@
 /** The node's side of service discovery. */
-import { type MethodOf, operation } from '../../core/plugin.ts'
+import { type MethodOf, operation } from '../../engine/plugin.ts'
 import { checkTtl } from './input.ts'
 import { prefixOf } from './registry.ts'
 

@@ -1,5 +1,5 @@
 /** Renews the key of a lock or a run, and never a later key of the same name. */
-import type { CallOptions, Entry, Guard, Store } from '../../core/plugin.ts'
+import type { CallOptions, Entry, Guard, Store } from '../../engine/plugin.ts'
 
 /**
  * Sets the TTL again, in seconds. Returns false, and changes nothing, if the key is gone or has been created again. It compares revisions

@@ -3,7 +3,7 @@
  * matches the keys of a batch, and the node encodes the result once. Each watch keeps its own memory and permissions, and one
  * that does not wait for a batch continues with a reader of its own: so a slow or refused watch does not affect the others.
  */
-import type { ChangeBatch, ChangeReading, Clock, Context, Revision } from '../../core/plugin.ts'
+import type { ChangeBatch, ChangeReading, Clock, Context, Revision } from '../../engine/plugin.ts'
 import type { Match, Selected } from './selection.ts'
 import { SharedTimeSlice } from './shared-time-slice.ts'
 

@@ -1,5 +1,5 @@
 /** Errors for a watch that is invalid, or cannot continue at its position. */
-import { ConcordError, invalidArgument, type Revision } from '../../core/plugin.ts'
+import { ConcordError, invalidArgument, type Revision } from '../../engine/plugin.ts'
 
 /** @param found a description of the value, as `describe` returns it. */
 export const invalidInput = (field: string, found: string, expected: string): ConcordError =>

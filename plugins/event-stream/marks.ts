@@ -3,7 +3,7 @@
  * show that a reader may continue. The mark of a position names the last change of any key up to it, with the times of its
  * commit: these are the same on every node and after every restart, and differ in another history.
  */
-import { ConcordError, describe, type LastBatch, type Revision } from '../../core/plugin.ts'
+import { ConcordError, describe, type LastBatch, type Revision } from '../../engine/plugin.ts'
 import { invalidInput } from './errors.ts'
 import type { WatchBatch } from './methods.ts'
 import type { Watching } from './watching.ts'

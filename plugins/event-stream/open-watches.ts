@@ -3,7 +3,7 @@
  * the slowest one has left. Faulty retries and reloading pages open more and more watches, and a consumer that falls
  * behind would otherwise notice too late.
  */
-import type { Clock, Context, Log, Revision, Timer } from '../../core/plugin.ts'
+import type { Clock, Context, Log, Revision, Timer } from '../../engine/plugin.ts'
 import { tooManyWatches } from './errors.ts'
 
 /** Interval between checks for slow watches, in milliseconds. */

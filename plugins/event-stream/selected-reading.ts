@@ -25,7 +25,7 @@ import type {
   Clock,
   ResultMemory,
   Revision,
-} from '../../core/plugin.ts'
+} from '../../engine/plugin.ts'
 import type { EqualWatches, Matches, Subscriber } from './equal-selections.ts'
 import type { BatchSize } from './errors.ts'
 import type { WatchBatch, WatchedChange } from './methods.ts'

@@ -1,5 +1,5 @@
 /** Bounds the time that the watches of a node take from one turn of the event loop. */
-import type { Clock } from '../../core/plugin.ts'
+import type { Clock } from '../../engine/plugin.ts'
 
 const SLICE_MS = 5
 

@@ -1,5 +1,5 @@
 /** Waits for the next record of an iterator, with a timeout. One timer serves all records of a reader. */
-import type { BufferedIterator, Clock, Timer } from '../../core/plugin.ts'
+import type { BufferedIterator, Clock, Timer } from '../../engine/plugin.ts'
 
 export class TimedReader<T> {
   readonly #iterator: BufferedIterator<T>

@@ -18,8 +18,8 @@
  * The class is a `BufferedIterator`: besides `next`, it has `take`, which returns a ready batch without a promise, and
  * `whenMore`, which calls back when `take` is worth trying again.
  */
-import { isInsideSnapshot } from '../../core/base/stream-rules.ts'
-import { type BufferedIterator, ConcordError, type ResultMemory, type Revision } from '../../core/plugin.ts'
+import { isInsideSnapshot } from '../../engine/helpers/stream-rules.ts'
+import { type BufferedIterator, ConcordError, type ResultMemory, type Revision } from '../../engine/plugin.ts'
 import type { EqualWatches } from './equal-selections.ts'
 import { compacted, restored, tooLarge } from './errors.ts'
 import { markAt, markOfChanges } from './marks.ts'

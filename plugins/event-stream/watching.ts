@@ -1,5 +1,5 @@
 /** State that all watches and searches of a node share. */
-import type { Clock, Context } from '../../core/plugin.ts'
+import type { Clock, Context } from '../../engine/plugin.ts'
 import type { EqualSelections } from './equal-selections.ts'
 import type { KeyHistory } from './history/key-history.ts'
 import type { OpenWatches } from './open-watches.ts'

@@ -1,6 +1,6 @@
 /** The check of `concord doctor`: the certificate of the server. */
-import { checkCertificateDates } from '../../core/base/certificate-dates.ts'
-import type { CheckResult, ChecksCall } from '../../core/plugin.ts'
+import { checkCertificateDates } from '../../engine/helpers/certificate-dates.ts'
+import type { CheckResult, ChecksCall } from '../../engine/plugin.ts'
 import type { HttpConfig } from './options.ts'
 import { readTls } from './server/tls.ts'
 

@@ -1,10 +1,10 @@
 /**
- * The HTTP API, for all clients outside this process. Routes are data (core/host/routes/routes.ts): those of the store are
+ * The HTTP API, for all clients outside this process. Routes are data (engine/plugin-host/routes/routes.ts): those of the store are
  * in this folder, other plugins offer their own, and all are served, validated and documented in the same way.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { definePlugin } from '../../core/plugin.ts'
+import { definePlugin } from '../../engine/plugin.ts'
 import { checks } from './checks.ts'
 import { options } from './options.ts'
 import { loadPeers, packages } from './optional-packages.ts'
@@ -49,7 +49,7 @@ export const http = definePlugin({
   checks,
 })
 
-declare module '../../core/plugin.ts' {
+declare module '../../engine/plugin.ts' {
   interface PluginRegistry {
     http: typeof http
   }

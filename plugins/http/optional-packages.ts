@@ -10,7 +10,7 @@
 import type cors from '@fastify/cors'
 import type rateLimit from '@fastify/rate-limit'
 import type { fastify } from 'fastify'
-import { ConcordError, missingPackage, type NeededPackage } from '../../core/plugin.ts'
+import { ConcordError, missingPackage, type NeededPackage } from '../../engine/plugin.ts'
 import type { HttpConfig } from './options.ts'
 
 export interface Peers {

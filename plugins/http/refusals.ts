@@ -3,7 +3,7 @@
  * connection is closed after a response.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import { AbortError, ConcordError, type Log } from '../../core/plugin.ts'
+import { AbortError, ConcordError, type Log } from '../../engine/plugin.ts'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { ConnectionLimit } from './server/connection-limit.ts'
 import { EVENTS, hasReceivedEnd, lastEventOf } from './routes/event-source.ts'

@@ -8,8 +8,8 @@ import type {
   TelemetryEvent,
   TelemetryEvents,
   Tracer,
-} from '../../core/plugin.ts'
-import { unmapped } from '../../core/base/address.ts'
+} from '../../engine/plugin.ts'
+import { unmapped } from '../../engine/helpers/address.ts'
 import { tokenOf, type Call } from './routes/route-call.ts'
 import type { TokenIdOf } from './server/client-key.ts'
 import { whenClosed } from './server/response-close.ts'

@@ -6,7 +6,7 @@
  */
 import { createHash } from 'node:crypto'
 import type { Attributes } from '@opentelemetry/api'
-import type { RequestStart, TelemetryEvents } from '../../core/plugin.ts'
+import type { RequestStart, TelemetryEvents } from '../../engine/plugin.ts'
 import type { OtelConfig } from './options.ts'
 
 export interface Conventions {

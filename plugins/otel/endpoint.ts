@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import { validateHeaderName, validateHeaderValue } from 'node:http'
 import type { Resource } from '@opentelemetry/resources'
-import { ConcordError } from '../../core/plugin.ts'
+import { ConcordError } from '../../engine/plugin.ts'
 import type { Connections } from './connections.ts'
 import type { Exporter, OtelConfig } from './options.ts'
 import { loadGrpc, type TracePackages } from './packages.ts'

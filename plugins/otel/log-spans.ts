@@ -9,7 +9,7 @@
  * complete.
  */
 import type { Attributes, Context as TraceContext, Link, SpanContext } from '@opentelemetry/api'
-import type { Clock, Context, TelemetryEvents, Timer } from '../../core/plugin.ts'
+import type { Clock, Context, TelemetryEvents, Timer } from '../../engine/plugin.ts'
 import type { Api } from './packages.ts'
 import { parseTraceparent } from './propagation.ts'
 import { hasProvider, type SpanSource } from './provider.ts'

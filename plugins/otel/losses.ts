@@ -1,5 +1,5 @@
 /** The SDK silently drops the spans and metrics that a receiver does not accept. This file logs a warning about them. */
-import { LogThrottle, type Context } from '../../core/plugin.ts'
+import { LogThrottle, type Context } from '../../engine/plugin.ts'
 import type { Api } from './packages.ts'
 
 /** `ExportResultCode.SUCCESS` of `@opentelemetry/core`. */

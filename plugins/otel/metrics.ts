@@ -4,7 +4,7 @@
  * bucket.
  */
 import type { Histogram, Meter, MeterProvider } from '@opentelemetry/api'
-import type { Clock, Context, RequestStart, TelemetryEvents, Tracer } from '../../core/plugin.ts'
+import type { Clock, Context, RequestStart, TelemetryEvents, Tracer } from '../../engine/plugin.ts'
 import { operationName } from './conventions.ts'
 import { meterProviderInUse } from './meter-provider.ts'
 import type { Api } from './packages.ts'

@@ -1,5 +1,5 @@
 /** Options in the config under `plugins.otel`. */
-import { optionsSchema } from '../../core/plugin.ts'
+import { optionsSchema } from '../../engine/plugin.ts'
 
 /** How spans are exported; `none`: through the tracer provider of the application. */
 export type Exporter = 'none' | 'stdout' | 'otlp' | 'otlp-grpc' | 'zipkin'

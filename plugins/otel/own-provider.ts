@@ -1,6 +1,6 @@
 /** Creates the tracer provider from the config and the variables, with its sampler and exporters. */
 import type { SpanExporter, SpanLimits, TracerProvider } from '@opentelemetry/sdk-trace'
-import type { Context } from '../../core/plugin.ts'
+import type { Context } from '../../engine/plugin.ts'
 import { Connections, shutDown } from './connections.ts'
 import { exportOptions, resourceOf } from './endpoint.ts'
 import { warnOfLosses } from './losses.ts'

@@ -10,7 +10,7 @@ import type * as OfAsyncHooks from '@opentelemetry/context-async-hooks'
 import type * as OfResources from '@opentelemetry/resources'
 import type * as OfMetrics from '@opentelemetry/sdk-metrics'
 import type * as OfTraces from '@opentelemetry/sdk-trace'
-import { missingPackage, type NeededPackage } from '../../core/plugin.ts'
+import { missingPackage, type NeededPackage } from '../../engine/plugin.ts'
 import type { Exporter, OtelConfig } from './options.ts'
 
 export type Api = typeof OfApi

@@ -3,7 +3,7 @@
  * get each value at once, so that the provider still has them when it is flushed after the node has closed.
  */
 import type { Attributes, Meter, MeterProvider, ObservableResult } from '@opentelemetry/api'
-import type { Context, DeclaredMetric, Timer } from '../../core/plugin.ts'
+import type { Context, DeclaredMetric, Timer } from '../../engine/plugin.ts'
 import type { Api } from './packages.ts'
 import { meterProviderInUse } from './meter-provider.ts'
 

@@ -4,7 +4,7 @@
  */
 import { randomBytes } from 'node:crypto'
 import type { SpanContext } from '@opentelemetry/api'
-import type { CallerTrace, RequestStart } from '../../core/plugin.ts'
+import type { CallerTrace, RequestStart } from '../../engine/plugin.ts'
 import type { Api } from './packages.ts'
 import type { Variables } from './variables.ts'
 

@@ -8,7 +8,7 @@
  * application starts later, which could then not register its own.
  */
 import type { Tracer } from '@opentelemetry/api'
-import type { Context, Log } from '../../core/plugin.ts'
+import type { Context, Log } from '../../engine/plugin.ts'
 import { loadChosen, spanExporters } from './exporter-choice.ts'
 import type { Exporter, OtelConfig } from './options.ts'
 import { createProvider, type OwnProvider } from './own-provider.ts'

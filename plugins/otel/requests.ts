@@ -3,7 +3,7 @@
  * application has already created a span for the request, that span gets the route, and no second one is created.
  */
 import type { Context as TraceContext, Span, SpanContext } from '@opentelemetry/api'
-import type { FollowedRequest, RequestStart } from '../../core/plugin.ts'
+import type { FollowedRequest, RequestStart } from '../../engine/plugin.ts'
 import { PRESELECTED } from './sampling.ts'
 import { contextIn, traceparentOf, unrecorded, type Formats } from './propagation.ts'
 import { hasProvider } from './provider.ts'

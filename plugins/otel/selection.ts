@@ -3,7 +3,7 @@
  * 30 to 50 us, several times as long as a put: a share that is suitable for a quiet hour must not slow down a busy
  * one.
  */
-import type { Clock } from '../../core/plugin.ts'
+import type { Clock } from '../../engine/plugin.ts'
 
 /** Interval between two checks whether more traces may be recorded, in milliseconds. */
 const CHECK_MS = 10

@@ -1,6 +1,6 @@
 /** The manual API: short forms for common operations on the application's own spans. */
 import type { Span } from '@opentelemetry/api'
-import { ConcordError } from '../../core/plugin.ts'
+import { ConcordError } from '../../engine/plugin.ts'
 import type { OtelService, SpanAttributes } from './contract.ts'
 import type { Api } from './packages.ts'
 import { hasProvider, type SpanSource } from './provider.ts'

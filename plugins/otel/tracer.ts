@@ -4,7 +4,7 @@
  * exporter.
  */
 import type { Context as TraceContext, Span } from '@opentelemetry/api'
-import type { FollowedCall, TelemetryEvents, Tracer } from '../../core/plugin.ts'
+import type { FollowedCall, TelemetryEvents, Tracer } from '../../engine/plugin.ts'
 import { SAMPLED, traceparentOf } from './propagation.ts'
 import { PRESELECTED } from './sampling.ts'
 import { hasProvider } from './provider.ts'

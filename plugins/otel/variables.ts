@@ -4,7 +4,7 @@
  * some of the variables themselves, and report invalid values to a logger that is off by default.
  */
 import { readFileSync } from 'node:fs'
-import type { Log } from '../../core/plugin.ts'
+import type { Log } from '../../engine/plugin.ts'
 
 /** Largest integer of the specification, and longest delay of a timer, in milliseconds. */
 const MAX_INTEGER = 2 ** 31 - 1

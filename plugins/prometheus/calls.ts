@@ -2,7 +2,7 @@
  * Counts calls by operation, result and latency. All series are created before the first call, from the operations
  * that the node has; unknown values in events are counted in an existing series.
  */
-import type { Context, KnownOperation, TelemetryEvents } from '../../core/plugin.ts'
+import type { Context, KnownOperation, TelemetryEvents } from '../../engine/plugin.ts'
 import { ERROR_TYPES, type FailureCode } from './error-types.ts'
 import { Exemplars, Sizes, Timings } from './histograms.ts'
 

@@ -1,5 +1,5 @@
 /** Counts the bytes of requests and responses, refusals because of limits, and the reasons for which watches end. */
-import type { Context, TelemetryEvents } from '../../core/plugin.ts'
+import type { Context, TelemetryEvents } from '../../engine/plugin.ts'
 import type { FailureCode } from './error-types.ts'
 import { Sizes } from './histograms.ts'
 

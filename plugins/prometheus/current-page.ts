@@ -1,5 +1,5 @@
 /** Writes the metric families of `names: 'current'`. */
-import type { NodeFigures } from '../../core/plugin.ts'
+import type { NodeFigures } from '../../engine/plugin.ts'
 import type { Calls } from './calls.ts'
 import type { Clients } from './clients.ts'
 import { calls as callNames, disk, members, node, raft, safety, store } from './current-names.ts'

@@ -2,7 +2,7 @@
  * Whether the caller or the cluster causes an error, with the same distinction as in HTTP status codes: 4xx is the
  * caller, 5xx the cluster.
  */
-import type { ErrorCode, RequestCode } from '../../core/plugin.ts'
+import type { ErrorCode, RequestCode } from '../../engine/plugin.ts'
 
 export type FailureCode = ErrorCode | RequestCode | 'ABORT_ERR' | 'ERROR'
 

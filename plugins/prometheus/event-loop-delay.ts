@@ -8,7 +8,7 @@
  */
 import { createHistogram, type RecordableHistogram } from 'node:perf_hooks'
 import { untilBeat } from '../../core/base/time.ts'
-import type { Clock, Timer } from '../../core/plugin.ts'
+import type { Clock, Timer } from '../../engine/plugin.ts'
 
 /** Time after which the older window is replaced. */
 export const ROTATE_MS = 60_000

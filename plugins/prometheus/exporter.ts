@@ -2,7 +2,7 @@
  * The metrics of one node: counts events, polls other figures in the background, and writes a page on request. All
  * state belongs to the node, so another copy of this module in the process does not affect it.
  */
-import type { Context, DeclaredMetric, Status, Timer } from '../../core/plugin.ts'
+import type { Context, DeclaredMetric, Status, Timer } from '../../engine/plugin.ts'
 import type { EventStream } from '../event-stream/index.ts'
 import { Calls } from './calls.ts'
 import { Clients } from './clients.ts'

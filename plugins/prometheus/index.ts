@@ -2,7 +2,7 @@
  * Metrics for Prometheus: on their own port, at `/metrics` of the HTTP API, and as text for applications that already
  * serve metrics. docs/metrics.md lists all names.
  */
-import { answer, ConcordError, definePlugin, type Context } from '../../core/plugin.ts'
+import { answer, ConcordError, definePlugin, type Context } from '../../engine/plugin.ts'
 import { Exporter } from './exporter.ts'
 import { NAMES, options, type Names, type PrometheusConfig, wrongNames } from './options.ts'
 import { CONTENT_TYPES, formatFor } from './page.ts'
@@ -98,7 +98,7 @@ export const prometheus = definePlugin({
   },
 })
 
-declare module '../../core/plugin.ts' {
+declare module '../../engine/plugin.ts' {
   interface PluginRegistry {
     prometheus: typeof prometheus
   }

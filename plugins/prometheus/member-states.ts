@@ -2,7 +2,7 @@
  * The status reports of the members. They are polled in the background, so that a member that does not respond never
  * delays a scrape. Each node polls all members, so that each exports the same series, whichever node is the leader.
  */
-import type { Context, MemberStatus, NodeFigures } from '../../core/plugin.ts'
+import type { Context, MemberStatus, NodeFigures } from '../../engine/plugin.ts'
 
 /** Maximum number of members with their own series, voters first. */
 const MAX_MEMBERS = 100

@@ -1,5 +1,5 @@
 /** Counts telemetry events of the node and of other plugins. */
-import type { Context } from '../../core/plugin.ts'
+import type { Context } from '../../engine/plugin.ts'
 import { Timings } from './histograms.ts'
 
 /** Kinds of commands with their own series. */

@@ -1,5 +1,5 @@
 /** Writes the metrics that plugins declare with `ctx.metrics`. */
-import type { Context, DeclaredMetric } from '../../core/plugin.ts'
+import type { Context, DeclaredMetric } from '../../engine/plugin.ts'
 import { families } from './families.ts'
 import { labelled, type Page } from './page.ts'
 

@@ -2,8 +2,8 @@
 import cluster from 'node:cluster'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { hostToBind } from '../../core/base/address.ts'
-import { ConcordError } from '../../core/plugin.ts'
+import { hostToBind } from '../../engine/helpers/address.ts'
+import { ConcordError } from '../../engine/plugin.ts'
 import { NAMES, type Names, type PrometheusConfig, wrongNames } from './options.ts'
 
 /** Maximum number of open connections: there are few scrapers, and they reuse their connections. */

@@ -3,7 +3,7 @@
  * `db.deleteWhere`. selection.ts parses a selection, where.ts its conditions on values; access-path.ts decides which
  * keys are read.
  */
-import { definePlugin, type Context } from '../../core/plugin.ts'
+import { definePlugin, type Context } from '../../engine/plugin.ts'
 import { Indexing, withIndexing } from './indexes/indexing.ts'
 import type { IndexMethods } from './indexes/methods.ts'
 import { operations as indexOperations } from './indexes/operations.ts'
@@ -38,7 +38,7 @@ export const query = definePlugin({
     withIndexing(serviceOf(ctx.applicationStore), new Indexing(ctx, indexes)),
 })
 
-declare module '../../core/plugin.ts' {
+declare module '../../engine/plugin.ts' {
   interface PluginRegistry {
     query: typeof query
   }

@@ -12,7 +12,7 @@
  *   reader has requested no entry for a minute; in key order, pass `details.cursor` as `after` to continue.
  * - `TIMEOUT` and other errors of the store: see their `outcome`. Streams have no deadline.
  */
-import type { CallOptions, Consistency, Entry, GuardedOptions, Key, Revision } from '../../core/plugin.ts'
+import type { CallOptions, Consistency, Entry, GuardedOptions, Key, Revision } from '../../engine/plugin.ts'
 import type { Deletion } from './delete.ts'
 import type { Order } from './order.ts'
 import type { Page } from './page.ts'

@@ -1,5 +1,5 @@
 /** Options in the config under `plugins.query`. */
-import { optionsSchema } from '../../core/plugin.ts'
+import { optionsSchema } from '../../engine/plugin.ts'
 import type { NewIndex } from './indexes/definition.ts'
 
 export interface QueryConfig {

@@ -7,7 +7,7 @@ import {
   toJson,
   type Entry,
   type Key,
-} from '../../core/plugin.ts'
+} from '../../engine/plugin.ts'
 import { compareValues, fieldAt, namesIn, type Path, type ValueType, typeOf } from './values.ts'
 
 /**

@@ -1,5 +1,5 @@
 /** Reads one page of the entries of a query, and whether there are more. */
-import type { Entry, Revision } from '../../core/plugin.ts'
+import type { Entry, Revision } from '../../engine/plugin.ts'
 import { positionOf, readOrder } from './order.ts'
 import { sizeOfEntry } from './ordered.ts'
 import { query, type Call, type QueryInput } from './search.ts'

@@ -1,5 +1,5 @@
 /** Schemas of queries and indexes for the API document. */
-import type { JsonSchema } from '../../core/plugin.ts'
+import type { JsonSchema } from '../../engine/plugin.ts'
 
 const text = { type: 'string' } as const
 const number = { type: 'integer', minimum: 0 } as const

@@ -8,7 +8,7 @@ import {
   type Revision,
   type Scan,
   type ScannedRecord,
-} from '../../core/plugin.ts'
+} from '../../engine/plugin.ts'
 import { accessPathOf, type AccessPath } from './access-path.ts'
 import { comparePositions, readOrder, type Sorting } from './order.ts'
 import { OrderedEntries } from './ordered.ts'

@@ -1,6 +1,6 @@
 /** Validates a selection, and converts it to a range of keys and a test for records. */
 import { isPromise, isRegExp } from 'node:util/types'
-import { SELECTOR_LIMITS } from '../../core/base/key-patterns.ts'
+import { SELECTOR_LIMITS } from '../../engine/helpers/key-patterns.ts'
 import {
   compareKeys,
   compileGlob,
@@ -11,7 +11,7 @@ import {
   type Entry,
   type Key,
   type ScannedRecord,
-} from '../../core/plugin.ts'
+} from '../../engine/plugin.ts'
 import { readFilter, type Filter, type Matcher, type Observations } from './where.ts'
 
 /**

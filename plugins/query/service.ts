@@ -16,7 +16,7 @@ import {
   type Entry,
   type Key,
   type Store,
-} from '../../core/plugin.ts'
+} from '../../engine/plugin.ts'
 import type { DeleteSelection } from './methods.ts'
 import { MAX_KEPT_BYTES, sizeOfEntry } from './ordered.ts'
 import type { Selection } from './selection.ts'

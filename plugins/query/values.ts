@@ -3,7 +3,7 @@
  * types, and none of them are equal.
  */
 import { isDate, isMap, isSet, isUint8Array } from 'node:util/types'
-import { compareKeys, deepEqualValues, invalidArgument } from '../../core/plugin.ts'
+import { compareKeys, deepEqualValues, invalidArgument } from '../../engine/plugin.ts'
 
 /**
  * Names a field inside a value. Write the property names with dots, as in `'address.city'`, or as an array, as in

@@ -2,7 +2,7 @@
  * Conditions on values as data, for callers that cannot pass a function. They are converted once to a function of the
  * value. Unknown names are refused, because ignoring a condition would select more keys.
  */
-import { invalidArgument, abridge } from '../../core/plugin.ts'
+import { invalidArgument, abridge } from '../../engine/plugin.ts'
 import {
   compareValues,
   isEqual,

@@ -1,9 +1,9 @@
 /** The arguments that all adapters share, and their checks. An adapter throws for bad ones when it is created. */
-import type { Store } from '../../core/api/store.ts'
+import type { Store } from '../../engine/api/store.ts'
 import { invalidArgument } from '../../core/base/arguments.ts'
 import { isThenable } from '../../core/base/guards.ts'
 import { numberHint } from '../../core/base/hints.ts'
-import { optionsCheck, type OptionsShape } from '../../core/base/options.ts'
+import { optionsCheck, type OptionsShape } from '../../engine/helpers/options.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 
 /**

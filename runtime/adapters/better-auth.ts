@@ -1,6 +1,6 @@
 /** `concord-kv/adapters/better-auth`: the secondary storage of better-auth. */
-import '../../core/base/supported-node.cts'
-import type { Store } from '../../core/api/store.ts'
+import '../../engine/helpers/supported-node.cts'
+import type { Store } from '../../engine/api/store.ts'
 import { invalidArgument } from '../../core/base/arguments.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 import { MAX_KEY_BYTES } from '../../core/codec/keys.ts'

@@ -2,8 +2,8 @@
  * The backlog of removals for an adapter that opens its store on demand. `db.cache` can repeat only the removals that have
  * reached it.
  */
-import type { Store } from '../../core/api/store.ts'
-import { RemovalBacklog } from '../../core/base/removal-backlog.ts'
+import type { Store } from '../../engine/api/store.ts'
+import { RemovalBacklog } from '../../engine/helpers/removal-backlog.ts'
 import { systemPorts } from '../system/system-ports.ts'
 
 export type Cache = ReturnType<Store['cache']>

@@ -1,8 +1,8 @@
 /** The values of keyv or unstorage: keys of the store, or with the option `cache` items of the plugin `cache`. */
 import { invalidArgument } from '../../core/base/arguments.ts'
-import type { Removal, RemovalBacklog } from '../../core/base/removal-backlog.ts'
+import type { Removal, RemovalBacklog } from '../../engine/helpers/removal-backlog.ts'
 import { MAX_TTL_SECONDS, waitAtMost } from '../../core/base/time.ts'
-import { codesOf } from '../../core/base/temporary-errors.ts'
+import { codesOf } from '../../engine/helpers/temporary-errors.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { copyArgument } from '../../core/codec/copy-argument.ts'
 import type { Value } from '../../core/api/types.ts'

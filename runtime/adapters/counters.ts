@@ -2,7 +2,7 @@
  * The counters of one adapter, by name: `db.limits.count` in milliseconds, for any string as a name. They are not keys of the
  * store, so they stay within the rate limits' share of the memory quota.
  */
-import type { Store } from '../../core/api/store.ts'
+import type { Store } from '../../engine/api/store.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 import { type StoreSource, checkPrefix, checkStore } from './arguments.ts'
 import { keyPart } from './collection.ts'

@@ -9,8 +9,8 @@
  * that were given the same `db` share this record. A whole batch is recorded as a write to its adapter's prefix, so that
  * `clear` can wait for it.
  */
-import type { Store } from '../../core/api/store.ts'
-import { limitsOf } from '../../core/base/private/call-limits.ts'
+import type { Store } from '../../engine/api/store.ts'
+import { limitsOf } from '../../engine/private-interfaces/call-limits.ts'
 import { withDeadline } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { systemPorts } from '../system/system-ports.ts'

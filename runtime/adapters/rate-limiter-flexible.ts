@@ -1,5 +1,5 @@
 /** `concord-kv/adapters/rate-limiter-flexible`: a limiter for rate-limiter-flexible. */
-import '../../core/base/supported-node.cts'
+import '../../engine/helpers/supported-node.cts'
 import { invalidArgument } from '../../core/base/arguments.ts'
 import { RESERVE, type StoreSource, checkOptions } from './arguments.ts'
 import { type Count, Counters } from './counters.ts'

@@ -6,7 +6,7 @@
  * before the call: the highest one in the answers that adapters have got from it. That saves a read before each write.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Store } from '../../core/api/store.ts'
+import type { Store } from '../../engine/api/store.ts'
 import type { Entry, Revision, TxnOperation } from '../../core/api/types.ts'
 import { type LostAttempt, writeRepeatedly } from './repeated-call.ts'
 

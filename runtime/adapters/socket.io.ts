@@ -1,8 +1,8 @@
 /** `concord-kv/adapters/socket.io`: joins the Socket.IO servers of several processes, with `db.publish` and `db.subscribe`. */
-import '../../core/base/supported-node.cts'
+import '../../engine/helpers/supported-node.cts'
 import * as nodeModule from 'node:module'
 import type * as Library from 'socket.io-adapter'
-import { notify } from '../../core/base/untraced.ts'
+import { notify } from '../../engine/helpers/untraced.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { type StoreSource, checkOptions, checkPrefix, checkStore } from './arguments.ts'

@@ -1,6 +1,6 @@
 /** `concord-kv/adapters/unstorage`: a driver for unstorage, and so for Nitro and Nuxt. */
-import '../../core/base/supported-node.cts'
-import type { Store } from '../../core/api/store.ts'
+import '../../engine/helpers/supported-node.cts'
+import type { Store } from '../../engine/api/store.ts'
 import { invalidArgument } from '../../core/base/arguments.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { type Config, connect, open } from '../index.ts'

@@ -1,7 +1,7 @@
 /** How the process of a command ends: with 0 only after its verb has finished and its output is written whole. */
 import fs, { writeFileSync } from 'node:fs'
 import { Duplex, type Writable } from 'node:stream'
-import { syncDescriptor } from '../../core/base/durable-files.ts'
+import { syncDescriptor } from '../../engine/helpers/durable-files.ts'
 import { EXIT } from './failure.ts'
 
 /** How long the process may go on after its verb. */

@@ -6,8 +6,8 @@
  * the node that runs it may be of any version.
  */
 import { parseJsonOrText, toJson } from '../../core/codec/tagged-json.ts'
-import { isNonArrayObject } from '../../core/host/definition-checks.ts'
-import { type DerivedOption, itemsIn } from '../../core/host/verbs/operation-verb.ts'
+import { isNonArrayObject } from '../../engine/plugin-host/definition-checks.ts'
+import { type DerivedOption, itemsIn } from '../../engine/plugin-host/verbs/operation-verb.ts'
 import { CliError, invalidValue } from './failure.ts'
 
 /** Combines the two or more values that were given for `flag`, such as `--where`, into one. */

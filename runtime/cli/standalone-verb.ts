@@ -1,7 +1,7 @@
 /** Runs a verb of a plugin that decides by itself whether it needs the node: `PluginCommand.runStandalone`. */
 import { ConcordError } from '../../core/errors.ts'
-import type { ConnectedNode, StandaloneCommandCall } from '../../core/plugin.ts'
-import { DISCONNECT } from '../../core/store/internal.ts'
+import type { ConnectedNode, StandaloneCommandCall } from '../../engine/plugin.ts'
+import { DISCONNECT } from '../../engine/calls/internal.ts'
 import type { RemoteStore } from '../client/remote-store.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { VerbCommand } from './child/verb-command.ts'
@@ -58,7 +58,7 @@ export async function runStandalone(
     connect,
     isStopped: () => connect().then(() => false, isStopped),
     async lockDirectory(dir) {
-      const { PLUGIN_LOCK, lockDirectory } = await import('../open/node-files.ts')
+      const { PLUGIN_LOCK, lockDirectory } = await import('../lifecycle/node-files.ts')
       const lock = await lockDirectory(dir, PLUGIN_LOCK)
       opened.push({ close: () => lock.release() })
       return { id: lock.id }

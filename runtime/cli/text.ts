@@ -3,7 +3,7 @@
  * characters are escaped.
  */
 import * as util from 'node:util'
-import { escapeLine, escapeText } from '../../core/base/control-characters.ts'
+import { escapeLine, escapeText } from '../../engine/helpers/control-characters.ts'
 import { toJson } from '../../core/codec/tagged-json.ts'
 
 const NARROW = 20

@@ -5,7 +5,7 @@
  * answers at once, except one that is not reading from this client at the moment: that node sends a sign of
  * life every second by itself. The connection is lost when no data has arrived before the timeout.
  */
-import type { Clock, Timer } from '../../core/ports.ts'
+import type { Clock, Timer } from '../../engine/ports.ts'
 
 /** Longer than the timeout between peers: a leader that is silent for this long has been replaced. */
 export const SILENCE_MS = 3000

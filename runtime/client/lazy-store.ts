@@ -3,17 +3,17 @@
  * defaults and plugins. So a call before the first connection takes a copy of its arguments, waits, and is then made on a
  * `RemoteStore` with the time that it has left. Later calls go there directly.
  */
-import type { Store, StoreDefaults } from '../../core/api/store.ts'
+import type { Store, StoreDefaults } from '../../engine/api/store.ts'
 import type { CallOptions, Entries, EntriesOptions } from '../../core/api/types.ts'
-import { type LimitsRequest, REPORT_LIMITS } from '../../core/base/private/call-limits.ts'
+import { type LimitsRequest, REPORT_LIMITS } from '../../engine/private-interfaces/call-limits.ts'
 import { copyOptions } from '../../core/codec/copy-argument.ts'
-import type { MethodRunner } from '../../core/host/client-methods.ts'
-import { type Call, type CallRules, OPTIONS, checkCall } from '../../core/store/call-options.ts'
-import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN, IS_BUILTIN_METHOD } from '../../core/store/internal.ts'
-import type { StoreOperation } from '../../core/store/operation.ts'
-import { type PluginMethod, StoreMethods, addPluginMethod } from '../../core/store/store-methods.ts'
-import { NO_GUARD } from '../../core/store/write/guard.ts'
-import { type Deferral, DeferredStore } from '../waiting/deferred-store.ts'
+import type { MethodRunner } from '../../engine/plugin-host/client-methods.ts'
+import { type Call, type CallRules, OPTIONS, checkCall } from '../../engine/calls/call-options.ts'
+import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN, IS_BUILTIN_METHOD } from '../../engine/calls/internal.ts'
+import type { StoreOperation } from '../../engine/calls/operation.ts'
+import { type PluginMethod, StoreMethods, addPluginMethod } from '../../engine/calls/store-methods.ts'
+import { NO_GUARD } from '../../engine/calls/write/guard.ts'
+import { type Deferral, DeferredStore } from '../waiting-calls/deferred-store.ts'
 import type { NodeHello } from '../protocol/messages.ts'
 import type { EndpointClient } from './client.ts'
 import {

@@ -3,7 +3,7 @@
  * node would look like a store in which nothing changes. No sockets here.
  */
 import { withDeadline } from '../../core/base/time.ts'
-import type { Clock } from '../../core/ports.ts'
+import type { Clock } from '../../engine/ports.ts'
 import type { ResumableRecord, StreamPosition } from '../protocol/stream-position.ts'
 
 /** A shorter outage is not reported, unless a heartbeat is due: the stream has only moved to another node, or its node has restarted. */

@@ -3,9 +3,9 @@
  * requests tell the node which span is active, so that its spans are in the same trace. Without tracing a
  * call costs a few checks.
  */
-import { VERSION } from '../../core/base/version.ts'
-import { codeOf } from '../../core/store/call-events.ts'
-import { isUntraced, SPAN, type TraceContext, traceRegistry } from '../../core/base/untraced.ts'
+import { VERSION } from '../../engine/helpers/version.ts'
+import { codeOf } from '../../engine/calls/call-events.ts'
+import { isUntraced, SPAN, type TraceContext, traceRegistry } from '../../engine/helpers/untraced.ts'
 import { NO_TRACE, type TraceFields } from '../protocol/messages.ts'
 
 interface SpanContext {

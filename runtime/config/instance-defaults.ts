@@ -5,7 +5,7 @@
 import { readFile } from 'node:fs/promises'
 import { hostname, networkInterfaces } from 'node:os'
 import { join } from 'node:path'
-import { parseAddress } from '../../core/base/address.ts'
+import { parseAddress } from '../../engine/helpers/address.ts'
 import type { Layer } from './load/layers.ts'
 import { DEFAULT_LISTEN } from './peer-address.ts'
 import type { CoreConfig } from './types.ts'

@@ -1,5 +1,5 @@
 /** Where a node listens for peers if its config has no `cluster.listen`. */
-import { formatAddress, isLoopback, parseAddress } from '../../core/base/address.ts'
+import { formatAddress, isLoopback, parseAddress } from '../../engine/helpers/address.ts'
 import type { CoreConfig } from './types.ts'
 
 /** The default of `cluster.listen` in the schema. */

@@ -7,8 +7,8 @@
 import { once } from 'node:events'
 import { createServer, connect, type Server, type Socket } from 'node:net'
 import { sleep } from '../../core/base/time.ts'
-import type { Clock } from '../../core/ports.ts'
-import { addressOf, formatAddress } from '../../core/base/address.ts'
+import type { Clock } from '../../engine/ports.ts'
+import { addressOf, formatAddress } from '../../engine/helpers/address.ts'
 import type { SystemPorts } from '../system/system-ports.ts'
 import { Lane, type Pipe } from './pipe.ts'
 

@@ -7,10 +7,10 @@ import { createSocket } from 'node:dgram'
 import { Resolver } from 'node:dns/promises'
 import { isIP } from 'node:net'
 
-import { parseAddress } from '../../core/base/address.ts'
+import { parseAddress } from '../../engine/helpers/address.ts'
 import { withDeadline } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
-import type { Clock, Entropy } from '../../core/ports.ts'
+import type { Clock, Entropy } from '../../engine/ports.ts'
 import { decodeResponse, type DnsRecord, encodeQuery, type RecordType } from './dns-message.ts'
 
 export interface DnsAnswer {

@@ -9,7 +9,7 @@
 import { createSocket, type Socket } from 'node:dgram'
 
 import { invalidArgument } from '../../core/base/arguments.ts'
-import type { Clock, Discovery, Entropy, Timer } from '../../core/ports.ts'
+import type { Clock, Discovery, Entropy, Timer } from '../../engine/ports.ts'
 import { isAddress, sorted } from './addresses.ts'
 import { type Announcement, announcementKey, readAnnouncement, writeAnnouncement } from './announcement.ts'
 

@@ -1,8 +1,8 @@
 /** Finds the address at which other nodes reach a node that listens on all interfaces. */
-import { formatAddress, type HostPort } from '../../core/base/address.ts'
+import { formatAddress, type HostPort } from '../../engine/helpers/address.ts'
 import { sleep, withDeadline } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
-import type { Clock } from '../../core/ports.ts'
+import type { Clock } from '../../engine/ports.ts'
 
 /** How long DNS may take to list a new instance whose address is ambiguous. */
 const LISTED_WITHIN_MS = 30_000

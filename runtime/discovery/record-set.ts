@@ -1,5 +1,5 @@
 /** The records of one name and type: their addresses, and what the answers show about cuts and caches. */
-import { formatAddress } from '../../core/base/address.ts'
+import { formatAddress } from '../../engine/helpers/address.ts'
 import { messageOf } from '../../core/errors.ts'
 import { isAddress, MAX_ADDRESSES, sorted } from './addresses.ts'
 import type { RecordType } from './dns-message.ts'

@@ -1,6 +1,6 @@
 /** The addresses that the configuration names. They never change. */
 import { ConcordError } from '../../core/errors.ts'
-import type { Discovery } from '../../core/ports.ts'
+import type { Discovery } from '../../engine/ports.ts'
 import { isAddress, MAX_ADDRESSES, sorted } from './addresses.ts'
 
 /** @throws `INVALID_OPTION` - an invalid address, or too many addresses. */

@@ -2,10 +2,10 @@
  * Tracks whether the database answers, and explains to callers and to the log why not. For the rest of the node the
  * database takes the place of the leader: one is known while it answers.
  */
-import { codesOf } from '../../core/base/temporary-errors.ts'
+import { codesOf } from '../../engine/helpers/temporary-errors.ts'
 import { ConcordError } from '../../core/errors.ts'
-import type { Log } from '../../core/host/context-types.ts'
-import { notInTime } from '../../core/node/waiters.ts'
+import type { Log } from '../../engine/plugin-host/context-types.ts'
+import { notInTime } from '../../engine/node/waiters.ts'
 
 /** A round that takes longer counts as an outage. */
 const OVERDUE_MS = 3000

@@ -7,8 +7,8 @@
  * A wrong cut leaves brackets unbalanced, so it is noticed here, and the caller then reads the whole rows.
  */
 import type { MemoryLimits } from '../../core/api/types.ts'
-import { isMemoryLimits } from '../../core/node/agreement/member-data.ts'
-import type { Support } from '../../core/node/agreement/support-check.ts'
+import { isMemoryLimits } from '../../engine/node/member-checks/member-data.ts'
+import type { Support } from '../../engine/node/member-checks/support-check.ts'
 import type { IndexedHash, Place } from './process-table.ts'
 
 /** `overdue`: silent for so long that it is removed in a moment, unless it returns. */

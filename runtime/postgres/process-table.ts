@@ -1,7 +1,7 @@
 /** The table of live processes: one row for each, with what it reports about itself. */
 import type { MemberState } from '../../core/api/types.ts'
-import { memberStateOf } from '../../core/node/agreement/member-data.ts'
-import type { Support, SupportQuestion } from '../../core/node/agreement/support-check.ts'
+import { memberStateOf } from '../../engine/node/member-checks/member-data.ts'
+import type { Support, SupportQuestion } from '../../engine/node/member-checks/support-check.ts'
 import type { Database } from './connection/database.ts'
 import {
   type ListedProcess,

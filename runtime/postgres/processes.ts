@@ -20,22 +20,22 @@
 import { hash } from 'node:crypto'
 import { hostname, networkInterfaces } from 'node:os'
 import type { Member, MemberState, MemberStatus } from '../../core/api/types.ts'
-import { keepAliveDuring, within } from '../../core/base/deadline.ts'
-import { retry } from '../../core/base/retry.ts'
+import { keepAliveDuring, within } from '../../engine/helpers/deadline.ts'
+import { retry } from '../../engine/helpers/retry.ts'
 import { type Clock, sleep } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
 import { type Settings, activeSlice, checkSettings, isUnused, stateHash } from '../../core/machine/index.ts'
-import type { AdminRequest } from '../../core/node/admin.ts'
-import { MemberQueries } from '../../core/node/agreement/member-queries.ts'
-import { objectionTo } from '../../core/node/agreement/support-check.ts'
+import type { AdminRequest } from '../../engine/node/admin.ts'
+import { MemberQueries } from '../../engine/node/member-checks/member-queries.ts'
+import { objectionTo } from '../../engine/node/member-checks/support-check.ts'
 import type {
   Objection,
   OtherMembers,
   Question,
   SupportQuestion,
-} from '../../core/node/agreement/support-check.ts'
-import type { NodeStart, NodeState } from '../../core/node/node-state.ts'
-import type { CallDeadline } from '../../core/node/replicated-log.ts'
+} from '../../engine/node/member-checks/support-check.ts'
+import type { NodeStart, NodeState } from '../../engine/node/node-state.ts'
+import type { CallDeadline } from '../../engine/node/replicated-log.ts'
 import { bootId, isSameBoot } from '../system/boot.ts'
 import { isRunning, pidNamespace } from '../system/pids.ts'
 import type { Database } from './connection/database.ts'

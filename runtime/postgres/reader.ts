@@ -4,10 +4,10 @@
  */
 import type { Consistency } from '../../core/api/types.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
-import { type DueKey, retryExpiry } from '../../core/node/expiry.ts'
-import { type ReadPoint, ReadWaiters } from '../../core/node/read-waiters.ts'
-import type { CallDeadline } from '../../core/node/replicated-log.ts'
-import type { NodeFigures } from '../../core/node/figures.ts'
+import { type DueKey, retryExpiry } from '../../engine/node/expiry.ts'
+import { type ReadPoint, ReadWaiters } from '../../engine/node/read-waiters.ts'
+import type { CallDeadline } from '../../engine/node/replicated-log.ts'
+import type { NodeFigures } from '../../engine/node/figures.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
 import type { PostgresNode } from './node.ts'
 

@@ -1,10 +1,10 @@
 /**
  * Detects divergence among processes. Each reports the hashes of its state at a few indexes with its heartbeat, and
- * compares them with those of the others. The rule is that of Raft's voters (core/raft-node/divergence.ts): a process
+ * compares them with those of the others. The rule is that of Raft's voters (engine/raft-driver/divergence.ts): a process
  * stops if a majority agrees on another hash; without a majority it takes no snapshot.
  */
 import { ConcordError } from '../../core/errors.ts'
-import { COMPARE_EVERY, type Comparison } from '../../core/node/comparison.ts'
+import { COMPARE_EVERY, type Comparison } from '../../engine/node/comparison.ts'
 import type { IndexedHash } from './process-table.ts'
 
 /** Heartbeats come at different times: the faster the log grows, the longer the step at which they report the same index. */

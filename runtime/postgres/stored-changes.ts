@@ -3,11 +3,11 @@
  * takes a snapshot adds the new blocks of its change log to a table. Others fetch them only when a reader needs them, so
  * a start does not get slower with the length of the history.
  */
-import type { NodeChangeLog } from '../../core/changes/change-log.ts'
-import { loadedBlock, storedBlock } from '../../core/changes/restores.ts'
+import type { NodeChangeLog } from '../../engine/change-log/change-log.ts'
+import { loadedBlock, storedBlock } from '../../engine/change-log/restores.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { recordedAfter } from '../../core/machine/index.ts'
-import type { ChangeBlock } from '../../core/ports.ts'
+import type { ChangeBlock } from '../../engine/ports.ts'
 import type { Database } from './connection/database.ts'
 import { REVISIONS_PER_EPOCH } from './entries.ts'
 import { type Position, START } from './log-table.ts'

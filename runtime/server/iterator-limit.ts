@@ -9,7 +9,7 @@
  * With `limitBytes` of 16 MiB, for example, there are 1,024 places. If one connection has taken them all, it must wait
  * for more. A second connection can still take 128 places, which every connection is guaranteed.
  */
-import { within } from '../../core/base/deadline.ts'
+import { within } from '../../engine/helpers/deadline.ts'
 import type { Clock, Deadline } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
 

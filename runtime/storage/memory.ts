@@ -15,8 +15,8 @@ import type {
   LogRoom,
   LogStore,
   RecoveredLog,
-} from '../../core/ports.ts'
-import type { SnapshotReader, SnapshotStore, SnapshotWriter } from '../../core/ports.ts'
+} from '../../engine/ports.ts'
+import type { SnapshotReader, SnapshotStore, SnapshotWriter } from '../../engine/ports.ts'
 import type { Index, SnapshotMeta } from '../../core/raft/types.ts'
 
 export interface MemoryStorage {

@@ -5,7 +5,7 @@
  */
 import fs from 'node:fs'
 import os from 'node:os'
-import type { Clock } from '../../core/ports.ts'
+import type { Clock } from '../../engine/ports.ts'
 
 /** More than the resolution of both clocks, and less than a machine needs to restart and start a node. */
 const TOLERANCE_MS = 3000

@@ -2,8 +2,8 @@
 import fs from 'node:fs'
 import { copyFile, link, rename, rm, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { retryWhileBusy } from '../../core/base/busy-files.ts'
-import { syncDirectory, syncFile } from '../../core/base/durable-files.ts'
+import { retryWhileBusy } from '../../engine/helpers/busy-files.ts'
+import { syncDirectory, syncFile } from '../../engine/helpers/durable-files.ts'
 
 interface Replacement {
   readonly path: string

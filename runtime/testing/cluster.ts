@@ -12,16 +12,16 @@
  *
  * To "found" a cluster is to form it for the first time, and the "founders" are the nodes that it starts with.
  */
-import type { StartAct } from '../open/accept-loss.ts'
+import type { StartAct } from '../lifecycle/accept-loss.ts'
 import { type Config, type ResolvedConfig, resolveConfig } from '../config/index.ts'
-import { loadCronParser } from '../../core/base/timetable.ts'
+import { loadCronParser } from '../../engine/helpers/timetable.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { invalidArgument } from '../../core/base/arguments.ts'
-import type { Concord } from '../open/embedded-node.ts'
-import type { NodeHandle } from '../open/restart/restarting-handle.ts'
-import type { BuiltinPlugins } from '../../core/plugin.ts'
+import type { Concord } from '../lifecycle/embedded-node.ts'
+import type { NodeHandle } from '../lifecycle/restart/restarting-handle.ts'
+import type { BuiltinPlugins } from '../../engine/plugin.ts'
 import { didYouMean } from '../../core/base/hints.ts'
-import { CONTROL } from '../../core/store/internal.ts'
+import { CONTROL } from '../../engine/calls/internal.ts'
 import { MemoryNetwork } from '../transport/memory.ts'
 import type { Clocks } from './clocks.ts'
 import { Computer, DIRECTORY, hostOf } from './computer.ts'

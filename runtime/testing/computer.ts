@@ -2,15 +2,15 @@
  * A simulated computer: clocks, a disk, and at most one process, in which a node runs. As on a real one, the disk
  * outlives the process, and each can be replaced separately.
  */
-import type { Clock } from '../../core/ports.ts'
-import type { StartAct } from '../open/accept-loss.ts'
+import type { Clock } from '../../engine/ports.ts'
+import type { StartAct } from '../lifecycle/accept-loss.ts'
 import { type ResolvedConfig, filesIn } from '../config/index.ts'
-import { type OpenPorts, openResolved } from '../open/open.ts'
-import { filesOf } from '../open/node-files.ts'
-import { type NodeStorage, openStorage } from '../open/node-storage.ts'
-import type { OpenNode } from '../open/embedded-node.ts'
+import { type OpenPorts, openResolved } from '../lifecycle/open.ts'
+import { filesOf } from '../lifecycle/node-files.ts'
+import { type NodeStorage, openStorage } from '../lifecycle/node-storage.ts'
+import type { OpenNode } from '../lifecycle/embedded-node.ts'
 import { type MemoryNetwork, memoryTransport } from '../transport/memory.ts'
-import { type NodeHandle, openNode } from '../open/restart/restarting-handle.ts'
+import { type NodeHandle, openNode } from '../lifecycle/restart/restarting-handle.ts'
 import type { Clocks } from './clocks.ts'
 import { CrashDisk, type DiskScheduler, type Work } from './disk.ts'
 import type { SimulatedDns } from './dns.ts'

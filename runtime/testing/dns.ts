@@ -1,6 +1,6 @@
 /** The DNS name of a simulated cluster. Like a headless service of Kubernetes, it lists the instances that run, ready or not. */
 import { sleep } from '../../core/base/time.ts'
-import type { Clock } from '../../core/ports.ts'
+import type { Clock } from '../../engine/ports.ts'
 import type { DnsResolver } from '../discovery/dns-resolver.ts'
 import type { Stream } from './prng.ts'
 import type { Simulation } from './simulation.ts'

@@ -2,9 +2,9 @@
  * `concord-kv/testing`: a cluster in one process, for the tests of applications and plugins; and a conformance test
  * for plugins.
  */
-import '../../core/base/supported-node.cts'
+import '../../engine/helpers/supported-node.cts'
 import { builtins } from '../../plugins/index.ts'
-import type { Plugin } from '../../core/plugin.ts'
+import type { Plugin } from '../../engine/plugin.ts'
 import { type ConformanceOptions, conformance } from './conformance/index.ts'
 import type { Finding } from './conformance/findings.ts'
 import { foundCluster, type TestCluster, type TestClusterOptions } from './cluster.ts'

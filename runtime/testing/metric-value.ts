@@ -1,7 +1,7 @@
 /** Reads the metrics of plugins in tests, without an exporter. */
 import { invalidArgument } from '../../core/base/arguments.ts'
 import { didYouMean } from '../../core/base/hints.ts'
-import type { DeclaredMetric, MetricLabels } from '../../core/plugin.ts'
+import type { DeclaredMetric, MetricLabels } from '../../engine/plugin.ts'
 
 /**
  * Returns the current value of a plugin's metric for the given labels. For a histogram, it returns how many

@@ -2,7 +2,7 @@
  * The end of a simulated process, as its callers see it. A killed process runs no cleanup, so its listeners would stay on the
  * signals of the test, and each would keep the whole cluster in memory. They are removed here.
  */
-import { inMicrotask } from '../../core/base/deferred.ts'
+import { inMicrotask } from '../../engine/helpers/deferred.ts'
 
 export class ProcessEnd {
   #error: Error | undefined

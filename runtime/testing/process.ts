@@ -5,7 +5,7 @@
  * Events that are due while it is paused wait, and run afterwards in the order of a real event loop: timers first, then
  * network and disk.
  */
-import type { Clock, Entropy } from '../../core/ports.ts'
+import type { Clock, Entropy } from '../../engine/ports.ts'
 import { type Clocks, readClocks } from './clocks.ts'
 import type { Stream } from './prng.ts'
 import { type Event, type Simulation, callOff } from './simulation.ts'

@@ -4,7 +4,7 @@
  * All promise callbacks that an event causes run before the next event. Nodes interact with the outside only through
  * their ports, so the same seed always gives the same run.
  */
-import type { Clock } from '../../core/ports.ts'
+import type { Clock } from '../../engine/ports.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { EventQueue, type QueuedEvent } from './event-queue.ts'
 import { Stream } from './prng.ts'

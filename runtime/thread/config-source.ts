@@ -4,7 +4,7 @@
  */
 import { isDate, isRegExp, isUint8Array } from 'node:util/types'
 import { deserialize, serialize } from 'node:v8'
-import type { BuiltinPlugins } from '../../core/plugin.ts'
+import type { BuiltinPlugins } from '../../engine/plugin.ts'
 import { type ConfigDigests, differences, digestsOf } from '../config/digests.ts'
 import {
   type Config,

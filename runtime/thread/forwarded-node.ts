@@ -1,9 +1,9 @@
 /** What the owner has of a node on another thread: its events and its end. Its state and its plugins are out of reach. */
 import type { Closed } from '../../core/api/types.ts'
-import type { Listeners } from '../../core/base/listeners.ts'
-import type { Log } from '../../core/host/context-types.ts'
-import { type ConcordEvents, checkListener, nodeListeners } from '../open/embedded-node.ts'
-import { type OwnedNode, refusedLocal, refusedPlugin } from '../shared/handle.ts'
+import type { Listeners } from '../../engine/helpers/listeners.ts'
+import type { Log } from '../../engine/plugin-host/context-types.ts'
+import { type ConcordEvents, checkListener, nodeListeners } from '../lifecycle/embedded-node.ts'
+import { type OwnedNode, refusedLocal, refusedPlugin } from '../shared-node/handle.ts'
 
 export class ForwardedNode {
   readonly #closed = Promise.withResolvers<Closed>()

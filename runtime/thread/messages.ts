@@ -2,8 +2,8 @@
 import type { MessagePort } from 'node:worker_threads'
 import type { Closed } from '../../core/api/types.ts'
 import { ConcordError, type ErrorCode, type Outcome, messageOf } from '../../core/errors.ts'
-import type { StartAct } from '../open/accept-loss.ts'
-import type { ConcordEvents } from '../open/embedded-node.ts'
+import type { StartAct } from '../lifecycle/accept-loss.ts'
+import type { ConcordEvents } from '../lifecycle/embedded-node.ts'
 import type { ConfigSource } from './config-source.ts'
 
 /** The `workerData` of the node's thread. */

@@ -1,10 +1,10 @@
 /** `open({ thread: true })`, with or without `shared`. */
-import type { BuiltinPlugins } from '../../core/plugin.ts'
+import type { BuiltinPlugins } from '../../engine/plugin.ts'
 import type { Config, ResolvedConfig } from '../config/index.ts'
-import { type StartAct, checkAct } from '../open/accept-loss.ts'
+import { type StartAct, checkAct } from '../lifecycle/accept-loss.ts'
 import { outside } from '../system/system-ports.ts'
-import type { Shared } from '../shared/handle.ts'
-import { Handles, openRegistered } from '../shared/open-shared.ts'
+import type { Shared } from '../shared-node/handle.ts'
+import { Handles, openRegistered } from '../shared-node/open-shared.ts'
 import { ThreadAccess } from './thread-access.ts'
 import { ThreadParticipant } from './thread-participant.ts'
 

@@ -2,17 +2,17 @@
  * `thread: true` with `shared`. The thread is the candidate for running the node, so that a takeover does not wait for a busy
  * application. The application's thread is only a client of the node's socket, wherever that node runs.
  */
-import type { Timer } from '../../core/ports.ts'
+import type { Timer } from '../../engine/ports.ts'
 import type { EndpointClient } from '../client/client.ts'
 import type { Config, ResolvedConfig } from '../config/index.ts'
-import type { StartAct } from '../open/accept-loss.ts'
-import type { NodeLog } from '../open/node-log.ts'
+import type { StartAct } from '../lifecycle/accept-loss.ts'
+import type { NodeLog } from '../lifecycle/node-log.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import type { NodeHello } from '../protocol/messages.ts'
-import type { OwnedNode } from '../shared/handle.ts'
-import type { JoinableAccess } from '../shared/open-shared.ts'
-import { FailurePause } from '../open/restart/failure-pause.ts'
-import { Participant } from '../shared/participant.ts'
+import type { OwnedNode } from '../shared-node/handle.ts'
+import type { JoinableAccess } from '../shared-node/open-shared.ts'
+import { FailurePause } from '../lifecycle/restart/failure-pause.ts'
+import { Participant } from '../shared-node/participant.ts'
 import { type ConfigSource, sourceOf } from './config-source.ts'
 import { NodeThread } from './node-thread.ts'
 

@@ -9,9 +9,9 @@ import { readFile } from 'node:fs/promises'
 import { duplexPair } from 'node:stream'
 import tls from 'node:tls'
 
-import type { CertificateDates } from '../../core/base/certificate-dates.ts'
-import { checkedCertificate, wrongFile } from '../../core/base/certificate-files.ts'
-import { pemText } from '../../core/base/text.ts'
+import type { CertificateDates } from '../../engine/helpers/certificate-dates.ts'
+import { checkedCertificate, wrongFile } from '../../engine/helpers/certificate-files.ts'
+import { pemText } from '../../engine/helpers/text.ts'
 import { messageOf } from '../../core/errors.ts'
 import { namesOf, notForNode, ONLY_13, isForNode } from './security.ts'
 

@@ -9,12 +9,12 @@
  */
 import type { Socket } from 'node:net'
 import { Backoff } from '../../core/base/time.ts'
-import { untraced } from '../../core/base/untraced.ts'
+import { untraced } from '../../engine/helpers/untraced.ts'
 
 import type { ConcordError } from '../../core/errors.ts'
-import type { HandshakeInfo, RefusalDetail, RefusalReason, Timer } from '../../core/ports.ts'
+import type { HandshakeInfo, RefusalDetail, RefusalReason, Timer } from '../../engine/ports.ts'
 import type { NodeId } from '../../core/raft/types.ts'
-import { parseAddress } from '../../core/base/address.ts'
+import { parseAddress } from '../../engine/helpers/address.ts'
 import { cannotReach } from './calls.ts'
 import { DiallingHandshake, type HandshakeResult } from './handshake.ts'
 import type { Lane } from './hello.ts'

@@ -8,10 +8,10 @@
  */
 import type { Socket } from 'node:net'
 
-import { atEndOfTick } from '../../core/base/deferred.ts'
+import { atEndOfTick } from '../../engine/helpers/deferred.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { holdSlab, type Release } from '../../core/codec/slabs.ts'
-import type { Clock } from '../../core/ports.ts'
+import type { Clock } from '../../engine/ports.ts'
 import { type Frame, PeerFrameReader, MAGIC } from './frames.ts'
 
 /** Most bytes in one write: its callback shows that so much has been sent. */

@@ -6,7 +6,7 @@
  *
  * Each side's stream begins with `MAGIC`. Writing copies no large piece of data: a frame is a list of pieces.
  */
-import { ChunkBuffer } from '../../core/base/chunk-buffer.ts'
+import { ChunkBuffer } from '../system/chunk-buffer.ts'
 import { crc32 } from '../../core/codec/crc32.ts'
 import { MalformedError, Writer } from '../../core/codec/bytes.ts'
 

@@ -1,9 +1,9 @@
 /** Dialling in the memory network: the request, the handshake, and the response. */
-import type { Hello, HandshakeInfo } from '../../core/ports.ts'
+import type { Hello, HandshakeInfo } from '../../engine/ports.ts'
 import type { NodeId } from '../../core/raft/types.ts'
 import { checkPeer } from './handshake.ts'
 import type { Refusal } from './hello.ts'
-import { idOf } from '../../core/base/address.ts'
+import { idOf } from '../../engine/helpers/address.ts'
 import { type MemoryNetwork, type MemorySession, otherEnd, type MemoryEndpoint } from './memory-network.ts'
 
 type HandshakeOutcome = { readonly session: MemorySession } | { readonly refusal: Refusal }

@@ -5,7 +5,7 @@
  * A cut is silence, in one direction or both: messages vanish without an error. A connection that is reset,
  * or whose other end has closed, is noticed by both, as soon as the news can pass.
  */
-import type { Clock, Hello, TransportHandlers, TransportNotice } from '../../core/ports.ts'
+import type { Clock, Hello, TransportHandlers, TransportNotice } from '../../engine/ports.ts'
 import type { NodeId } from '../../core/raft/types.ts'
 import type { Lane } from './hello.ts'
 

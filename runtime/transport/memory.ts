@@ -24,10 +24,10 @@ import type {
   TransportHandlers,
   TransportNotice,
   TransportStats,
-} from '../../core/ports.ts'
+} from '../../engine/ports.ts'
 import type { Message } from '../../core/raft/message.ts'
 import type { NodeId } from '../../core/raft/types.ts'
-import { idOf } from '../../core/base/address.ts'
+import { idOf } from '../../engine/helpers/address.ts'
 import { Calls, cannotReach, stoppedError, awaitConnection } from './calls.ts'
 import { dial } from './memory-handshake.ts'
 import { type MemoryNetwork, type MemorySession, otherEnd, type MemoryEndpoint } from './memory-network.ts'

@@ -1,5 +1,5 @@
 /** The settings of a transport over TCP, and the dependencies that its parts share. */
-import type { Clock, Entropy, TransportHandlers } from '../../core/ports.ts'
+import type { Clock, Entropy, TransportHandlers } from '../../engine/ports.ts'
 import type { FrameWriter } from './frames.ts'
 import type { Security } from './security.ts'
 

@@ -1,6 +1,6 @@
 /** Reports the state of peers once: not at every retry, and again when there is something else to report. */
-import { LogThrottle } from '../../core/base/log-throttle.ts'
-import type { Clock, TransportNotice } from '../../core/ports.ts'
+import { LogThrottle } from '../../engine/helpers/log-throttle.ts'
+import type { Clock, TransportNotice } from '../../engine/ports.ts'
 
 /**
  * The number of peers and addresses, and of different reports for each, that are remembered to avoid

@@ -4,7 +4,7 @@
  * megabytes of the second (H10). The peer does the same in the other direction. A result returns where its request came.
  */
 import type { ConcordError } from '../../core/errors.ts'
-import type { PeerAddress, PeerStats } from '../../core/ports.ts'
+import type { PeerAddress, PeerStats } from '../../engine/ports.ts'
 import type { Message } from '../../core/raft/message.ts'
 import type { Lane } from './hello.ts'
 import { DialledConnection, type DialFailure, type DialledConnectionOwner } from './dialled-connection.ts'

@@ -4,8 +4,8 @@
  */
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
-import { addressOf, hostToBind } from '../../core/base/address.ts'
-import { succeeds } from '../../core/base/succeeds.ts'
+import { addressOf, hostToBind } from '../../engine/helpers/address.ts'
+import { succeeds } from '../../engine/helpers/succeeds.ts'
 
 /** Why this process cannot listen there; undefined when it just could. */
 export function portProblem(address: string): Promise<string | undefined> {

@@ -4,7 +4,7 @@
  * another node by then.
  */
 import { ConcordError } from '../../core/errors.ts'
-import type { Timer } from '../../core/ports.ts'
+import type { Timer } from '../../engine/ports.ts'
 import { cannotReach } from './calls.ts'
 import { DialledConnection, type DialFailure, type DialledConnectionOwner } from './dialled-connection.ts'
 import type { TransportContext } from './options.ts'

@@ -50,7 +50,7 @@ const KINDS_OF_TESTS: readonly { readonly kind: Selection; readonly name: string
 /** None of `CODE_CHECKS` reads these files. */
 const PAGE_OR_PICTURE = /\.(?:md|png|svg|txt)$/
 /** Code that needs a test. The settings at the top level, such as knip.ts, are checked by the steps that read them. */
-const SOURCE = /^(?:core|plugins|runtime|scripts|bench|test)\/(?!.*\.md$)/
+const SOURCE = /^(?:core|engine|plugins|runtime|scripts|bench|test)\/(?!.*\.md$)/
 
 const MAX_NAMED_FOLDERS = 10
 

@@ -4,7 +4,7 @@ import { watch } from 'node:fs'
 import { join, sep } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-const WATCHED = ['core', 'plugins', 'runtime', 'test', 'docs']
+const WATCHED = ['core', 'engine', 'plugins', 'runtime', 'test', 'docs']
 /** An editor or a formatter writes several files, or one in several steps. */
 const SETTLE_MS = 200
 /** Excludes the swap and backup files of editors. */

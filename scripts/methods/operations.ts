@@ -1,6 +1,6 @@
 // Describes the methods whose type is derived from an operation (`MethodOf`), and so is not written in the source.
 
-import type { Operation } from '../../core/plugin.ts'
+import type { Operation } from '../../engine/plugin.ts'
 import type { Source } from './declarations.ts'
 
 /** The operations of one plugin, by their names. */

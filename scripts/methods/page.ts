@@ -33,7 +33,7 @@ const COMMON_TYPES = ['Key', 'Value', 'Revision', 'CallOptions', 'ReadOptions', 
 /** The types that other pages describe: those of the config, and of the contract of plugins. */
 const ELSEWHERE = /^(?:Config|ConfigWith|Flag|Plugin|PluginName|ClientPlugin|ServiceOf|Log)$/
 
-/** Where the docstring of core/api/store.ts begins to address users. */
+/** Where the docstring of engine/api/store.ts begins to address users. */
 const COMMON_ERRORS = 'Methods that return promises'
 
 /** A piece of code, and the file in which the names of its types are valid. */
@@ -45,7 +45,7 @@ interface Code {
 export async function methodsPage(read: Read): Promise<string> {
   const sources = sourcesOf(read)
   const sections = await sectionsOf(sources)
-  const types = new Types(sections, sources('core/plugin.ts'), pluginEntries(sources))
+  const types = new Types(sections, sources('engine/plugin.ts'), pluginEntries(sources))
   const handles = types.all.filter((type) => handleMethods(type).length > 0)
   const contents = [...sections, { title: 'Handles', methods: handles.flatMap(handleMethods) }].map(
     ({ title, methods }) => {
@@ -57,7 +57,7 @@ export async function methodsPage(read: Read): Promise<string> {
     INTRODUCTION,
     `| section | methods |\n|---|---|\n${contents.join('\n')}`,
     '## Errors of every call',
-    commonErrors(read('core/api/store.ts')),
+    commonErrors(read('engine/api/store.ts')),
     '[Errors](errors.md) describes every code.',
     ...sections.flatMap(({ title, introduction, methods, needs }) => [
       `## ${title}`,
@@ -148,7 +148,7 @@ function handleMethods(type: Declaration): Method[] {
 function commonErrors(store: string): string {
   const header = markdown(store.slice('/*'.length, store.indexOf('*/')))
   if (!header.includes(COMMON_ERRORS))
-    throw new Error(`the docstring of core/api/store.ts lacks "${COMMON_ERRORS}"`)
+    throw new Error(`the docstring of engine/api/store.ts lacks "${COMMON_ERRORS}"`)
   return header.slice(header.indexOf(COMMON_ERRORS))
 }
 

@@ -1,6 +1,6 @@
 // Decides which methods the reference has, and in which sections.
 
-import type { AnyDefinition } from '../../core/host/definition.ts'
+import type { AnyDefinition } from '../../engine/plugin-host/definition.ts'
 import { builtins } from '../../plugins/index.ts'
 import { type Declaration, type Source, type Sources, ownMembers } from './declarations.ts'
 import { type Method, addedMethods, functionOf, isMethod, methodOf } from './methods.ts'

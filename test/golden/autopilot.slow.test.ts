@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { slicesOf } from '../../core/host/host.ts'
+import { slicesOf } from '../../engine/plugin-host/host.ts'
 import { builtins } from '../../plugins/index.ts'
 import { examine } from '../../runtime/cli/offline/examine.ts'
 import { resolveConfig } from '../../runtime/config/index.ts'

@@ -2,7 +2,7 @@
  * A call of every method of the store and the cluster, for the conversation in client.jsonl: the earlier client made
  * them in this order, on an empty node with the plugin `tickets`, and so does the test.
  */
-import { RUN_COMMAND } from '../../core/store/internal.ts'
+import { RUN_COMMAND } from '../../engine/calls/internal.ts'
 import type { Remote } from '../../runtime/index.ts'
 
 const date = new Date('2026-01-31T12:00:00.000Z')

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import fs from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { test, type TestContext } from 'node:test'
-import { definePlugin } from '../../core/plugin.ts'
+import { definePlugin } from '../../engine/plugin.ts'
 import { memoryNode, temporary } from '../support/node.ts'
 
 const times = <T>(count: number, call: (at: number) => Promise<T>): Promise<T[]> =>

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { pino } from 'pino'
-import { definePlugin } from '../../core/plugin.ts'
+import { definePlugin } from '../../engine/plugin.ts'
 import { sessionStore } from '../../runtime/adapters/fastify-session.ts'
 import { type Concord, type Config, type OwnedNode, open } from '../../runtime/index.ts'
 import { atEnd, temporary } from '../support/node.ts'

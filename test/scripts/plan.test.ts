@@ -62,7 +62,7 @@ test('a source without tests is a gap, even beside a source that has some', asyn
   )
 })
 
-const SHARED = { 'core/base/shared.ts': '', 'test/core/base/a.test.ts': '' }
+const SHARED = { 'engine/helpers/shared.ts': '', 'test/engine/helpers/a.test.ts': '' }
 
 test('a source calls for the tests of the sources, helpers and tests that import more than its types', async (t) => {
   const dir = await project(t, {
@@ -77,9 +77,9 @@ test('a source calls for the tests of the sources, helpers and tests that import
     'test/system/indirect.test.ts': "import { a } from './helper.ts'",
     'test/system/tools/s3.test.ts': "import { a } from '../helper.ts'\nspawn('weed')",
   })
-  const plan = planFor(dir, ['core/base/shared.ts'], 'all')
+  const plan = planFor(dir, ['engine/helpers/shared.ts'], 'all')
   assert.deepEqual(testsOf(plan)[0]!.split(' ').sort(), [
-    'test/core/base/a.test.ts',
+    'test/engine/helpers/a.test.ts',
     'test/plugins/cache/a.test.ts',
     'test/plugins/lazy/a.test.ts',
     'test/system/direct.test.ts',
@@ -88,7 +88,10 @@ test('a source calls for the tests of the sources, helpers and tests that import
   assert.deepEqual(testsOf(plan).slice(1), [STATIC, '--slow test/plugins/cache/b.slow.test.ts'])
   assert.deepEqual(
     [plan.gaps, plan.leftOut],
-    [[], ['users of core/base/shared.ts: their tests in test/system/tools/ (1 file) are left to the gate']],
+    [
+      [],
+      ['users of engine/helpers/shared.ts: their tests in test/system/tools/ (1 file) are left to the gate'],
+    ],
   )
 })
 
@@ -99,12 +102,12 @@ test('if the users of a source have too many tests, the plan names their folders
     ...Object.fromEntries(many),
     'plugins/large/index.ts': "import '../../core/base/shared.ts'",
   })
-  const plan = planFor(dir, ['core/base/shared.ts'], 'all')
-  assert.deepEqual(testsOf(plan), ['test/core/base/a.test.ts', STATIC])
+  const plan = planFor(dir, ['engine/helpers/shared.ts'], 'all')
+  assert.deepEqual(testsOf(plan), ['test/engine/helpers/a.test.ts', STATIC])
   assert.deepEqual(plan.leftOut, [
-    'users of core/base/shared.ts: their tests in test/plugins/large/ (121 files) are left to the gate',
+    'users of engine/helpers/shared.ts: their tests in test/plugins/large/ (121 files) are left to the gate',
   ])
-  assert.deepEqual(planFor(dir, ['core/base/shared.ts', 'plugins/large/index.ts'], 'all').leftOut, [])
+  assert.deepEqual(planFor(dir, ['engine/helpers/shared.ts', 'plugins/large/index.ts'], 'all').leftOut, [])
 })
 
 test('a benchmark that no test can load is a gap', async (t) => {

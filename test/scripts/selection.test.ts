@@ -29,20 +29,20 @@ test('a source selects the quick and the slow tests of its folder, even if it wa
   assert.ok(select('plugins/query/a.ts').includes('test/plugins/query/forgotten.slow.test.ts'))
   assert.deepEqual(select('core/raft/log.ts'), within(all, 'test/core/raft/', 'test/sim/raft/'))
   assert.deepEqual(
-    quickFor('runtime/open/open.ts'),
+    quickFor('runtime/lifecycle/open.ts'),
     within(
       quick,
-      'test/core/store/',
+      'test/engine/calls/',
       'test/system/contract/',
       'test/system/cluster/',
-      'test/runtime/rejoin/',
+      'test/runtime/lifecycle/rejoin/',
     ),
   )
   assert.ok(select('runtime/postgres/a.ts').includes('test/system/tools/postgres/failover.test.ts'))
 })
 
 test('a shared source adds the tests of its users, but none that needs a system program', () => {
-  const { toRun, left } = ofUsers('core/base/cache-tags.ts')
+  const { toRun, left } = ofUsers('engine/helpers/cache-tags.ts')
   assert.ok(toRun.includes('test/runtime/adapters/next.slow.test.ts'))
   assert.deepEqual(within(toRun, 'test/plugins/cache/'), within(all, 'test/plugins/cache/'))
   assert.deepEqual(within(toRun, 'test/system/tools/', 'test/system/packaging/'), [])

@@ -1,6 +1,6 @@
 /** Simulated time for tests with real sockets and files. Whole clusters on simulated time: `testCluster`. */
 import type { TestContext } from 'node:test'
-import type { Clock } from '../../core/ports.ts'
+import type { Clock } from '../../engine/ports.ts'
 import { systemPorts } from '../../runtime/system/system-ports.ts'
 import { testClock } from '../../scripts/test-clock.ts'
 import { atEnd } from './node.ts'

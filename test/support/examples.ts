@@ -3,9 +3,9 @@ import { mkdtemp, readFile, readdir, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import type { Plugin } from '../../core/plugin.ts'
+import type { Plugin } from '../../engine/plugin.ts'
 
-const PLUGIN_API = new URL('../../core/plugin.ts', import.meta.url).href
+const PLUGIN_API = new URL('../../engine/plugin.ts', import.meta.url).href
 
 /** The default export of `docs/examples/concord-plugin-<name>`. */
 export async function exampleNamed(name: string): Promise<Plugin> {

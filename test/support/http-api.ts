@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import { type Concord, type Config, open } from '../../runtime/index.ts'
-import { definePlugin, type Route } from '../../core/plugin.ts'
+import { definePlugin, type Route } from '../../engine/plugin.ts'
 import type { HttpOptions } from '../../plugins/http/options.ts'
 import { atEnd } from './node.ts'
 

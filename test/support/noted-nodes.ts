@@ -1,5 +1,5 @@
 /** Tells which nodes of a store are still in memory. */
-import { definePlugin, type Store } from '../../core/plugin.ts'
+import { definePlugin, type Store } from '../../engine/plugin.ts'
 
 /** A plugin that notes each node on which it is set up, by a weak reference to its store. */
 export function notedNodes() {

@@ -1,5 +1,5 @@
 /** A plugin that wraps the values below its prefixes, with the faults that a release can reveal. */
-import { ConcordError, type Slice, type Write, definePlugin, optionsSchema } from '../../core/plugin.ts'
+import { ConcordError, type Slice, type Write, definePlugin, optionsSchema } from '../../engine/plugin.ts'
 import type { Concord } from '../../runtime/index.ts'
 
 interface Options {

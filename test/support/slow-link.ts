@@ -1,6 +1,6 @@
 /** A link of `concord dev` that can also delay, throttle and count the bytes that pass. */
 import type { Socket } from 'node:net'
-import type { Clock, Timer } from '../../core/ports.ts'
+import type { Clock, Timer } from '../../engine/ports.ts'
 import { type Direction, Link } from '../../runtime/dev/links.ts'
 import { Lane, Pipe } from '../../runtime/dev/pipe.ts'
 import type { SystemPorts } from '../../runtime/system/system-ports.ts'

@@ -1,6 +1,6 @@
 /** A plugin whose `write` tap delays the put of a text such as `wait 200` by that many milliseconds, on the node's clock. */
 import { sleep } from '../../core/base/time.ts'
-import { definePlugin } from '../../core/plugin.ts'
+import { definePlugin } from '../../engine/plugin.ts'
 
 export const slowTap = definePlugin({
   name: 'slow-tap',

@@ -1,5 +1,5 @@
 /** A plugin that every member needs: it stores the values below `secret/` in another form, and refuses the value `bad`. */
-import { type Write, definePlugin } from '../../core/plugin.ts'
+import { type Write, definePlugin } from '../../engine/plugin.ts'
 import type { Config, Store } from '../../runtime/index.ts'
 
 const wrapping = definePlugin({

@@ -3,12 +3,12 @@
  * correctly nor read and written back unchanged ends the run, with exit code 1 and the seed.
  */
 import { parseArgs } from 'node:util'
-import { fuzzOnce as fuzzChanges } from '../core/changes/fuzz.ts'
+import { fuzzOnce as fuzzChanges } from '../engine/change-log/fuzz.ts'
 import { fuzzOnce as fuzzCodec } from '../core/codec/fuzz.ts'
 import { fuzzOnce as fuzzMachine } from '../core/machine/fuzz.ts'
 import { fuzzOnce as fuzzJson } from '../core/codec/json-fuzz.ts'
 import { fuzzOnce as fuzzState } from '../core/machine/snapshot-fuzz.ts'
-import { fuzzOnce as fuzzCalls } from '../core/raft-node/fuzz.ts'
+import { fuzzOnce as fuzzCalls } from '../engine/raft-driver/fuzz.ts'
 import { fuzzOnce as fuzzBackup } from '../plugins/backup/fuzz.ts'
 import { Log } from '../support/machine.ts'
 import { notes } from '../core/machine/workload.ts'

@@ -69,7 +69,7 @@ async function repository(t: TestContext) {
     })
 
   write('package.json', { type: 'module' })
-  for (const file of ['scripts/packages.ts', 'scripts/move-files.ts', 'core/base/busy-files.ts'])
+  for (const file of ['scripts/packages.ts', 'scripts/move-files.ts', 'engine/helpers/busy-files.ts'])
     cpSync(join(root, file), join(dir, file))
   lock('first', 'one', '1.0.0')
   lock('second', 'two', '1.0.0')

@@ -6,7 +6,7 @@
  * A restored backup of the store may bring back an older anchor. That one matches as well: the log still contains its
  * entry, or retention has removed it.
  */
-import type { Context, Timer } from '../../../core/plugin.ts'
+import type { Context, Timer } from '../../../engine/plugin.ts'
 import type { Head } from './chain.ts'
 import { hasEntry, containsEnd } from '../reader/read-log.ts'
 import type { LogEnd } from '../writer/writer-messages.ts'

@@ -3,7 +3,7 @@
  * after its replacement, and a log whose signatures were all removed would look like one from before signing was
  * enabled.
  */
-import type { Context } from '../../../core/plugin.ts'
+import type { Context } from '../../../engine/plugin.ts'
 
 /** Followed by the name of the node. */
 export const KEY_USES = 'keys/'

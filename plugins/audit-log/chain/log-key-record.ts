@@ -12,7 +12,7 @@
  *
  * Inheriting does no harm to a new log, because all its entries have the current key, which is valid for every entry.
  */
-import type { Context } from '../../../core/plugin.ts'
+import type { Context } from '../../../engine/plugin.ts'
 import type { LogIdentity } from '../identity.ts'
 import type { AuditConfig } from '../options.ts'
 import { KEY_USES, withKey, type KeyUse } from './key-record.ts'

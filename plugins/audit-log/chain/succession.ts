@@ -7,7 +7,7 @@
  * They are dropped only if the first entry of the log names this incarnation, and they name another one. So a log that is
  * deleted under the same incarnation is still compared with its anchor, and so is one that a new incarnation continues.
  */
-import type { Context } from '../../../core/plugin.ts'
+import type { Context } from '../../../engine/plugin.ts'
 import { oldestFirst } from '../reader/read-log.ts'
 import { ANCHORS, type StoredAnchor } from './anchors.ts'
 import { KEY_USES, type KeyUse } from './key-record.ts'

@@ -6,7 +6,7 @@ import { entryIn, invalidField } from '../reader/selection.ts'
 import { linkOf, START, type Head } from './chain.ts'
 import { Digest } from './digest.ts'
 import type { KeyUse } from './key-record.ts'
-import { quote } from '../../../core/plugin.ts'
+import { quote } from '../../../engine/plugin.ts'
 
 /** Maximum number of times that a verification starts again because the node has removed a file meanwhile. */
 const MAX_RESTARTS = 20

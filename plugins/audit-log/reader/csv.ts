@@ -2,7 +2,7 @@
  * Entries as CSV (RFC 4180), for spreadsheets. Texts that a spreadsheet would evaluate as a formula, or convert to a
  * number or a date, are prefixed with an apostrophe; numbers remain numbers.
  */
-import { escapeLine } from '../../../core/base/control-characters.ts'
+import { escapeLine } from '../../../engine/helpers/control-characters.ts'
 import type { AuditEntry } from '../methods.ts'
 
 const COLUMNS = [

@@ -1,6 +1,6 @@
 /** Applies the filters of `query` and `export`. */
 import { isDate } from 'node:util/types'
-import { ConcordError, dateIn, describe, invalidArgument, quote } from '../../../core/plugin.ts'
+import { ConcordError, dateIn, describe, invalidArgument, quote } from '../../../engine/plugin.ts'
 import { type LogFile, dayOf } from '../files.ts'
 import type { AuditEntry, AuditFilter } from '../methods.ts'
 import { PSEUDONYM_KEY, isPseudonym, type Pseudonyms } from '../pseudonyms.ts'

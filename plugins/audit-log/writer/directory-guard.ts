@@ -11,7 +11,7 @@ import {
   type Context,
   type LockedDirectory,
   type Timer,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import { isMissing } from '../files.ts'
 import type { LockResult } from './log-writer.ts'
 import type { LogEnd } from './writer-messages.ts'

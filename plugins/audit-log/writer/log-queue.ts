@@ -2,7 +2,7 @@
  * The node's side of the writer: limits the size of unwritten entries, and tracks whether they get written. A disk that
  * does not respond within the deadline is treated as failed.
  */
-import { type Clock, ConcordError, type Log, LogThrottle, type Timer } from '../../../core/plugin.ts'
+import { type Clock, ConcordError, type Log, LogThrottle, type Timer } from '../../../engine/plugin.ts'
 import type { Batch } from './batch.ts'
 import { START } from '../chain/chain.ts'
 import type { DirectoryGuard } from './directory-guard.ts'

@@ -10,7 +10,7 @@ import {
   type TelemetryEvent,
   type TelemetryEvents,
   type Timer,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 
 /** Delay after which losses that the throttle held back are logged, in milliseconds. */
 const REST_MS = 60_000

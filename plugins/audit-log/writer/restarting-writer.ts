@@ -3,7 +3,7 @@
  * failure. The new thread receives the messages that its predecessor had not written. Entries are dropped and counted
  * if two threads in a row ended before writing them.
  */
-import { Backoff, type Clock, type Timer } from '../../../core/plugin.ts'
+import { Backoff, type Clock, type Timer } from '../../../engine/plugin.ts'
 import { START } from '../chain/chain.ts'
 import type { Resumption } from './log-writer.ts'
 import { NO_MESSAGE_ID, type FromWriter, type ToWriter, type WriterStart } from './writer-messages.ts'

@@ -4,7 +4,7 @@
  */
 import { access, constants, stat } from 'node:fs/promises'
 import { basename, dirname, resolve } from 'node:path'
-import { ConcordError, type StandaloneCommandCall } from '../../../core/plugin.ts'
+import { ConcordError, type StandaloneCommandCall } from '../../../engine/plugin.ts'
 import { Catalogue, mustFind } from '../catalogue.ts'
 import { Keyring, withKey } from '../format/keyring.ts'
 import type { BackupConfig } from '../options.ts'

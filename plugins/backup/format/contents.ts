@@ -8,7 +8,7 @@ import {
   compareKeys,
   deepEqualValues,
   isFromReadTap,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import { type Header, damaged } from './header.ts'
 
 /** Number of records between two pauses. */

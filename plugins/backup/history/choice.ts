@@ -1,5 +1,5 @@
 /** Checks the choice with which an operator ends a fork. */
-import { invalidArgument } from '../../../core/plugin.ts'
+import { invalidArgument } from '../../../engine/plugin.ts'
 import { type Choice, type Evidence, type Reached, historyOf } from './decide.ts'
 
 /**

@@ -1,5 +1,5 @@
 /** Keeps fencing tokens rising in a cluster that does not continue the state with the highest revision of its name. */
-import type { Context, FoundingCall } from '../../../core/plugin.ts'
+import type { Context, FoundingCall } from '../../../engine/plugin.ts'
 import type { Point } from '../format/header.ts'
 import { type Evidence, historyOf } from './decide.ts'
 

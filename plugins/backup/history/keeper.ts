@@ -2,7 +2,7 @@
  * The keeper: tells a node from the backups which state is current, and whether its cluster has ended. It reads the evidence for
  * `decide`, and takes the steps until there is an answer.
  */
-import type { DiskCall, DiskVerdict, EndCall, EndKeeper } from '../../../core/plugin.ts'
+import type { DiskCall, DiskVerdict, EndCall, EndKeeper } from '../../../engine/plugin.ts'
 import {
   type Answer,
   type Asker,

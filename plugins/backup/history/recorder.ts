@@ -2,7 +2,7 @@
  * Writes the record of this cluster's founding (records.ts). A backup destination that refuses it holds up nothing: `unsafe` says
  * so, and the write is repeated. Every member checks when it starts, because the founder may be gone.
  */
-import { type Context, untraced, withDeadline } from '../../../core/plugin.ts'
+import { type Context, untraced, withDeadline } from '../../../engine/plugin.ts'
 import { whenReady } from '../leftovers.ts'
 import type { Backups } from '../service.ts'
 import type { FoundingRecord } from './decide.ts'

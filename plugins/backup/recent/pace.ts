@@ -1,5 +1,5 @@
 /** Limits the share of the time that a node spends on making recent backups. */
-import type { Clock } from '../../../core/plugin.ts'
+import type { Clock } from '../../../engine/plugin.ts'
 
 /** Each millisecond of work postpones the next backup by this many milliseconds. */
 const TIME_PER_WORK = 20

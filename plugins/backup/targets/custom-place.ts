@@ -1,5 +1,5 @@
 /** Wraps a place that the application implements: checks what it returns, and names it in its errors. */
-import { ConcordError } from '../../../core/plugin.ts'
+import { ConcordError } from '../../../engine/plugin.ts'
 import { invalidOption } from '../options.ts'
 import type { BackupPlace, KeptFile } from './place.ts'
 

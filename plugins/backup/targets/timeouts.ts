@@ -1,7 +1,7 @@
 /** Time limits for calls of a storage place, so that a place that does not respond cannot block backups. */
 import { stat } from 'node:fs/promises'
 import { Readable } from 'node:stream'
-import { ConcordError, type Context } from '../../../core/plugin.ts'
+import { ConcordError, type Context } from '../../../engine/plugin.ts'
 import type { BackupPlace } from './place.ts'
 
 export const MIB = 1024 * 1024

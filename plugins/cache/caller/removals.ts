@@ -11,8 +11,8 @@
  * The answer to a read has a "ticket", a string that is empty or has the form `EPOCH.REVISION`. The epoch is a number
  * that normally differs between stores, so this file uses it to tell whether two clients talk to the same store.
  */
-import { limitsOf } from '../../../core/base/private/call-limits.ts'
-import { BACKLOG, type Removal, RemovalBacklog } from '../../../core/base/removal-backlog.ts'
+import { limitsOf } from '../../../engine/private-interfaces/call-limits.ts'
+import { BACKLOG, type Removal, RemovalBacklog } from '../../../engine/helpers/removal-backlog.ts'
 import {
   type CallOptions,
   type Clock,
@@ -21,7 +21,7 @@ import {
   type Store,
   callerKey,
   withDeadline,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import { hasCode, isUnavailable } from '../error-kinds.ts'
 import type { Input } from './input.ts'
 import type { Outage } from './outage.ts'

@@ -2,7 +2,7 @@
  * The command of `db.limits.count`: one number for a key, with an end that callers can move. It is for libraries that decide
  * about limits themselves, and need only a place to count.
  */
-import type { SliceSpace } from '../../../core/plugin.ts'
+import type { SliceSpace } from '../../../engine/plugin.ts'
 import { countName } from './records.ts'
 import type { LimitCountMode, LimitCountResult } from './types.ts'
 

@@ -1,5 +1,5 @@
 /** The methods of rate limits that run in the caller's process: they call the operations, unless a reserve has the answer. */
-import { limitsOf } from '../../../core/base/private/call-limits.ts'
+import { limitsOf } from '../../../engine/private-interfaces/call-limits.ts'
 import {
   type CallOptions,
   callerKey,
@@ -9,7 +9,7 @@ import {
   type Store,
   withoutGuards,
   type WriteOptions,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import { HOLD_SHARE, MAX_HOLD_MS, Reserves, type ReservingCall } from './reserves.ts'
 import type { LimitAddOptions, LimitAddResult, LimitOptions, LimitResult } from './types.ts'
 

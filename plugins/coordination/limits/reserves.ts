@@ -3,7 +3,7 @@
  * handed out, and are never given back: after a reset or the end of a window, that would free the units of other callers. So a
  * crash, or anything else that makes a process forget them, only admits fewer calls.
  */
-import { type Clock, ConcordError, type Store } from '../../../core/plugin.ts'
+import { type Clock, ConcordError, type Store } from '../../../engine/plugin.ts'
 import type { LimitResult } from './types.ts'
 
 /** Permits are handed out for at most this long without asking the store, so a reset or a block arrives within this time. */

@@ -5,7 +5,7 @@
  * unit. The units that a key has used are kept in a counter in the store, so all processes share the limit.
  * operations.ts defines the operations behind these methods, and slice.ts does the counting.
  */
-import type { CallOptions, WriteOptions } from '../../../core/plugin.ts'
+import type { CallOptions, WriteOptions } from '../../../engine/plugin.ts'
 
 /**
  * How a rate limit counts calls.

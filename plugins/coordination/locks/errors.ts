@@ -1,5 +1,5 @@
 /** Errors that locks and elections share. */
-import { ConcordError } from '../../../core/plugin.ts'
+import { ConcordError } from '../../../engine/plugin.ts'
 
 export const KEY_GONE = 'its key has expired, was deleted, or was replaced by a restore'
 

@@ -1,6 +1,6 @@
 /** `concord locks list` for people: one row for each holder and waiter. */
 import { inspect } from 'node:util'
-import { tableText, timeText } from '../../../core/base/table-text.ts'
+import { tableText, timeText } from '../../../engine/helpers/table-text.ts'
 import type { LockCaller, LockInfo } from './types.ts'
 
 const HEADING = ['NAME', 'PERMITS', 'WAITING', 'STATE', 'ID', 'TOKEN', 'TTL', 'HOST', 'PID', 'SINCE', 'VALUE']

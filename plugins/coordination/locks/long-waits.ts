@@ -1,5 +1,5 @@
 /** Warns of a caller that waits for a lock for long. Holders renew while they wait for other locks, so no TTL ends a deadlock. */
-import { LogThrottle, untraced, type MethodContext } from '../../../core/plugin.ts'
+import { LogThrottle, untraced, type MethodContext } from '../../../engine/plugin.ts'
 import type { LockRequest } from './input.ts'
 
 const WARN_AFTER_TTLS = 3

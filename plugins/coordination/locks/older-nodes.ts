@@ -2,7 +2,7 @@
  * Calls `locks.enqueue` at a node of any version. An older node refuses the input fields that it does not know.
  * COMPAT(wire, a02cb9ec)
  */
-import { ConcordError, type MethodContext } from '../../../core/plugin.ts'
+import { ConcordError, type MethodContext } from '../../../engine/plugin.ts'
 import type { LockOperations } from './operations.ts'
 
 type Enqueue = LockOperations['enqueue']

@@ -1,6 +1,6 @@
 /** Describes the process that asks for a lock, so that an operator can find its holder. */
 import { hostname } from 'node:os'
-import { invalidArgument } from '../../../core/plugin.ts'
+import { invalidArgument } from '../../../engine/plugin.ts'
 import type { LockProcess } from './types.ts'
 
 const MAX_HOST_LENGTH = 255

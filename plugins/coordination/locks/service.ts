@@ -1,5 +1,5 @@
 /** What the operations of locks share on a node. */
-import type { Clock, Context, Counter } from '../../../core/plugin.ts'
+import type { Clock, Context, Counter } from '../../../engine/plugin.ts'
 import type { CoordinationConfig } from '../options.ts'
 import { RUN_TICKETS } from '../schedules/record.ts'
 import type { Queue } from './queue.ts'

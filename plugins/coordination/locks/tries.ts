@@ -12,7 +12,7 @@ import {
   type Key,
   type OperationCall,
   type Revision,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import type { Ticket, TicketState } from './queue.ts'
 import type { LockTable } from './table.ts'
 

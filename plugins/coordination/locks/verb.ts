@@ -1,6 +1,6 @@
 /** `concord lock NAME -- command`. */
 import { hostname } from 'node:os'
-import { ConcordError, type PluginCommand } from '../../../core/plugin.ts'
+import { ConcordError, type PluginCommand } from '../../../engine/plugin.ts'
 import { DEFAULT_TTL } from '../input.ts'
 
 /** The lock's signal aborts a tenth of the TTL before the lock can pass on. The command gets half of that to exit. */

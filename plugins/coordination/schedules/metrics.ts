@@ -2,9 +2,9 @@
  * The metrics of schedules. Jobs may run in clients, which export nothing, so every node reports the records of the whole
  * cluster. It follows them in the change log from the first time that an exporter asks.
  */
-import { StreamLoop } from '../../../core/base/stream-loop.ts'
-import { type Context, type Key, untraced } from '../../../core/plugin.ts'
-import { ONLY_RECORDS } from '../../../core/base/private/only-records.ts'
+import { StreamLoop } from '../../../engine/helpers/stream-loop.ts'
+import { type Context, type Key, untraced } from '../../../engine/plugin.ts'
+import { ONLY_RECORDS } from '../../../core/hooks/only-records.ts'
 import { isRecoverable } from '../locks/table.ts'
 import { infoOf, isRecord, nameOf, runKey, SCHEDULES, type ScheduleRecord } from './record.ts'
 import type { ScheduleInfo } from './types.ts'

@@ -1,5 +1,5 @@
 /** The planned times that have passed on a process's clock, and that it has not yet added to the record. */
-import type { Timetable } from '../../../core/plugin.ts'
+import type { Timetable } from '../../../engine/plugin.ts'
 
 /** Limits the work after a long outage or a jump of the clock: each planned time costs a computation in its time zone. */
 export const MAX_COUNTED = 1000

@@ -2,8 +2,8 @@
  * Tells the schedules of one process of changes of their records, such as a request to run now. Schedules with the same
  * rights share a stream.
  */
-import { type LoopPorts, StreamLoop } from '../../../core/base/stream-loop.ts'
-import { callerKey, type Key, type MethodContext, type Revision, type Store } from '../../../core/plugin.ts'
+import { type LoopPorts, StreamLoop } from '../../../engine/helpers/stream-loop.ts'
+import { callerKey, type Key, type MethodContext, type Revision, type Store } from '../../../engine/plugin.ts'
 
 const KEYS_PER_STREAM = 256
 /** While no stream can be opened, schedules read their records at most this far apart. */

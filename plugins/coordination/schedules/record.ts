@@ -4,7 +4,7 @@
  * transaction that creates the run's key. Processes of earlier versions keep the optional fields, but do not read them.
  * COMPAT(data, e996b295)
  */
-import { ConcordError, type Entry, type Key, type Revision } from '../../../core/plugin.ts'
+import { ConcordError, type Entry, type Key, type Revision } from '../../../engine/plugin.ts'
 import type { TicketKind } from '../locks/table.ts'
 import type { RunInfo, RunOutcome, ScheduleInfo } from './types.ts'
 

@@ -2,7 +2,7 @@
  * The open schedules of one process, in the order of their calls. A hot reload calls `db.schedule` again without closing the
  * earlier schedule, whose job is the code from before the edit.
  */
-import type { Clock } from '../../../core/plugin.ts'
+import type { Clock } from '../../../engine/plugin.ts'
 
 export interface OpenSchedule {
   /** The `id` of its record, which tells stores apart; undefined until it has read the record. */

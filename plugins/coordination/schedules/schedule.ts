@@ -5,7 +5,7 @@ import {
   type MethodContext,
   optionsCheck,
   Timetable,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import { checkName, checkTtl } from '../input.ts'
 import { MAX_RETRY_DELAY_MS } from './attempts.ts'
 import { type Job, Runner } from './runner.ts'

@@ -23,7 +23,7 @@
  * Much of this file deals with wrong clocks, writes whose answer was lost, and stores that have gone back to older
  * data.
  */
-import type { Timetable } from '../../../core/plugin.ts'
+import type { Timetable } from '../../../engine/plugin.ts'
 import { THIS_PROCESS } from '../locks/process.ts'
 import { startable, waitOf, withSettledAttempts } from './attempts.ts'
 import { latestTimes, MAX_COUNTED } from './passed-times.ts'

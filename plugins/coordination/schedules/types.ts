@@ -1,5 +1,5 @@
 /** The public types of schedules. */
-import type { CallOptions, Guard } from '../../../core/plugin.ts'
+import type { CallOptions, Guard } from '../../../engine/plugin.ts'
 
 /** Options of `db.schedule`. */
 export interface ScheduleOptions extends CallOptions {

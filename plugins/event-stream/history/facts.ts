@@ -1,5 +1,5 @@
 /** What the history tells of a change, apart from its value. */
-import type { ChangeBatch } from '../../../core/plugin.ts'
+import type { ChangeBatch } from '../../../engine/plugin.ts'
 import { ttlAt } from '../selected-reading.ts'
 import type { HistoryChange } from './types.ts'
 

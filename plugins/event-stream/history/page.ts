@@ -1,5 +1,5 @@
 /** Fills one page of a history. Its values pass the `read` taps, are counted, and have the form that `call.memory` keeps. */
-import { isFromReadTap, type Key, type OperationCall, type Revision } from '../../../core/plugin.ts'
+import { isFromReadTap, type Key, type OperationCall, type Revision } from '../../../engine/plugin.ts'
 import type { KeptKey } from '../keep/kept-key.ts'
 import type { ChangeFacts } from './facts.ts'
 import type { History, HistoryChange } from './types.ts'

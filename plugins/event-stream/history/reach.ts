@@ -1,5 +1,5 @@
 /** The checks of `concord doctor`: how far back the history reaches, and whether `keep` works. */
-import type { CheckResult, ChecksCall } from '../../../core/plugin.ts'
+import type { CheckResult, ChecksCall } from '../../../engine/plugin.ts'
 import type { EventStreamConfig } from '../options.ts'
 import { type EventStream, watchingOf } from '../service.ts'
 

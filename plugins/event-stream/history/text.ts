@@ -1,7 +1,7 @@
 /** What `concord history`, `concord revert` and `concord compact-history` print in a terminal. */
-import { escapeLine } from '../../../core/base/control-characters.ts'
-import { tableText } from '../../../core/base/table-text.ts'
-import { type CompactedHistory, type ConditionalResult, toJson } from '../../../core/plugin.ts'
+import { escapeLine } from '../../../engine/helpers/control-characters.ts'
+import { tableText } from '../../../engine/helpers/table-text.ts'
+import { type CompactedHistory, type ConditionalResult, toJson } from '../../../engine/plugin.ts'
 import type { History } from './types.ts'
 
 /** Longer values are cut; `-o json` has them whole. */

@@ -8,7 +8,7 @@ import type {
   Key,
   Revision,
   WriteOptions,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 
 /** The argument of `db.history`. */
 export interface HistoryOptions extends CallOptions {

@@ -7,7 +7,7 @@
  * the key.
  */
 import { createCipheriv, createDecipheriv, createHash, randomBytes } from 'node:crypto'
-import { type Clock, ConcordError, type PluginSpace, type Value } from '../../../core/plugin.ts'
+import { type Clock, ConcordError, type PluginSpace, type Value } from '../../../engine/plugin.ts'
 
 const TICKETS = 'ticket/'
 const TICKET_FORMAT = /^([\w-]{16})\.([\w-]{16})\.([\w-]{43})$/

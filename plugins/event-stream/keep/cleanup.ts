@@ -1,5 +1,5 @@
 /** Removes kept versions: after `compactHistory`, beyond their share of the memory, and when they are no longer wanted. */
-import type { Revision } from '../../../core/plugin.ts'
+import type { Revision } from '../../../engine/plugin.ts'
 import { hasPrefix, type VersionTable } from './table.ts'
 import { isRemoval, retained, weightOf } from './versions.ts'
 

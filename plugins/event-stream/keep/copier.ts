@@ -2,7 +2,7 @@
  * Copies the changes of one prefix from the change log into the table. Reading is separate from saving, so that versions which
  * wait for their turn, or for a leader, are safe from the retention of the log.
  */
-import { channelOfKey } from '../../../core/base/message-keys.ts'
+import { channelOfKey } from '../../../engine/helpers/message-keys.ts'
 import {
   type ChangeBatch,
   type ChangeReading,
@@ -10,7 +10,7 @@ import {
   type Context,
   encodeBody,
   type Revision,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import { type Cursor, idOf, type Span, type VersionTable } from './table.ts'
 import { merged, retained, totalWeightOf, type Version, versionsIn } from './versions.ts'
 

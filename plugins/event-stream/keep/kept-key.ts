@@ -2,7 +2,7 @@
  * Reads the kept versions of one key, and finds the gaps between them. A `KeptKey` is valid only in the turn of the event loop
  * that made it.
  */
-import type { Key, Revision } from '../../../core/plugin.ts'
+import type { Key, Revision } from '../../../engine/plugin.ts'
 import { idOf, type Span, type VersionTable } from './table.ts'
 import { isRemoval, type Version } from './versions.ts'
 

@@ -5,7 +5,7 @@
  *
  * A slice could copy within the write itself, but it would slow down all writes, and its new version would prevent a rollback.
  */
-import { isTransient, retry } from '../../../core/base/retry.ts'
+import { isTransient, retry } from '../../../engine/helpers/retry.ts'
 import { untilBeat } from '../../../core/base/time.ts'
 import {
   ConcordError,
@@ -16,7 +16,7 @@ import {
   type Revision,
   sleep,
   withDeadline,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import type { EventStreamConfig } from '../options.ts'
 import { eraseCompacted, evict, removeAbandoned } from './cleanup.ts'
 import { Copier, type CopierOwner } from './copier.ts'

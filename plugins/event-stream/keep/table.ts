@@ -11,7 +11,7 @@ import {
   TimeSlice,
   type TxnRequest,
   type Value,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import { MAX_PREFIX_CHARACTERS } from '../options.ts'
 import { retained, type Version, weightOf } from './versions.ts'
 

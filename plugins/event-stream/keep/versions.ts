@@ -1,5 +1,5 @@
 /** The kept versions of one key, and the rules for which of them stay. Lists of versions are ordered newest first. */
-import type { ChangeBatch, LoggedChange, Revision, Value } from '../../../core/plugin.ts'
+import type { ChangeBatch, LoggedChange, Revision, Value } from '../../../engine/plugin.ts'
 import { factsOf } from '../history/facts.ts'
 import type { HistoryChange } from '../history/types.ts'
 

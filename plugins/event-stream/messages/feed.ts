@@ -19,15 +19,15 @@
  * A client resumes a stream by itself after a lost connection. The feed's loop is for the errors that end a stream,
  * which also happen with a node in this process.
  */
-import { decodedBytes } from '../../../core/base/to-array.ts'
-import { type Reaction, StreamLoop } from '../../../core/base/stream-loop.ts'
+import { decodedBytes } from '../../../engine/helpers/to-array.ts'
+import { type Reaction, StreamLoop } from '../../../engine/helpers/stream-loop.ts'
 import {
   ConcordError,
   type ErrorCode,
   type MethodContext,
   type Revision,
   type Store,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import { ChannelIndex, type ChannelPattern } from './channel-index.ts'
 import { coverOf } from './cover.ts'
 import { type MessageBatch, pubsubOf } from './protocol.ts'

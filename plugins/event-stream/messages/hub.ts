@@ -15,7 +15,7 @@
  *
  * So a slow subscriber misses nothing, as long as the node still keeps its messages.
  */
-import { callerKey, type MethodContext, type Revision, type Store } from '../../../core/plugin.ts'
+import { callerKey, type MethodContext, type Revision, type Store } from '../../../engine/plugin.ts'
 import { Feed, type FeedOwner } from './feed.ts'
 import type { Subscriber, SubscriberOwner } from './subscriber.ts'
 

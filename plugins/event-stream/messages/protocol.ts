@@ -9,14 +9,14 @@
  * key, and deletes that key in the same transaction. The message's "revision" is the store's counter of writes at that
  * transaction.
  */
-import { MAX_CHANNEL_BYTES, MESSAGE_PREFIX } from '../../../core/base/message-keys.ts'
+import { MAX_CHANNEL_BYTES, MESSAGE_PREFIX } from '../../../engine/helpers/message-keys.ts'
 import {
   type CallOptions,
   ConcordError,
   invalidArgument,
   type Revision,
   type Store,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 
 /** Most messages in one call of `pubsub.send`. */
 export const MAX_BATCH = 256

@@ -15,9 +15,9 @@
  * A message is given up if its error is permanent, its time limit passes, or its signal aborts. Later messages then go
  * on without it.
  */
-import { limitsOf } from '../../../core/base/private/call-limits.ts'
-import { codesOf } from '../../../core/base/temporary-errors.ts'
-import { heldBytes } from '../../../core/base/to-array.ts'
+import { limitsOf } from '../../../engine/private-interfaces/call-limits.ts'
+import { codesOf } from '../../../engine/helpers/temporary-errors.ts'
+import { heldBytes } from '../../../engine/helpers/to-array.ts'
 import {
   AbortError,
   addAbortListener,
@@ -30,7 +30,7 @@ import {
   removeAbortListener,
   type Store,
   type Value,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import {
   MAX_BATCH,
   MAX_RETRY_MS,

@@ -14,8 +14,8 @@
  * The slice becomes active with the first message of a cluster, once every member has confirmed that it has this code.
  * A member without the code would show messages in its watches, like ordinary writes.
  */
-import { MESSAGE_PREFIX, parseMessageKey } from '../../../core/base/message-keys.ts'
-import type { Slice } from '../../../core/plugin.ts'
+import { MESSAGE_PREFIX, parseMessageKey } from '../../../engine/helpers/message-keys.ts'
+import type { Slice } from '../../../engine/plugin.ts'
 import { MAX_RETRY_MS } from './protocol.ts'
 
 /** The two reasons for which the slice refuses a message. send.ts recognizes them by their text. */

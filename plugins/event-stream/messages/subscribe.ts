@@ -1,13 +1,13 @@
 /** `db.subscribe`: checks the call, fixes the position at which the subscription starts, and adds it to the streams of its caller. */
-import { lifetimeOf } from '../../../core/base/lifetime.ts'
-import { ON_STORE_CLOSE, type StoreCloseSource } from '../../../core/base/private/store-close.ts'
+import { lifetimeOf } from '../../../engine/helpers/lifetime.ts'
+import { ON_STORE_CLOSE, type StoreCloseSource } from '../../../engine/private-interfaces/store-close.ts'
 import {
   addAbortListener,
   checkFields,
   invalidArgument,
   type MethodContext,
   optionsCheck,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import type { ChannelPattern } from './channel-index.ts'
 import { Hub } from './hub.ts'
 import { checkChannel, pubsubOf } from './protocol.ts'

@@ -1,5 +1,5 @@
 /** Checks the options of `db.mirror`, and the arguments of a mirror's methods, before anything is sent. */
-import { invalidArgument, optionsCheck } from '../../../core/plugin.ts'
+import { invalidArgument, optionsCheck } from '../../../engine/plugin.ts'
 import type { MirrorEvents, MirrorOptions, StandardSchema } from './types.ts'
 
 export interface MirrorSettings<T> {

@@ -1,5 +1,5 @@
 /** The public types of `db.mirror`. */
-import type { CallOptions, Consistency, Key, Revision } from '../../../core/plugin.ts'
+import type { CallOptions, Consistency, Key, Revision } from '../../../engine/plugin.ts'
 
 /** One reason why a schema has refused a value. */
 export interface SchemaIssue {

@@ -1,6 +1,6 @@
 /** Prepares the values of a mirror: estimates their memory, compares, validates and freezes them. */
-import { retraced } from '../../../core/base/untraced.ts'
-import { deepEqualValues } from '../../../core/plugin.ts'
+import { retraced } from '../../../engine/helpers/untraced.ts'
+import { deepEqualValues } from '../../../engine/plugin.ts'
 import type { SchemaResult, StandardSchema } from './types.ts'
 
 /** What an object, a property or a number takes in V8's heap, roughly. */

@@ -6,7 +6,7 @@ import { readFile } from 'node:fs/promises'
 import * as nodeModule from 'node:module'
 import { dirname, join } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import { answer, type Route, type RouteCall } from '../../../core/plugin.ts'
+import { answer, type Route, type RouteCall } from '../../../engine/plugin.ts'
 import { HttpError } from '../problem.ts'
 import { object } from '../routes/schemas.ts'
 

@@ -1,5 +1,5 @@
 /** Generates the OpenAPI 3.1 document from the routes and from the schemas that validate their requests. */
-import type { JsonSchema, OfferedRoute, Route, RouteResponse } from '../../../core/plugin.ts'
+import type { JsonSchema, OfferedRoute, Route, RouteResponse } from '../../../engine/plugin.ts'
 import { EVENTS } from '../routes/event-source.ts'
 import { propertiesOf } from '../routes/field-places.ts'
 import { pageSchema } from '../routes/list-route.ts'

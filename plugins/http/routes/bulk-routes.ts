@@ -9,7 +9,7 @@ import {
   type Route,
   type RouteCall,
   type Value,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import { HttpError } from '../problem.ts'
 import { valueText } from './reply.ts'
 import {

@@ -1,5 +1,5 @@
 /** Routes for the state of the node and its cluster, and for changes of the membership. */
-import type { Consistency, Member, Route, RouteCall, Status } from '../../../core/plugin.ts'
+import type { Consistency, Member, Route, RouteCall, Status } from '../../../engine/plugin.ts'
 import { exactObject, object, revision } from './schemas.ts'
 
 const TAG = 'Administration'

@@ -11,7 +11,7 @@ import {
   type Route,
   type RouteCall,
   type TouchResult,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import { HttpError } from '../problem.ts'
 import { type AcceptedRevisions, acceptedRevisions, accepts, conditionError, NO_REVISION } from './etags.ts'
 import { conditionFailed, conditions } from './schemas.ts'

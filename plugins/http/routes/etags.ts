@@ -10,7 +10,7 @@ import {
   type RouteCall,
   toJson,
   abridge,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import { HttpError } from '../problem.ts'
 
 /** The condition of a write; undefined if it has none. */

@@ -4,8 +4,8 @@
  * are therefore sent as events. After a temporary error the client reconnects. A permanent error sets an event id, by
  * which the next request is recognized and gets 204, which stops the client.
  */
-import { escapeLine } from '../../../core/base/control-characters.ts'
-import { derivedStream, type RouteCall } from '../../../core/plugin.ts'
+import { escapeLine } from '../../../engine/helpers/control-characters.ts'
+import { derivedStream, type RouteCall } from '../../../engine/plugin.ts'
 import { errorOf, type Problem } from '../problem.ts'
 
 export const EVENTS = 'text/event-stream'

@@ -2,7 +2,7 @@
  * Routes for one key: PUT, GET, DELETE, touch and ttl; and variants with the key in the query, for proxies that
  * decode `%2F`.
  */
-import type { Route } from '../../../core/plugin.ts'
+import type { Route } from '../../../engine/plugin.ts'
 import { get, put, remove, touch, ttlOf } from './kv-handlers.ts'
 import {
   anyJson,

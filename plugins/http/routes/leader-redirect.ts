@@ -2,7 +2,7 @@
  * Redirects to the leader. With `forward=never` a follower does not forward the call, but responds with the URL of
  * the leader, to which the client repeats the request. Members learn each other's URLs from their status reports.
  */
-import { ConcordError, type Context, type RouteCall } from '../../../core/plugin.ts'
+import { ConcordError, type Context, type RouteCall } from '../../../engine/plugin.ts'
 import { HttpError } from '../problem.ts'
 
 /** Whether the call needs the leader, and must not be forwarded to it. */

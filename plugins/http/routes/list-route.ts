@@ -3,7 +3,7 @@
  * revision that it names; keys may change between two pages. The cursor is the last key, encoded.
  */
 import type { FastifyRequest } from 'fastify'
-import { answer, API_BASE, type Entry, type Route, type RouteCall } from '../../../core/plugin.ts'
+import { answer, API_BASE, type Entry, type Route, type RouteCall } from '../../../engine/plugin.ts'
 import { get, valueAndTtl } from './kv-handlers.ts'
 import { HttpError } from '../problem.ts'
 import { valueText } from './reply.ts'

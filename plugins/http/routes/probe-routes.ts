@@ -3,7 +3,7 @@
  * public. `livez` never depends on a quorum: otherwise the loss of a quorum would make an orchestrator kill all
  * nodes.
  */
-import { answer, type Route, type RouteCall, type Status, type JsonSchema } from '../../../core/plugin.ts'
+import { answer, type Route, type RouteCall, type Status, type JsonSchema } from '../../../engine/plugin.ts'
 import { object } from './schemas.ts'
 
 const TAG = 'Health'

@@ -1,6 +1,6 @@
 /** The call object for a route's function. Expensive parts are created on first use. */
 import { isUint8Array } from 'node:util/types'
-import type { ResponseMemory, RouteCall, Store, StoreDefaults } from '../../../core/plugin.ts'
+import type { ResponseMemory, RouteCall, Store, StoreDefaults } from '../../../engine/plugin.ts'
 import type { FastifyRequest } from 'fastify'
 import type { ServerResponse } from 'node:http'
 import type { Readable } from 'node:stream'

@@ -8,7 +8,7 @@ import {
   type TxnRequest,
   type TxnResult,
   toJson,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import { anyJson, idempotencyKey, key, object, revision, ttl, ttlOrNone, writing } from './schemas.ts'
 import { writeOptionsOf } from './write-options.ts'
 

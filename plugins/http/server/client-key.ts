@@ -2,7 +2,7 @@
  * Identifies a client for the limits per client: by the id of its token if this node knows the token, otherwise by
  * the network of its address. An invented token therefore does not count as another client.
  */
-import type { RouteCall } from '../../../core/plugin.ts'
+import type { RouteCall } from '../../../engine/plugin.ts'
 import { tokenOf } from '../routes/route-call.ts'
 
 /** The id of the token with this text, from this node's current state; undefined: no such token exists. */

@@ -4,7 +4,7 @@
  */
 import type { IncomingMessage, Server } from 'node:http'
 import type { Socket } from 'node:net'
-import { type Clock, ConcordError, type Timer } from '../../../core/plugin.ts'
+import { type Clock, ConcordError, type Timer } from '../../../engine/plugin.ts'
 
 /** Maximum number of connections past the limit that get a response; further ones are closed immediately. */
 const REFUSED_AT_ONCE = 1024

@@ -4,7 +4,7 @@
  * then on: every request of the process costs a tenth to a fifth more.
  */
 import { executionAsyncResource } from 'node:async_hooks'
-import type { Clock } from '../../../core/plugin.ts'
+import type { Clock } from '../../../engine/plugin.ts'
 
 /** The ticks stay fast for as long as the result is kept. */
 export function keepTicksFast(clock: Clock): object {

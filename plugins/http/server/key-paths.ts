@@ -2,7 +2,7 @@
  * Keys with plain slashes in a path. Before routing, `/kv/flags/checkout` becomes `/kv/flags%2Fcheckout`: so validation,
  * permissions, metrics and traces see one route, and one key.
  */
-import { API_BASE, type OfferedRoute } from '../../../core/plugin.ts'
+import { API_BASE, type OfferedRoute } from '../../../engine/plugin.ts'
 import { urlOf } from './not-found.ts'
 
 const BELOW = `${API_BASE}/kv/`

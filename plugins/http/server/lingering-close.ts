@@ -5,7 +5,7 @@
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import type { Clock } from '../../../core/plugin.ts'
+import type { Clock } from '../../../engine/plugin.ts'
 
 /** A client that sends nothing for this long has read the response. */
 const SILENCE_MS = 5000

@@ -2,7 +2,7 @@
  * Responds to requests without a route: 405 with the allowed methods, or 404. For a key whose slashes must be encoded (see
  * key-paths.ts), the message shows the correct form.
  */
-import { API_BASE, ConcordError, type OfferedRoute, type Route, abridge } from '../../../core/plugin.ts'
+import { API_BASE, ConcordError, type OfferedRoute, type Route, abridge } from '../../../engine/plugin.ts'
 import { HttpError } from '../problem.ts'
 
 /** @returns a function that creates the error for a method and a URL, as in the request line, that match no route. */

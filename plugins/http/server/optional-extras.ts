@@ -1,6 +1,6 @@
 /** CORS and the rate limit. Each needs its own optional package. */
 import type { FastifyInstance } from 'fastify'
-import type { OfferedRoute } from '../../../core/plugin.ts'
+import type { OfferedRoute } from '../../../engine/plugin.ts'
 import { HttpError } from '../problem.ts'
 import type { AppOwner } from './app.ts'
 import type { ClientKey } from './client-key.ts'

@@ -17,7 +17,7 @@ import {
   type Log,
   type Route,
   type Timer,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import { HttpError, INTERNAL_ERROR, PROBLEM_JSON, problemJson, problemOf, type Problem } from '../problem.ts'
 import { tokenOf } from '../routes/route-call.ts'
 import { object, timeoutMs } from '../routes/schemas.ts'

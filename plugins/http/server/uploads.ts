@@ -3,7 +3,7 @@
  * long as data arrives, and ends when the client sends nothing.
  */
 import type { Socket } from 'node:net'
-import type { Clock } from '../../../core/plugin.ts'
+import type { Clock } from '../../../engine/plugin.ts'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { HttpError } from '../problem.ts'
 

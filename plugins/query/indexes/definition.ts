@@ -1,5 +1,5 @@
 /** The definition of an index: the form for callers, its validation, and the form in the slice. */
-import { describe, invalidArgument, type IndexDefinition } from '../../../core/plugin.ts'
+import { describe, invalidArgument, type IndexDefinition } from '../../../engine/plugin.ts'
 import { isSamePath, namesIn, type Path } from '../values.ts'
 
 /** Defines an index. Pass it to `db.indexes.create`, or list it under `plugins.query.indexes` in the config. */

@@ -5,7 +5,7 @@ import type {
   OperationCall,
   PluginIndexes,
   SliceIndex,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import type { Sorting } from '../order.ts'
 import { isSamePath, namesIn } from '../values.ts'
 import type { Comparison, Filter } from '../where.ts'

@@ -1,5 +1,5 @@
 /** `db.indexes`. With auth on, its calls need the permission `admin`. */
-import type { CallOptions, GuardedOptions, WriteOptions } from '../../../core/plugin.ts'
+import type { CallOptions, GuardedOptions, WriteOptions } from '../../../engine/plugin.ts'
 import type { NewIndex } from './definition.ts'
 
 /** An index and its state. */

@@ -8,7 +8,7 @@ import type {
   Slice,
   SliceIndexes,
   SliceSpace,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import { shownDefinition } from './definition.ts'
 
 export type IndexCommand =

@@ -2,9 +2,9 @@
  * The cache as both handlers of Next.js use it. Items are stored without tags, because the cache would remove them at an
  * invalidation, and a stale item must still be served. Instead each read checks the tag history, as it does for built values.
  */
-import type { Store } from '../../../core/api/store.ts'
-import { HISTORY_TAG, escapedText } from '../../../core/base/cache-tags.ts'
-import { LogThrottle } from '../../../core/base/log-throttle.ts'
+import type { Store } from '../../../engine/api/store.ts'
+import { HISTORY_TAG, escapedText } from '../../../engine/helpers/cache-tags.ts'
+import { LogThrottle } from '../../../engine/helpers/log-throttle.ts'
 import { MAX_TTL_SECONDS } from '../../../core/base/time.ts'
 import { systemPorts, timestamp } from '../../system/system-ports.ts'
 import type { Build } from './build.ts'

@@ -16,7 +16,7 @@
  * `extend` reads the messages 421 to 500 from the store's history. They stay in the backlog, so other clients need no
  * second read.
  */
-import type { Store } from '../../../core/api/store.ts'
+import type { Store } from '../../../engine/api/store.ts'
 import { withDeadline } from '../../../core/base/time.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { decode, encodedBytes } from './encoding.ts'

@@ -4,7 +4,7 @@
  * The cause of a loss often stops its notice, too. So the audiences are merged by namespace, and kept until a notice is committed.
  * Merging may widen an audience, and a notice may arrive twice. Either only costs a session that could have been kept.
  */
-import { codesOf } from '../../../core/base/temporary-errors.ts'
+import { codesOf } from '../../../engine/helpers/temporary-errors.ts'
 import { AbortError, ConcordError } from '../../../core/errors.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { ALL_NAMESPACES, type LossEffect } from './protocol.ts'

@@ -16,8 +16,8 @@
  * those rooms, so that no client is told that it has recovered everything.
  */
 import { randomBytes } from 'node:crypto'
-import type { Store } from '../../../core/api/store.ts'
-import { limitsOf } from '../../../core/base/private/call-limits.ts'
+import type { Store } from '../../../engine/api/store.ts'
+import { limitsOf } from '../../../engine/private-interfaces/call-limits.ts'
 import { isThenable } from '../../../core/base/guards.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { systemPorts } from '../../system/system-ports.ts'

@@ -11,7 +11,7 @@
  * recipients, and then forwards each client's acknowledgement. The request waits for these acknowledgements too.
  * A `fetchSockets` also stops waiting for a server that has died.
  */
-import { CallsInProgress } from '../../../core/base/calls-in-progress.ts'
+import { CallsInProgress } from '../../../engine/helpers/calls-in-progress.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { type Answer, type Request, Type } from './protocol.ts'
 import type { Servers } from './roster.ts'

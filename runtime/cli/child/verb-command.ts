@@ -1,5 +1,5 @@
 /** The command after `--` of a verb with `takesCommand`, and the signals that this process gets while the verb runs. */
-import type { StandaloneCommandCall } from '../../../core/plugin.ts'
+import type { StandaloneCommandCall } from '../../../engine/plugin.ts'
 import type { Cli } from '../cli.ts'
 import { CliError } from '../failure.ts'
 import { FORWARDED_SIGNALS, checkCommand, codeOfSignal } from './command-run.ts'

@@ -1,11 +1,11 @@
 /** Compares the plugins that a data directory needs with a config, for `init` and `doctor`. */
 import { inShell } from '../../../core/base/hints.ts'
 import { messageOf } from '../../../core/errors.ts'
-import type { CheckResult } from '../../../core/plugin.ts'
+import type { CheckResult } from '../../../engine/plugin.ts'
 import { builtins } from '../../../plugins/index.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
 import { type PluginVersions, unmetPlugins } from '../../protocol/standby.ts'
-import { pluginVersionsOf } from '../../shared/plugin-fit.ts'
+import { pluginVersionsOf } from '../../shared-node/plugin-fit.ts'
 import { COMMAND } from '../failure.ts'
 import { neededPlugins } from '../offline/needed-plugins.ts'
 

@@ -4,14 +4,14 @@
  * the terminal.
  */
 import { readSync } from 'node:fs'
-import { CONTROL } from '../../../core/store/internal.ts'
+import { CONTROL } from '../../../engine/calls/internal.ts'
 import { builtins } from '../../../plugins/index.ts'
-import { openResolved } from '../../open/open.ts'
+import { openResolved } from '../../lifecycle/open.ts'
 import { type ResolvedConfig, withOperatorLog } from '../../config/index.ts'
 import { configOf } from '../../dev/config.ts'
 import { type DevNode, type Facts, type FromNode, PAUSE_FD, type ToNode } from '../../dev/messages.ts'
-import { openTcp, type OpenTransport } from '../../open/node-peers.ts'
-import type { OpenNode } from '../../open/embedded-node.ts'
+import { openTcp, type OpenTransport } from '../../lifecycle/node-peers.ts'
+import type { OpenNode } from '../../lifecycle/embedded-node.ts'
 import { nodeExitCodeOf, sentenceOf } from '../failure.ts'
 
 const FACTS_MS = 200

@@ -6,8 +6,8 @@
 import { realpath, stat, statfs } from 'node:fs/promises'
 import { dirname, isAbsolute } from 'node:path'
 import type { MemberStatus, Status } from '../../../core/api/types.ts'
-import { isLoopback } from '../../../core/base/address.ts'
-import type { CheckResult } from '../../../core/plugin.ts'
+import { isLoopback } from '../../../engine/helpers/address.ts'
+import type { CheckResult } from '../../../engine/plugin.ts'
 import { type ResolvedConfig, unsafeSettings } from '../../config/index.ts'
 
 export interface Advice extends Omit<CheckResult, 'result'> {

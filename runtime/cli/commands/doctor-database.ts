@@ -1,6 +1,6 @@
 /** The checks of `concord doctor` for a store in PostgreSQL. They need no running node, and create nothing. */
 import { messageOf } from '../../../core/errors.ts'
-import type { CheckResult } from '../../../core/plugin.ts'
+import type { CheckResult } from '../../../engine/plugin.ts'
 import type { PostgresConfig } from '../../config/index.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { Database } from '../../postgres/connection/database.ts'

@@ -2,7 +2,7 @@
 import fs, { constants, existsSync } from 'node:fs'
 import { copyFile, mkdir, readFile, writeFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
-import { syncCreated } from '../../../core/base/durable-files.ts'
+import { syncCreated } from '../../../engine/helpers/durable-files.ts'
 import { didYouMean } from '../../../core/base/hints.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { resolveConfig } from '../../config/index.ts'

@@ -1,7 +1,7 @@
 /** The files of a new plugin: a TypeScript package that uses each part of the plugin API, with passing tests. */
-import { VERSION } from '../../../core/base/version.ts'
-import { kebab } from '../../../core/host/operations/operation.ts'
-import { ownNames } from '../../../core/store/store-methods.ts'
+import { VERSION } from '../../../engine/helpers/version.ts'
+import { kebab } from '../../../engine/plugin-host/operations/operation.ts'
+import { ownNames } from '../../../engine/calls/store-methods.ts'
 import { builtins } from '../../../plugins/index.ts'
 
 /** The spellings of a plugin's name, for `rate-limit`. */

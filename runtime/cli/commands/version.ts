@@ -1,6 +1,6 @@
 /** `concord version`: versions of the package and of its runtime; with all details as JSON, for bug reports. */
 import { PROTOCOL } from '../../protocol/frames.ts'
-import { VERSION } from '../../../core/base/version.ts'
+import { VERSION } from '../../../engine/helpers/version.ts'
 import type { Cli } from '../cli.ts'
 import { facts } from '../text.ts'
 

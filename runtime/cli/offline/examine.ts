@@ -1,6 +1,6 @@
 /** Reads the data directory of a stopped node, and builds the state that it contains. Changes nothing. */
 import { stat } from 'node:fs/promises'
-import { slicesOf } from '../../../core/host/host.ts'
+import { slicesOf } from '../../../engine/plugin-host/host.ts'
 import type { Slice } from '../../../core/machine/index.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { bootId } from '../../system/boot.ts'

@@ -2,7 +2,7 @@
  * Reads ahead from a watch, up to a bound, while the command for earlier batches is still running. Groups the batches
  * into runs: one batch, a whole snapshot, or everything that is buffered.
  */
-import { isInsideSnapshot } from '../../../core/base/stream-rules.ts'
+import { isInsideSnapshot } from '../../../engine/helpers/stream-rules.ts'
 import { jsonLine } from '../text.ts'
 
 /** Bound of the buffered JSON: reading pauses there, and a larger snapshot is split over several runs. */

@@ -2,7 +2,7 @@
  * `concord watch … -- command`: runs the command for each batch of changes, one run at a time and in order, and stores
  * the position. A signal is forwarded to the command, and ends the watch after that run.
  */
-import { isInsideSnapshot } from '../../../core/base/stream-rules.ts'
+import { isInsideSnapshot } from '../../../engine/helpers/stream-rules.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { type Batch, Batches, type Line } from './batches.ts'
 import type { Cli } from '../cli.ts'

@@ -9,13 +9,13 @@ import { readFileSync } from 'node:fs'
 import * as nodeModule from 'node:module'
 import { pathToFileURL } from 'node:url'
 import { ConcordError } from '../../../core/errors.ts'
-import { type AnyDefinition, checkDefinition } from '../../../core/host/definition.ts'
+import { type AnyDefinition, checkDefinition } from '../../../engine/plugin-host/definition.ts'
 import {
   isOperationName,
   methodNames,
   operationNames,
-} from '../../../core/host/operations/operation-definition.ts'
-import type { BuiltinPlugin, OperationNames } from '../../../core/plugin.ts'
+} from '../../../engine/plugin-host/operations/operation-definition.ts'
+import type { BuiltinPlugin, OperationNames } from '../../../engine/plugin.ts'
 import { addCommand, packageManagerOf } from '../packages/package-manager.ts'
 import { importByUrl } from './import-by-url.ts'
 import { isPlainObject } from './layers.ts'

@@ -1,13 +1,13 @@
 /** Compares the packages that the storage and the plugins of a config need with those that are installed. */
 import { join } from 'node:path'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
-import type { AnyDefinition } from '../../../core/host/definition.ts'
+import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
 import {
   checkPackages,
   fixedNumbers,
   isInRange,
   type NeededPackage,
-} from '../../../core/host/needed-package.ts'
+} from '../../../engine/plugin-host/needed-package.ts'
 import { importByUrl } from '../load/import-by-url.ts'
 import type { ResolvedConfig } from '../resolve.ts'
 import { postgresIn } from '../storage.ts'

@@ -1,5 +1,5 @@
 /** Checks that involve several options: bounds between them, names that must match. */
-import { isLoopback, parseAddress } from '../../../core/base/address.ts'
+import { isLoopback, parseAddress } from '../../../engine/helpers/address.ts'
 import type { CoreConfig } from '../types.ts'
 import { isThenable } from '../../../core/base/guards.ts'
 import { type Layer, type Tree, isPlainObject, sourceOf, valueAt } from '../load/layers.ts'

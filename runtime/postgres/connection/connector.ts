@@ -1,7 +1,7 @@
 /** Makes clients of `pg` and connects them, each with the password and the certificates that are current at that time. */
 import type pg from 'pg'
-import { formatAddress, isLoopback } from '../../../core/base/address.ts'
-import { missingPackage } from '../../../core/base/optional-package.ts'
+import { formatAddress, isLoopback } from '../../../engine/helpers/address.ts'
+import { missingPackage } from '../../../engine/helpers/optional-package.ts'
 import { messageOf } from '../../../core/errors.ts'
 import { adviceFor } from './advice.ts'
 import { restrictAuthentication } from './authentication.ts'

@@ -4,7 +4,7 @@
  * short-lived second connection asks the server whether it is working on the statement.
  */
 import { sleep } from '../../../core/base/time.ts'
-import type { Clock } from '../../../core/ports.ts'
+import type { Clock } from '../../../engine/ports.ts'
 import { tagInActivity } from './abandoned-sessions.ts'
 import { OWN_SESSIONS } from './own-sessions.ts'
 

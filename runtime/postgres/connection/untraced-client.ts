@@ -8,7 +8,7 @@
  * those two methods call. These are internals of `pg`: with a version that lacks them, it uses the public methods.
  */
 import type pg from 'pg'
-import { untraced } from '../../../core/base/untraced.ts'
+import { untraced } from '../../../engine/helpers/untraced.ts'
 import { outside } from '../../system/system-ports.ts'
 
 type Callback = (error: Error | null | undefined, result: pg.QueryResult) => void

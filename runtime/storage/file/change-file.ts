@@ -6,7 +6,7 @@ import { join } from 'node:path'
 
 import { MalformedError, Reader } from '../../../core/codec/bytes.ts'
 import { crc32 } from '../../../core/codec/crc32.ts'
-import type { ChangeBlock } from '../../../core/ports.ts'
+import type { ChangeBlock } from '../../../engine/ports.ts'
 import type { Disk, DiskFile } from './disk.ts'
 import { newerFormat } from './errors.ts'
 import { type FileOwner, FIXED_HEADER_BYTES, encodeFileHeader, isIntact } from './file-header.ts'

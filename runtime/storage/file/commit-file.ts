@@ -6,7 +6,7 @@
  */
 import { MalformedError, Reader } from '../../../core/codec/bytes.ts'
 import { readTermStarts, writeTermStarts } from '../../../core/codec/entry.ts'
-import type { CommitStore } from '../../../core/ports.ts'
+import type { CommitStore } from '../../../engine/ports.ts'
 import type { CommitRecord } from '../../../core/raft/types.ts'
 import { type Disk, syncFile, unlessMissing, writeAll } from './disk.ts'
 import { encodeFileHeader, FIXED_HEADER_BYTES, type FileOwner, isIntact } from './file-header.ts'

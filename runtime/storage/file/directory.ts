@@ -7,7 +7,7 @@ import { basename, dirname, join } from 'node:path'
 
 import { inShell } from '../../../core/base/hints.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import type { Clock, Entropy } from '../../../core/ports.ts'
+import type { Clock, Entropy } from '../../../engine/ports.ts'
 import type { Disk } from './disk.ts'
 import { setAside } from './former-data.ts'
 import { readIdentity, writeIdentity } from './identity-files.ts'

@@ -6,10 +6,10 @@
  */
 import fs from 'node:fs'
 import { promisify } from 'node:util'
-import { retryWhileBusy } from '../../../core/base/busy-files.ts'
-import { isDesktopFile } from '../../../core/base/desktop-files.ts'
-import { makeDurableDirectory } from '../../../core/base/durable-files.ts'
-import { volumeSpace } from '../../../core/base/volume-space.ts'
+import { retryWhileBusy } from '../../../engine/helpers/busy-files.ts'
+import { isDesktopFile } from '../../../engine/helpers/desktop-files.ts'
+import { makeDurableDirectory } from '../../../engine/helpers/durable-files.ts'
+import { volumeSpace } from '../../../engine/helpers/volume-space.ts'
 
 export type Done<T = void> = (error: Error | null, value: T) => void
 

@@ -2,10 +2,10 @@
 import { lstat, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 
-import { isBusyFile } from '../../../core/base/busy-files.ts'
+import { isBusyFile } from '../../../engine/helpers/busy-files.ts'
 import { MalformedError, NEEDS_NEWER_VERSION, NewerFormatError } from '../../../core/codec/bytes.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { isForbidden, describeOwner } from '../../../core/base/permission.ts'
+import { isForbidden, describeOwner } from '../../system/permission.ts'
 import { errorCode, isDiskFull } from './disk.ts'
 
 export interface Damage {

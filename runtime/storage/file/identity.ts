@@ -6,14 +6,14 @@
  */
 import { crc32 } from '../../../core/codec/crc32.ts'
 import type { ConcordError } from '../../../core/errors.ts'
-import { isNonArrayObject } from '../../../core/host/definition-checks.ts'
+import { isNonArrayObject } from '../../../engine/plugin-host/definition-checks.ts'
 import type {
   ConfirmedVersions,
   Failure,
   Founding,
   NodeDescriptor,
   MemberRecord,
-} from '../../../core/ports.ts'
+} from '../../../engine/ports.ts'
 import { isSameBoot } from '../../system/boot.ts'
 import { corrupted, newerFormat } from './errors.ts'
 import type { FsyncMode } from './log/log-store.ts'

@@ -4,9 +4,9 @@
  *
  * It also waits for a file that another program keeps open on Windows, however long that takes.
  */
-import { isBusyFile } from '../../../core/base/busy-files.ts'
+import { isBusyFile } from '../../../engine/helpers/busy-files.ts'
 import { Backoff } from '../../../core/base/time.ts'
-import type { Clock, Timer } from '../../../core/ports.ts'
+import type { Clock, Timer } from '../../../engine/ports.ts'
 import { type Disk, isOutOfDescriptors } from './disk.ts'
 
 const FIRST_MS = 10

@@ -28,9 +28,9 @@ import {
   type VolumeUse,
   planVolume,
   withSlack,
-} from '../../../core/base/volume-plan.ts'
+} from '../../../engine/helpers/volume-plan.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import type { Clock, LogRoom, Timer } from '../../../core/ports.ts'
+import type { Clock, LogRoom, Timer } from '../../../engine/ports.ts'
 import { type Disk, diskFull, errorCode, isDiskFull, writeAll } from './disk.ts'
 import { storageFailed, storageRefused } from './errors.ts'
 import { sizesOfFiles } from './file-sizes.ts'

@@ -28,7 +28,7 @@ import type {
   LogStore,
   SnapshotStore,
   Timer,
-} from '../../../core/ports.ts'
+} from '../../../engine/ports.ts'
 import { bootId } from '../../system/boot.ts'
 import { identify, prepareDirectory, checkNotForeign, sweepDirectory } from './directory.ts'
 import { checkChangeFormat } from './change-file.ts'

@@ -3,7 +3,7 @@
  * store still serves it. `pluginConformance` and the tests of the built-in plugins both run these checks, on their own samples.
  */
 import { randomBytes } from 'node:crypto'
-import type { Store } from '../../../core/api/store.ts'
+import type { Store } from '../../../engine/api/store.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 

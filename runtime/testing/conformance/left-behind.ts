@@ -8,7 +8,7 @@
  */
 import { createHook } from 'node:async_hooks'
 import { sleep } from '../../../core/base/time.ts'
-import { stderrLog } from '../../open/stderr-log.ts'
+import { stderrLog } from '../../lifecycle/stderr-log.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 
 /** Sockets take a moment to close. */

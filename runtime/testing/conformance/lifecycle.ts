@@ -3,12 +3,12 @@
  * two nodes at a time, one of which continues after the other has closed. Last, opens it on the first node of a simulated
  * cluster.
  */
-import { openResolved } from '../../open/open.ts'
+import { openResolved } from '../../lifecycle/open.ts'
 import { type Config, resolveConfig } from '../../config/index.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
-import type { AnyDefinition } from '../../../core/host/definition.ts'
-import type { Concord } from '../../open/embedded-node.ts'
-import type { BuiltinPlugins } from '../../../core/plugin.ts'
+import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
+import type { Concord } from '../../lifecycle/embedded-node.ts'
+import type { BuiltinPlugins } from '../../../engine/plugin.ts'
 import { type MetricValue, metricValueIn } from '../metric-value.ts'
 import { TestCluster } from '../cluster.ts'
 import type { ConformanceRule, Findings } from './findings.ts'

@@ -4,9 +4,16 @@
  */
 import { copyArgument } from '../../../core/codec/copy-argument.ts'
 import { messageOf } from '../../../core/errors.ts'
-import type { AnyDefinition } from '../../../core/host/definition.ts'
-import type { Context, DeclaredMetric, Operation, OperationCall, Route, Write } from '../../../core/plugin.ts'
-import type { Clock, Timer } from '../../../core/ports.ts'
+import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
+import type {
+  Context,
+  DeclaredMetric,
+  Operation,
+  OperationCall,
+  Route,
+  Write,
+} from '../../../engine/plugin.ts'
+import type { Clock, Timer } from '../../../engine/ports.ts'
 import type { Findings } from './findings.ts'
 
 type Handler = () => void | Promise<void>

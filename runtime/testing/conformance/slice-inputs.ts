@@ -2,7 +2,7 @@
  * Inputs that a slice may not expect: writes with every type of value and with extreme keys, for its `change`; and invalid
  * commands: values of every type, and valid commands with missing, wrong or additional fields.
  */
-import { isNonArrayObject } from '../../../core/host/definition-checks.ts'
+import { isNonArrayObject } from '../../../engine/plugin-host/definition-checks.ts'
 
 /** The most valid commands, or fields of a value, that are modified. */
 const MAX_MODIFIED = 20

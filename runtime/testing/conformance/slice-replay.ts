@@ -14,7 +14,7 @@ import {
 } from '../../../core/machine/index.ts'
 import { extremeValues, withExtremeFields } from './slice-inputs.ts'
 import type { Finding, Findings } from './findings.ts'
-import type { Write as UserWrite } from '../../../core/plugin.ts'
+import type { Write as UserWrite } from '../../../engine/plugin.ts'
 import type { SliceInput } from './observed.ts'
 import {
   FIRST_DATE,

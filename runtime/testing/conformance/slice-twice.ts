@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { copyArgument } from '../../../core/codec/copy-argument.ts'
-import type { AnyDefinition } from '../../../core/host/definition.ts'
+import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
 import { shown } from './slice-machine.ts'
 
 /** One call of a function of the space. The result of a scan is the list of the records that were read. */

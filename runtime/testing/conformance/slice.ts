@@ -4,10 +4,10 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
-import type { AnyDefinition } from '../../../core/host/definition.ts'
-import { isNonArrayObject } from '../../../core/host/definition-checks.ts'
-import { slicesOf } from '../../../core/host/host.ts'
-import { wantedSettingsOf } from '../../../core/host/state/wanted-settings.ts'
+import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
+import { isNonArrayObject } from '../../../engine/plugin-host/definition-checks.ts'
+import { slicesOf } from '../../../engine/plugin-host/host.ts'
+import { wantedSettingsOf } from '../../../engine/plugin-host/state/wanted-settings.ts'
 import {
   type Machine,
   activeSlice,

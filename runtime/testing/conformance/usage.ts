@@ -3,8 +3,8 @@
  * application, so later checks repeat these calls instead of inventing their own.
  */
 import { copyArgument } from '../../../core/codec/copy-argument.ts'
-import type { AnyDefinition } from '../../../core/host/definition.ts'
-import type { ClientMethods, Operation } from '../../../core/plugin.ts'
+import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
+import type { ClientMethods, Operation } from '../../../engine/plugin.ts'
 
 const MAX_STEPS = 100
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { inShell } from '../../../core/plugin.ts'
+import { inShell } from '../../../engine/plugin.ts'
 
 test('on Windows, a word contains nothing that PowerShell would run', (t) => {
   const { platform } = process

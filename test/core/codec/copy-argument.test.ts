@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { definePlugin } from '../../../core/plugin.ts'
+import { definePlugin } from '../../../engine/plugin.ts'
 import { keyvStore } from '../../../runtime/adapters/keyv.ts'
 import { storageDriver } from '../../../runtime/adapters/unstorage.ts'
 import type { Config } from '../../../runtime/index.ts'

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { definePlugin, operation } from '../../../core/plugin.ts'
+import { definePlugin, operation } from '../../../engine/plugin.ts'
 import type { Store } from '../../../runtime/index.ts'
 import { audited } from './log.ts'
 

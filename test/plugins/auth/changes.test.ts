@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Context, definePlugin } from '../../../core/plugin.ts'
+import { type Context, definePlugin } from '../../../engine/plugin.ts'
 import { Changes } from '../../../plugins/auth/changes.ts'
 import { type Decided, put, remove } from '../../../plugins/auth/draft.ts'
 import { EPOCH, TOKENS } from '../../../plugins/auth/records.ts'

@@ -1,7 +1,7 @@
 /** Background work of auth ends with its node, also when the node closes in the middle of it. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Context } from '../../../core/plugin.ts'
+import type { Context } from '../../../engine/plugin.ts'
 import { Retries } from '../../../plugins/auth/retries.ts'
 import { TokenUse } from '../../../plugins/auth/token-use.ts'
 import { ManualClock } from '../../support/clock.ts'

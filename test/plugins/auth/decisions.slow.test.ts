@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { definePlugin, type Permission } from '../../../core/plugin.ts'
+import { definePlugin, type Permission } from '../../../engine/plugin.ts'
 import type { AuthService } from '../../../plugins/auth/index.ts'
 import { type Concord, ConcordError } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'

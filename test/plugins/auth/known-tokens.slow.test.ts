@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { PluginSpace } from '../../../core/plugin.ts'
+import type { PluginSpace } from '../../../engine/plugin.ts'
 import { type KnownToken, KnownTokens } from '../../../plugins/auth/known-tokens.ts'
 import { ENDS, OLD, ROLES, TOKENS } from '../../../plugins/auth/records.ts'
 import { hashOf, makeToken, textOf } from '../../../plugins/auth/token.ts'

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { MalformedError } from '../../../core/codec/bytes.ts'
 import { ConcordError } from '../../../runtime/index.ts'
-import { decodeCall, encodeCall, type PeerCall } from '../../../core/raft-node/peers/peer-calls.ts'
+import { decodeCall, encodeCall, type PeerCall } from '../../../engine/raft-driver/peers/peer-calls.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 
 const codeOf = (error: unknown): string => (ConcordError.is(error) ? error.code : String(error))

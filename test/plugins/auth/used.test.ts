@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Context, definePlugin } from '../../../core/plugin.ts'
+import { type Context, definePlugin } from '../../../engine/plugin.ts'
 import { Retries } from '../../../plugins/auth/retries.ts'
 import { lastUses, TokenUse, usesOf } from '../../../plugins/auth/token-use.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'

@@ -7,7 +7,7 @@ import {
   type Context,
   type ManagedMember,
   type MembershipControl,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import { Controller } from '../../../plugins/autopilot/controller.ts'
 import { ManualClock } from '../../support/clock.ts'
 

@@ -9,7 +9,7 @@ import { directoryPlace } from '../../../plugins/backup/targets/directory-place.
 import { builtins } from '../../../plugins/index.ts'
 import { resolveConfig } from '../../../runtime/config/index.ts'
 import { type Concord, type Config, open } from '../../../runtime/index.ts'
-import { openResolved } from '../../../runtime/open/open.ts'
+import { openResolved } from '../../../runtime/lifecycle/open.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'

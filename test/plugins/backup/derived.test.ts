@@ -4,7 +4,7 @@ import { type TestContext, suite, test } from 'node:test'
 
 import { pino } from 'pino'
 
-import { type SliceChange, type SliceSpace, definePlugin } from '../../../core/plugin.ts'
+import { type SliceChange, type SliceSpace, definePlugin } from '../../../engine/plugin.ts'
 import { type Concord, type Config, open } from '../../../runtime/index.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { buffer } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
 
-import { ConcordError, definePlugin } from '../../../core/plugin.ts'
+import { ConcordError, definePlugin } from '../../../engine/plugin.ts'
 import { Keyring } from '../../../plugins/backup/format/keyring.ts'
 import { readBackup } from '../../../plugins/backup/format/read-file.ts'
 import type { BackupOptions } from '../../../plugins/backup/options.ts'

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, suite, test } from 'node:test'
 
-import type { Store } from '../../../core/plugin.ts'
+import type { Store } from '../../../engine/plugin.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 import { type MemoryPlace, memoryPlace } from './memory-place.ts'
 import { ownTemporary } from './own-temporary.ts'

@@ -5,7 +5,7 @@ import { copyFile, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 
-import { definePlugin } from '../../../core/plugin.ts'
+import { definePlugin } from '../../../engine/plugin.ts'
 import { type Store, connect, open } from '../../../runtime/index.ts'
 import { apiOf } from '../../support/http-api.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'

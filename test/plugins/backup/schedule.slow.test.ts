@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, suite, test } from 'node:test'
 
-import { type Context, Timetable, type TxnRequest } from '../../../core/plugin.ts'
+import { type Context, Timetable, type TxnRequest } from '../../../engine/plugin.ts'
 import type { BackupConfig } from '../../../plugins/backup/options.ts'
 import { Schedule } from '../../../plugins/backup/schedule.ts'
 import type { Backups } from '../../../plugins/backup/service.ts'

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 
-import { type Plugin, definePlugin, operation, optionsSchema } from '../../../core/plugin.ts'
+import { type Plugin, definePlugin, operation, optionsSchema } from '../../../engine/plugin.ts'
 import { pluginsForData } from '../../../runtime/cli/commands/data-plugins.ts'
 import { type Config, type Store, connect, open } from '../../../runtime/index.ts'
 import { callByName } from '../../../runtime/testing/conformance/beside/samples.ts'

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { deflateSync } from 'node:zlib'
-import { type CompressTap, type ValueCompressor, definePlugin } from '../../../core/plugin.ts'
+import { type CompressTap, type ValueCompressor, definePlugin } from '../../../engine/plugin.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { memoryNode } from '../../support/node.ts'
 import { rejection } from '../../support/outcome.ts'

@@ -1,6 +1,6 @@
 /** Values to compress, and a plugin that measures the size of each key in the store. */
 import { randomBytes } from 'node:crypto'
-import { definePlugin } from '../../../core/plugin.ts'
+import { definePlugin } from '../../../engine/plugin.ts'
 import type { Config } from '../../../runtime/index.ts'
 
 export interface Row {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { gzipSync } from 'node:zlib'
-import { definePlugin } from '../../../core/plugin.ts'
+import { definePlugin } from '../../../engine/plugin.ts'
 import { consoleUrlOf } from '../../../plugins/console/app/cluster/console-url.ts'
 import { alarmOf } from '../../../plugins/console/app/cluster/health.ts'
 import { seriesOf } from '../../../plugins/console/app/cluster/series.ts'

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { definePlugin, toJson, type Value } from '../../../core/plugin.ts'
+import { definePlugin, toJson, type Value } from '../../../engine/plugin.ts'
 import type { Grant } from '../../../plugins/auth/policy.ts'
 import type { NameList } from '../../../plugins/console/keys-api.ts'
 import { api } from '../../support/http-api.ts'

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { definePlugin, ConcordError } from '../../../core/plugin.ts'
+import { definePlugin, ConcordError } from '../../../engine/plugin.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { coordinated, track } from './lock-fixture.ts'

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { definePlugin } from '../../../core/plugin.ts'
+import { definePlugin } from '../../../engine/plugin.ts'
 import type { Store } from '../../../runtime/index.ts'
 import { clientOf } from '../../support/endpoint.ts'
 import { fileNode, temporary } from '../../support/node.ts'

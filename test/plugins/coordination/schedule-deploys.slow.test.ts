@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Clock, definePlugin, sleep } from '../../../core/plugin.ts'
+import { type Clock, definePlugin, sleep } from '../../../engine/plugin.ts'
 import type { RunInfo, Schedule, ScheduledRun } from '../../../plugins/coordination/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { Stream } from '../../../runtime/testing/prng.ts'

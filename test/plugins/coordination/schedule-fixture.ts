@@ -9,7 +9,7 @@ import {
   type MethodContext,
   sleep,
   type Store,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import type { ScheduledRun, ScheduleInfo, ScheduleOptions } from '../../../plugins/coordination/index.ts'
 import { schedule } from '../../../plugins/coordination/schedules/schedule.ts'
 import type { Config } from '../../../runtime/index.ts'

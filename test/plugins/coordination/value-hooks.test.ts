@@ -1,7 +1,7 @@
 /** Tickets and registrations are safe from `write` and `read` taps, and the keys of applications beside them are not. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type PluginHooks, type Write, definePlugin } from '../../../core/plugin.ts'
+import { type PluginHooks, type Write, definePlugin } from '../../../engine/plugin.ts'
 import type { Config } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { memoryNode } from '../../support/node.ts'

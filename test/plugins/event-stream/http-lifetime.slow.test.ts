@@ -9,7 +9,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { type AddressInfo, connect } from 'node:net'
 import { test, type TestContext } from 'node:test'
 import { createGzip } from 'node:zlib'
-import type { TelemetryEvents } from '../../../core/plugin.ts'
+import type { TelemetryEvents } from '../../../engine/plugin.ts'
 import { type Concord, open } from '../../../runtime/index.ts'
 import { api } from '../../support/http-api.ts'
 import { atEnd } from '../../support/node.ts'

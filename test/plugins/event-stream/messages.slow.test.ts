@@ -8,7 +8,7 @@ import { cpSync, readFileSync, readdirSync, renameSync, writeFileSync } from 'no
 import { type AddressInfo, type Socket, connect as connectSocket, createServer } from 'node:net'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { type CheckResult, type Write, definePlugin } from '../../../core/plugin.ts'
+import { type CheckResult, type Write, definePlugin } from '../../../engine/plugin.ts'
 import { type Concord, type Config, type Store, connect, open } from '../../../runtime/index.ts'
 import { cleanEnvironment, commands, launch } from '../../support/cli/command.ts'
 import { localCluster } from '../../support/local-cluster.ts'

@@ -1,7 +1,7 @@
 /** Matching the changes of a watch yields to the event loop, however large a batch or costly an expression is. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ChangeBatch, Clock } from '../../../core/plugin.ts'
+import type { ChangeBatch, Clock } from '../../../engine/plugin.ts'
 import { EqualWatches } from '../../../plugins/event-stream/equal-selections.ts'
 import { SelectedReading } from '../../../plugins/event-stream/selected-reading.ts'
 import { selectionOf } from '../../../plugins/event-stream/selection.ts'

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
 
-import { definePlugin, operation } from '../../../core/plugin.ts'
+import { definePlugin, operation } from '../../../engine/plugin.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { api } from '../../support/http-api.ts'
 import { until } from '../../support/until.ts'

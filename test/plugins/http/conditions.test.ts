@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test, type TestContext } from 'node:test'
-import { definePlugin, operation } from '../../../core/plugin.ts'
+import { definePlugin, operation } from '../../../engine/plugin.ts'
 import { type Answer, api, type Api } from '../../support/http-api.ts'
 
 type Headers = Record<string, string>

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { definePlugin, operation as declare, type Route } from '../../../core/plugin.ts'
+import { definePlugin, operation as declare, type Route } from '../../../engine/plugin.ts'
 import { bulkRoutes } from '../../../plugins/http/routes/bulk-routes.ts'
 import { clusterRoutes } from '../../../plugins/http/routes/cluster-routes.ts'
 import { docsRoutes } from '../../../plugins/http/openapi/docs-routes.ts'

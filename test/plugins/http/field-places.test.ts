@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { request } from 'node:http'
 import { json } from 'node:stream/consumers'
 import { test } from 'node:test'
-import type { RouteCall } from '../../../core/plugin.ts'
+import type { RouteCall } from '../../../engine/plugin.ts'
 import { type Answer, api, routeOf } from '../../support/http-api.ts'
 
 function assertRefused({ status, body }: Answer, message: RegExp): void {

@@ -6,7 +6,7 @@ import { type IncomingMessage, type RequestListener, createServer, request } fro
 import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
-import { definePlugin } from '../../../core/plugin.ts'
+import { definePlugin } from '../../../engine/plugin.ts'
 import { api } from '../../support/http-api.ts'
 
 /** Sends the path as it is: `fetch` would remove its dots. */

@@ -12,7 +12,7 @@ import {
   derivedStream,
   operation,
   type Route,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { memoryNode } from '../../support/node.ts'
 import { until } from '../../support/until.ts'

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { definePlugin, type PluginTelemetry } from '../../../core/plugin.ts'
+import { definePlugin, type PluginTelemetry } from '../../../engine/plugin.ts'
 import { api } from '../../support/http-api.ts'
 import { until } from '../../support/until.ts'
 

@@ -7,7 +7,7 @@ import { EventEmitter } from 'node:events'
 import { readFileSync } from 'node:fs'
 import type { ServerResponse } from 'node:http'
 import { test } from 'node:test'
-import { ConcordError } from '../../../core/plugin.ts'
+import { ConcordError } from '../../../engine/plugin.ts'
 import { HTTP_STATUS, problemOf, STATUS } from '../../../plugins/http/problem.ts'
 import { PendingResponses } from '../../../plugins/http/server/pending-responses.ts'
 

@@ -10,7 +10,7 @@ import {
   SimpleSpanProcessor,
   TracerProvider,
 } from '@opentelemetry/sdk-trace'
-import { type RequestStart, definePlugin } from '../../../core/plugin.ts'
+import { type RequestStart, definePlugin } from '../../../engine/plugin.ts'
 import { conventionsFor } from '../../../plugins/otel/conventions.ts'
 import { RequestSpans } from '../../../plugins/otel/requests.ts'
 import { until } from '../../support/until.ts'

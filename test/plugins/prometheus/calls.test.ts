@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { definePlugin, operation } from '../../../core/plugin.ts'
+import { definePlugin, operation } from '../../../engine/plugin.ts'
 import { Calls } from '../../../plugins/prometheus/calls.ts'
 import { Exporter } from '../../../plugins/prometheus/exporter.ts'
 import { apiOf } from '../../support/http-api.ts'

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { definePlugin, operation } from '../../../core/plugin.ts'
+import { definePlugin, operation } from '../../../engine/plugin.ts'
 import { scraped } from './node.ts'
 import { read, seriesIn, valueOf } from './page.ts'
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { MemberFigures, MemberStatus, NodeFigures } from '../../../core/plugin.ts'
+import type { MemberFigures, MemberStatus, NodeFigures } from '../../../engine/plugin.ts'
 import { MemberStates, onePerName } from '../../../plugins/prometheus/member-states.ts'
 
 const figure = (id: string, more: Partial<MemberFigures> = {}) =>

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { definePlugin } from '../../../core/plugin.ts'
+import { definePlugin } from '../../../engine/plugin.ts'
 import { scraped } from './node.ts'
 import { read, valueOf } from './page.ts'
 

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
 import { inspect } from 'node:util'
-import { deepEqualValues } from '../../../core/plugin.ts'
+import { deepEqualValues } from '../../../engine/plugin.ts'
 import type { Query } from '../../../plugins/query/index.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { temporary } from '../../support/node.ts'

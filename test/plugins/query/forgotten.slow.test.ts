@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import type { Entry } from '../../../core/plugin.ts'
+import type { Entry } from '../../../engine/plugin.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { testCluster, type TestCluster } from '../../../runtime/testing/index.ts'
 import { gc } from '../../support/garbage.ts'

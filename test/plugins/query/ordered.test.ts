@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ScannedRecord } from '../../../core/plugin.ts'
+import type { ScannedRecord } from '../../../engine/plugin.ts'
 import { readOrder } from '../../../plugins/query/order.ts'
 import { OrderedEntries } from '../../../plugins/query/ordered.ts'
 import { ampleMemory } from '../../support/result-memory.ts'

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { describe, test, type TestContext } from 'node:test'
 import { runInNewContext } from 'node:vm'
-import { ConcordError, type Entry } from '../../../core/plugin.ts'
+import { ConcordError, type Entry } from '../../../engine/plugin.ts'
 import type { Query } from '../../../plugins/query/index.ts'
 import type { Concord, Config } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'

@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, rmSync, utimesSync, writeFileSync } from 'node:
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import type { TestContext } from 'node:test'
-import { HISTORY_KEY, type KnownInvalidations } from '../../../core/base/cache-tags.ts'
+import { HISTORY_KEY, type KnownInvalidations } from '../../../engine/helpers/cache-tags.ts'
 import { type CachedResult, cacheHandler, type RequestCacheHandler } from '../../../runtime/adapters/next.ts'
 import { open, type Store } from '../../../runtime/index.ts'
 import { atEnd } from '../../support/node.ts'

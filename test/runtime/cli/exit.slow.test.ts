@@ -9,7 +9,7 @@ import { bin, cleanEnvironment, launch } from '../../support/cli/command.ts'
 import { needs } from '../../support/features.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 
-const PLUGIN = new URL('../../../dist/core/plugin.js', import.meta.url).href
+const PLUGIN = new URL('../../../dist/engine/plugin.js', import.meta.url).href
 
 async function projectWithNode(t: TestContext): Promise<string> {
   const cwd = await temporary(t)

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import { definePlugin } from '../../../core/plugin.ts'
+import { definePlugin } from '../../../engine/plugin.ts'
 import { commands, type Run } from '../../support/cli/command.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 

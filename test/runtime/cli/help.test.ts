@@ -11,7 +11,7 @@ import { sentenceOf } from '../../../runtime/cli/failure.ts'
 import { addPluginVerb, verbsOfPlugins } from '../../../runtime/cli/plugin-verbs.ts'
 import { createProgram } from '../../../runtime/cli/program.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { CORE_FLAGS, CORE_VERBS } from '../../../core/host/definition-checks.ts'
+import { CORE_FLAGS, CORE_VERBS } from '../../../engine/plugin-host/definition-checks.ts'
 
 interface Verb {
   readonly name: string
@@ -165,7 +165,7 @@ test('every command that a message names exists', () => {
     'backup (?:create|list|verify|restore|upload|download)',
   ]
   const bare = new RegExp(`[\`'"(]concord (?:${[...first, ...ofPlugins].join('|')})\\b`)
-  const files = globSync('{core,runtime,plugins}/**/*.ts', {
+  const files = globSync('{core,engine,runtime,plugins}/**/*.ts', {
     cwd: fileURLToPath(new URL('../../../', import.meta.url)),
   })
   let found = 0

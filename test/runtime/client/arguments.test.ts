@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { KIND, type Message } from '../../../runtime/protocol/frames.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
-import { openParty } from '../shared/parties.ts'
+import { openParty } from '../shared-node/parties.ts'
 import { rejection } from '../../support/outcome.ts'
 import { clientOf, fakeNode } from '../../support/endpoint.ts'
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ChunkBuffer } from '../../../core/base/chunk-buffer.ts'
+import { ChunkBuffer } from '../../../runtime/system/chunk-buffer.ts'
 
 test('bytes that arrive one by one are returned in order, across every join', () => {
   const sent = Buffer.from(Array.from({ length: 10_000 }, (_, n) => n % 251))

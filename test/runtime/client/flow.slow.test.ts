@@ -6,7 +6,7 @@ import { type TestContext, test } from 'node:test'
 import { type Config, type Remote, type Shared, connect, open } from '../../../runtime/index.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
-import { openParty } from '../shared/parties.ts'
+import { openParty } from '../shared-node/parties.ts'
 
 const CONFIG = {
   log: { level: 'silent' },

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { explain, loadConfig, optionPaths, printable, resolveConfig } from '../../../runtime/config/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { definePlugin, optionsSchema } from '../../../core/plugin.ts'
+import { definePlugin, optionsSchema } from '../../../engine/plugin.ts'
 import { project } from './project.ts'
 
 const files = {

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { definePlugin, optionsSchema } from '../../../core/plugin.ts'
+import { definePlugin, optionsSchema } from '../../../engine/plugin.ts'
 import { builtins } from '../../../plugins/index.ts'
 import {
   explain,

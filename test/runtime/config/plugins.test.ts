@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { join, resolve } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
 import { loadConfig, resolveConfig, type Config } from '../../../runtime/config/index.ts'
-import { definePlugin, optionsSchema } from '../../../core/plugin.ts'
+import { definePlugin, optionsSchema } from '../../../engine/plugin.ts'
 import { builtins as real } from '../../../plugins/index.ts'
 import { failure, lines, project, put } from './project.ts'
 

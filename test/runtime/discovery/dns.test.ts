@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 
-import type { Discovery } from '../../../core/ports.ts'
+import type { Discovery } from '../../../engine/ports.ts'
 import { type DnsAnswer, type DnsResolver, SystemResolver } from '../../../runtime/discovery/dns-resolver.ts'
 import { dnsDiscovery, type DnsOptions } from '../../../runtime/discovery/dns.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'

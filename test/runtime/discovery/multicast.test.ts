@@ -13,7 +13,7 @@ import {
   writeAnnouncement,
 } from '../../../runtime/discovery/announcement.ts'
 import { multicastDiscovery, type MulticastOptions } from '../../../runtime/discovery/multicast.ts'
-import type { Discovery } from '../../../core/ports.ts'
+import type { Discovery } from '../../../engine/ports.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { whyNoMulticast } from '../../support/multicast.ts'
 import { until } from '../../support/until.ts'

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ConcordError } from '../../../core/errors.ts'
-import type { Log } from '../../../core/host/context-types.ts'
+import type { Log } from '../../../engine/plugin-host/context-types.ts'
 import { Availability } from '../../../runtime/postgres/availability.ts'
 
 const RESET = new ConcordError('CONNECTION_LOST', 'connection reset')

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { pino } from 'pino'
 
-import { volumeSpace } from '../../../core/plugin.ts'
+import { volumeSpace } from '../../../engine/plugin.ts'
 import { type Config, open } from '../../../runtime/index.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { needs } from '../../support/features.ts'

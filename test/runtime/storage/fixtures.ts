@@ -1,6 +1,6 @@
 // Shared by the tests of the storage: entries, and storage on a model of a disk.
 
-import type { Entropy } from '../../../core/ports.ts'
+import type { Entropy } from '../../../engine/ports.ts'
 import type { Entry, HardState, Membership, SnapshotMeta } from '../../../core/raft/types.ts'
 import type { DirectoryLock } from '../../../runtime/storage/file/lock/lock.ts'
 import {

@@ -5,7 +5,7 @@ import { describe, test } from 'node:test'
 import { join } from 'node:path'
 
 import { ConcordError } from '../../../core/errors.ts'
-import type { SnapshotStore } from '../../../core/ports.ts'
+import type { SnapshotStore } from '../../../engine/ports.ts'
 import { openMemoryStorage } from '../../../runtime/storage/memory.ts'
 import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
 import { omitStacks } from '../../support/stacks.ts'

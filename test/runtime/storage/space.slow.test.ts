@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 
 import type { ConcordError } from '../../../core/errors.ts'
-import type { RecoveredLog } from '../../../core/ports.ts'
+import type { RecoveredLog } from '../../../engine/ports.ts'
 import type { FileStorage } from '../../../runtime/storage/file/storage.ts'
 import { openFileStorage } from '../../../runtime/storage/file/storage.ts'
 import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'

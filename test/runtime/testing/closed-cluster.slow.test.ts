@@ -4,7 +4,7 @@ import { getEventListeners } from 'node:events'
 import { test } from 'node:test'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { untilFreed } from '../../support/garbage.ts'
-import { type Context, definePlugin } from '../../../core/plugin.ts'
+import { type Context, definePlugin } from '../../../engine/plugin.ts'
 
 const config = { plugins: { 'event-stream': true, coordination: true } } as const
 

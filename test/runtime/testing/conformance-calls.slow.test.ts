@@ -8,11 +8,11 @@ import {
   type MethodContext,
   type OperationCall,
   sleep,
-} from '../../../core/plugin.ts'
+} from '../../../engine/plugin.ts'
 import type { Store } from '../../../runtime/index.ts'
 import { type ConformanceWarning, pluginConformance } from '../../../runtime/testing/index.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
-import { call, declared, pluginOf } from '../../core/host/surfaces.ts'
+import { call, declared, pluginOf } from '../../engine/plugin-host/surfaces.ts'
 import { settled, useRealClock } from '../../support/clock.ts'
 
 const { clock } = systemPorts

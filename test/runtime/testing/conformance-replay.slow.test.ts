@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { cpSync } from 'node:fs'
 import { after, before, test } from 'node:test'
 import { pathToFileURL } from 'node:url'
-import { type Plugin, type Slice, type SliceChange, definePlugin } from '../../../core/plugin.ts'
+import { type Plugin, type Slice, type SliceChange, definePlugin } from '../../../engine/plugin.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { type Finding, pluginConformance } from '../../../runtime/testing/index.ts'
-import { type Project, project } from '../../core/host/project.ts'
+import { type Project, project } from '../../engine/plugin-host/project.ts'
 
 let at: Project
 before(() => {

@@ -5,12 +5,12 @@ import assert from 'node:assert/strict'
 import { createServer } from 'node:net'
 import { after, before, describe, test } from 'node:test'
 import { pathToFileURL } from 'node:url'
-import { type Context, type Plugin, definePlugin, optionsSchema } from '../../../core/plugin.ts'
+import { type Context, type Plugin, definePlugin, optionsSchema } from '../../../engine/plugin.ts'
 import { type ConformanceOptions, type Finding, pluginConformance } from '../../../runtime/testing/index.ts'
 import { auth } from '../../../plugins/auth/index.ts'
 import { http } from '../../../plugins/http/index.ts'
 import { query } from '../../../plugins/query/index.ts'
-import { acmePackage, project, type Project } from '../../core/host/project.ts'
+import { acmePackage, project, type Project } from '../../engine/plugin-host/project.ts'
 
 interface Acme {
   issue(name: string): Promise<number>

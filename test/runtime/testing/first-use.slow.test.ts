@@ -1,7 +1,7 @@
 /** The first use of a feature needs only a quorum, if the other members have confirmed their versions before. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import { definePlugin } from '../../../core/plugin.ts'
+import { definePlugin } from '../../../engine/plugin.ts'
 import type { Concord, Config } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createLog } from '../../../runtime/open/node-log.ts'
+import { createLog } from '../../../runtime/lifecycle/node-log.ts'
 import { Inventory } from '../../../runtime/testing/conformance/left-behind.ts'
 
 test('the log of a node is not reported as left behind', async () => {

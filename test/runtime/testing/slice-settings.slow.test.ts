@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { type Plugin, type SliceSpace, definePlugin, optionsSchema } from '../../../core/plugin.ts'
+import { type Plugin, type SliceSpace, definePlugin, optionsSchema } from '../../../engine/plugin.ts'
 import { type Config, open } from '../../../runtime/index.ts'
 import { type TestCluster, pluginConformance, testCluster } from '../../../runtime/testing/index.ts'
 

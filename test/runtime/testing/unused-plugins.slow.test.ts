@@ -1,7 +1,7 @@
 /** A plugin whose slice is active, but has never had a command, can be turned off without `retire`. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import { type Plugin, definePlugin } from '../../../core/plugin.ts'
+import { type Plugin, definePlugin } from '../../../engine/plugin.ts'
 import { type Config, open } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 import { atEnd, temporary } from '../../support/node.ts'

@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { createServer, type Socket } from 'node:net'
 import { test, type TestContext } from 'node:test'
 
-import type { Clock } from '../../../core/ports.ts'
+import type { Clock } from '../../../engine/ports.ts'
 import { ManualClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
 import {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import type { TransportNotice } from '../../../core/ports.ts'
+import type { TransportNotice } from '../../../engine/ports.ts'
 import { Notices } from '../../../runtime/transport/peer-notices.ts'
 import { HeldClock } from '../../support/clock.ts'
 

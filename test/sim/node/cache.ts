@@ -1,8 +1,8 @@
 /** Applications that read, fill and invalidate two caches, in the process of every node. No read may be stale. */
 import { ConcordError } from '../../../core/errors.ts'
-import { addHandleMethods } from '../../../core/store/handle-methods.ts'
+import { addHandleMethods } from '../../../engine/calls/handle-methods.ts'
 import { builtins } from '../../../plugins/index.ts'
-import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
+import type { OpenNode } from '../../../runtime/lifecycle/embedded-node.ts'
 import type { Stream } from '../../../runtime/testing/prng.ts'
 import type { CacheChecker } from './cache-checker.ts'
 import { fail, log, type Member, type SimulatedCluster, streamOf } from './cluster.ts'

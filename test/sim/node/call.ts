@@ -2,7 +2,7 @@
  * One call of a client, and the data for checking its result: the history, and what was known when the call
  * began.
  */
-import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
+import type { OpenNode } from '../../../runtime/lifecycle/embedded-node.ts'
 import { Violation } from '../raft/invariants.ts'
 import { type Held, textOf, type Wanted } from './history.ts'
 import type { Operation } from './plan.ts'

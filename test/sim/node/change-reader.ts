@@ -2,8 +2,8 @@
  * A reader of the change log on every node, which continues at its position after each restart. Its changes
  * must be in order, complete and equal on all nodes; a gap is correct only after `COMPACTED`.
  */
-import { parseMessageKey } from '../../../core/base/message-keys.ts'
-import type { ChangeBatch, Context } from '../../../core/plugin.ts'
+import { parseMessageKey } from '../../../engine/helpers/message-keys.ts'
+import type { ChangeBatch, Context } from '../../../engine/plugin.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { Violation } from '../raft/invariants.ts'
 import { textOf, reportedChangeOf } from './history.ts'

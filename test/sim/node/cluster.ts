@@ -3,7 +3,7 @@
  * what no node can know about the others.
  */
 import { nextTick } from 'node:process'
-import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
+import type { OpenNode } from '../../../runtime/lifecycle/embedded-node.ts'
 import type { Clocks } from '../../../runtime/testing/clocks.ts'
 import { Computer } from '../../../runtime/testing/computer.ts'
 import type { Stream } from '../../../runtime/testing/prng.ts'

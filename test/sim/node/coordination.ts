@@ -1,7 +1,7 @@
 /** Runs the coordination workload (test/support/coordination) in the process of every node, and checks it at the end. */
 import { ConcordError } from '../../../core/errors.ts'
 import { THIS_PROCESS } from '../../../plugins/coordination/locks/process.ts'
-import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
+import type { OpenNode } from '../../../runtime/lifecycle/embedded-node.ts'
 import { ScheduleWorkload } from '../../support/coordination/schedule-workload.ts'
 import { CoordinationWorkload, type Environment } from '../../support/coordination/workload.ts'
 import { Violation } from '../raft/invariants.ts'

@@ -2,9 +2,9 @@
  * Watches the log store of a node: what it has reported as durable must be there at every later start, after
  * any crash or power loss, unless the log was truncated or reset meanwhile, or its disk was replaced.
  */
-import type { NodeStorage } from '../../../runtime/open/node-storage.ts'
+import type { NodeStorage } from '../../../runtime/lifecycle/node-storage.ts'
 import { isPooled } from '../../../core/codec/slabs.ts'
-import type { LogStore, RecoveredLog } from '../../../core/ports.ts'
+import type { LogStore, RecoveredLog } from '../../../engine/ports.ts'
 import type { Entry, HardState, Membership } from '../../../core/raft/types.ts'
 import { Violation } from '../raft/invariants.ts'
 import type { Counters } from './counters.ts'

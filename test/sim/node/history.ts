@@ -6,7 +6,7 @@
  * between what any client knew when the call began, and what had happened when it ended: strict
  * serializability over all keys.
  */
-import type { Change } from '../../../core/plugin.ts'
+import type { Change } from '../../../engine/plugin.ts'
 import { mixText } from '../raft/hash.ts'
 import { Violation } from '../raft/invariants.ts'
 import type { RecordedChange, ChangeHistory } from '../../support/watches/change-history.ts'

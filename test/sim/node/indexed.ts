@@ -3,7 +3,7 @@
  * and look up keys, which must return the same as a scan of the same moment.
  */
 import { ConcordError } from '../../../core/errors.ts'
-import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
+import type { OpenNode } from '../../../runtime/lifecycle/embedded-node.ts'
 import type { NewIndex, Query } from '../../../plugins/query/index.ts'
 import { Violation } from '../raft/invariants.ts'
 import { type Call, isPastItsLife, deadline, readOf, saw, wrote } from './call.ts'

@@ -1,5 +1,5 @@
 /** The messages that the nodes have applied: each at most once, and in the order of its publisher. */
-import { parseMessageKey } from '../../../core/base/message-keys.ts'
+import { parseMessageKey } from '../../../engine/helpers/message-keys.ts'
 import { Violation } from '../raft/invariants.ts'
 
 export type Message = readonly [publisher: string, number: number]

@@ -1,6 +1,6 @@
 /** Applications that publish and subscribe, in the process of every node. Each subscriber must get exactly the applied messages of its channels. */
 import { ConcordError } from '../../../core/errors.ts'
-import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
+import type { OpenNode } from '../../../runtime/lifecycle/embedded-node.ts'
 import { Violation } from '../raft/invariants.ts'
 import { mayBeGone } from './change-reader.ts'
 import { attempt, fail, log, type Member, running, type SimulatedCluster, streamOf } from './cluster.ts'

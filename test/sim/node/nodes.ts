@@ -2,7 +2,7 @@
 import { pino, type Logger } from 'pino'
 import { type ResolvedConfig, resolveConfig } from '../../../runtime/config/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import type { AnyDefinition } from '../../../core/host/definition.ts'
+import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
 import { cache } from '../../../plugins/cache/index.ts'
 import { coordination } from '../../../plugins/coordination/index.ts'
 import { eventStream } from '../../../plugins/event-stream/index.ts'

@@ -1,11 +1,11 @@
 /**
  * The plugin on every node: it reports to the checks what the node applies, and has a slice that may throw.
  */
-import { parseMessageKey } from '../../../core/base/message-keys.ts'
+import { parseMessageKey } from '../../../engine/helpers/message-keys.ts'
 import { MalformedError } from '../../../core/codec/bytes.ts'
 import type { AppliedBatch } from '../../../core/api/hook-events.ts'
-import type { AnyDefinition } from '../../../core/host/definition.ts'
-import { type ChangeLog, type WholeState, definePlugin } from '../../../core/plugin.ts'
+import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
+import { type ChangeLog, type WholeState, definePlugin } from '../../../engine/plugin.ts'
 import { observeApplied } from '../../support/coordination/observations.ts'
 import { observeSchedule } from '../../support/coordination/schedule-observations.ts'
 import { Violation } from '../raft/invariants.ts'

@@ -5,7 +5,7 @@
  */
 import { pino } from 'pino'
 import { ConcordError } from '../../../core/errors.ts'
-import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
+import type { OpenNode } from '../../../runtime/lifecycle/embedded-node.ts'
 import { readDirectory } from '../../../runtime/storage/file/check.ts'
 import { DIRECTORY } from '../../../runtime/testing/computer.ts'
 import { Stream } from '../../../runtime/testing/prng.ts'

@@ -2,7 +2,7 @@
  * One run: founds the cluster, executes the plan, then repairs everything and checks that the cluster
  * recovers, and then checks the contents of the disks. The outcome is a record, always the same for one seed.
  */
-import { loadCronParser } from '../../../core/base/timetable.ts'
+import { loadCronParser } from '../../../engine/helpers/timetable.ts'
 import { readDirectory } from '../../../runtime/storage/file/check.ts'
 import { DIRECTORY } from '../../../runtime/testing/computer.ts'
 import { mix } from '../raft/hash.ts'

@@ -2,7 +2,7 @@
  * The process around one core: it starts from a disk, processes turns, and ends in every way that a process
  * can.
  *
- * A turn is that of the real node (`core/raft-node/`): first the inputs of network and disk, then the timer,
+ * A turn is that of the real node (`engine/raft-driver/`): first the inputs of network and disk, then the timer,
  * then each `Ready` (carry-out.ts).
  */
 import {

@@ -1,19 +1,19 @@
 /** A node with a test clock, and with a log whose writes a test can hold back, fail or release. */
-import { OrderWarnings } from '../../../core/host/operations/order-warnings.ts'
-import { OperationCalls } from '../../../core/host/operations/operation-calls.ts'
-import { CallEvents } from '../../../core/store/call-events.ts'
+import { OrderWarnings } from '../../../engine/plugin-host/operations/order-warnings.ts'
+import { OperationCalls } from '../../../engine/plugin-host/operations/operation-calls.ts'
+import { CallEvents } from '../../../engine/calls/call-events.ts'
 import { createTelemetry } from '../../../core/telemetry.ts'
-import { AccessMonitor } from '../../../core/store/access-monitor.ts'
-import { Admission } from '../../../core/store/admission.ts'
-import { KeyLocks } from '../../../core/store/txn/key-locks.ts'
+import { AccessMonitor } from '../../../engine/calls/access-monitor.ts'
+import { Admission } from '../../../engine/calls/admission.ts'
+import { KeyLocks } from '../../../engine/calls/txn/key-locks.ts'
 import { createHooks } from '../../../core/hooks/hooks.ts'
-import { ReadBudget } from '../../../core/store/read-budget.ts'
-import { Kv } from '../../../core/store/kv.ts'
+import { ReadBudget } from '../../../engine/calls/read-budget.ts'
+import { Kv } from '../../../engine/calls/kv.ts'
 import { createBudget, createMachine } from '../../../core/machine/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { RaftNode } from '../../../core/raft-node/node.ts'
-import type { NodeLimits, NodePorts } from '../../../core/node/node-state.ts'
-import { noPeers } from '../../../core/node/network.ts'
+import { RaftNode } from '../../../engine/raft-driver/node.ts'
+import type { NodeLimits, NodePorts } from '../../../engine/node/node-state.ts'
+import { noPeers } from '../../../engine/node/network.ts'
 import type {
   LogBatch,
   LogRoom,
@@ -21,7 +21,7 @@ import type {
   RecoveredLog,
   SnapshotStore,
   SnapshotWriter,
-} from '../../../core/ports.ts'
+} from '../../../engine/ports.ts'
 import { createRaft } from '../../../core/raft/index.ts'
 import type { Entry, NodeId, RaftConfig, SnapshotMeta } from '../../../core/raft/index.ts'
 import { HeldClock } from '../clock.ts'

@@ -5,13 +5,13 @@
  * when the node fails, with the exit code of `concord start`.
  */
 import { nodeExitCodeOf } from '../../../runtime/cli/failure.ts'
-import { openResolved } from '../../../runtime/open/open.ts'
-import { openNode } from '../../../runtime/open/restart/restarting-handle.ts'
+import { openResolved } from '../../../runtime/lifecycle/open.ts'
+import { openNode } from '../../../runtime/lifecycle/restart/restarting-handle.ts'
 import { type Config, postgresIn, resolveConfig } from '../../../runtime/config/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { CONTROL } from '../../../core/store/internal.ts'
+import { CONTROL } from '../../../engine/calls/internal.ts'
 import { builtins } from '../../../plugins/index.ts'
-import { openTransport } from '../../../runtime/open/node-peers.ts'
+import { openTransport } from '../../../runtime/lifecycle/node-peers.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { type Routes, rerouted } from './rerouted.ts'
 import { reporter } from './observed-changes.ts'

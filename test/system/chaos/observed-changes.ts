@@ -5,7 +5,7 @@
  */
 import { closeSync, openSync, writeSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
-import { definePlugin, optionsSchema } from '../../../core/plugin.ts'
+import { definePlugin, optionsSchema } from '../../../engine/plugin.ts'
 import { type ObservedHistory, type ObservedChange, heldOf } from './history.ts'
 
 const SCHEMA = {

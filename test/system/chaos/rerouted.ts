@@ -2,7 +2,7 @@
  * A transport that reaches every peer through its own link: the log has the same addresses for all nodes, but
  * each node has other links. Messages and calls are unchanged.
  */
-import type { PeerAddress, Transport } from '../../../core/ports.ts'
+import type { PeerAddress, Transport } from '../../../engine/ports.ts'
 
 /** From an address to the one that is really dialled. */
 export type Routes = Readonly<Record<string, string>>

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, suite, test } from 'node:test'
 
-import { type SliceChange, definePlugin } from '../../../core/plugin.ts'
+import { type SliceChange, definePlugin } from '../../../engine/plugin.ts'
 import type { Config } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 

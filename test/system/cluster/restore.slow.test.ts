@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { suite, test } from 'node:test'
 
-import { type RestoreOptions, type StateReading, type Store, definePlugin } from '../../../core/plugin.ts'
+import { type RestoreOptions, type StateReading, type Store, definePlugin } from '../../../engine/plugin.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 
 interface Taken {

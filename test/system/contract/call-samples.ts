@@ -1,7 +1,7 @@
 /** One call of each operation and method of the built-in plugins. What kind of call it is follows from its declaration. */
 import assert from 'node:assert/strict'
-import type { AnyDefinition } from '../../../core/host/definition.ts'
-import { takesTurn } from '../../../core/host/operations/operation-order.ts'
+import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
+import { takesTurn } from '../../../engine/plugin-host/operations/operation-order.ts'
 import { builtins } from '../../../plugins/index.ts'
 import type { Store } from '../../../runtime/index.ts'
 import { callByName } from '../../../runtime/testing/conformance/beside/samples.ts'

@@ -1,5 +1,5 @@
 /** The JSON API as a store: the calls that have a route of the same meaning, made with `fetch`. */
-import { ConcordError, type ErrorCode, type ErrorOptions, fromJson, toJson } from '../../../core/plugin.ts'
+import { ConcordError, type ErrorCode, type ErrorOptions, fromJson, toJson } from '../../../engine/plugin.ts'
 import type { Guard, Store } from '../../../runtime/index.ts'
 
 type Fields = Readonly<Record<string, unknown>>

@@ -1,7 +1,7 @@
 // The four promises of every call, on each kind of store. ../tools/postgres/promises.test.ts has PostgreSQL.
 
 import { type Config, connect, open } from '../../../runtime/index.ts'
-import { openParty } from '../../runtime/shared/parties.ts'
+import { openParty } from '../../runtime/shared-node/parties.ts'
 import { freePorts } from '../../support/ports.ts'
 import { TOKEN, promiseTests } from './promises.ts'
 

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { memoryWarning } from '../../../runtime/cli/commands/start.ts'
-import { memoryOfProcess } from '../../../runtime/open/memory-limits.ts'
+import { memoryOfProcess } from '../../../runtime/lifecycle/memory-limits.ts'
 
 const MiB = 1024 * 1024
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { project } from '../../core/host/project.ts'
+import { project } from '../../engine/plugin-host/project.ts'
 import { commands, startNode } from '../../support/cli/command.ts'
 import { atEnd } from '../../support/node.ts'
 import { freePorts } from '../../support/ports.ts'

@@ -14,7 +14,7 @@ import { test } from 'node:test'
 const root = new URL('../../../', import.meta.url)
 const ENTRIES = [
   'runtime/index.ts',
-  'core/plugin.ts',
+  'engine/plugin.ts',
   'runtime/testing/index.ts',
   'runtime/adapters/better-auth.ts',
   'runtime/adapters/express-rate-limit.ts',

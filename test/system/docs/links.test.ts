@@ -55,7 +55,7 @@ test('every link and anchor exists', () => {
 
 test('every source path that a page cites exists', () => {
   const cited = pages.flatMap((page) =>
-    [...prose(page).matchAll(/`((?:core|plugins|runtime|test|bench|scripts|docs)\/[\w./-]*)`/g)].map(
+    [...prose(page).matchAll(/`((?:core|engine|plugins|runtime|test|bench|scripts|docs)\/[\w./-]*)`/g)].map(
       ([, path]) => ({ page, path: path! }),
     ),
   )
@@ -102,7 +102,7 @@ test('the package contains what its pages link to', () => {
 })
 
 test('the package contains the pages that messages and alerts name', () => {
-  const sources = [...find('{core,plugins,runtime}/**/*.ts'), ...find('docs/deploy/**/*.{yml,yaml}')]
+  const sources = [...find('{core,engine,plugins,runtime}/**/*.ts'), ...find('docs/deploy/**/*.{yml,yaml}')]
   const named = new Set(sources.flatMap((file) => read(file).match(/\bdocs\/[\w/-]+\.md/g) ?? []))
   assert.ok(named.has('docs/cli.md') && named.has('docs/runbook.md'))
   assert.deepEqual(

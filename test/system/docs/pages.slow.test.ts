@@ -7,7 +7,7 @@ import { readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { type Project, project } from '../../core/host/project.ts'
+import { type Project, project } from '../../engine/plugin-host/project.ts'
 import { fileNode } from '../../support/node.ts'
 
 const isTest = (file: string) => file.endsWith('.test.ts')

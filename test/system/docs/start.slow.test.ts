@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { project } from '../../core/host/project.ts'
+import { project } from '../../engine/plugin-host/project.ts'
 import { atEnd } from '../../support/node.ts'
 
 const read = (file: string): string => readFileSync(new URL(`../../../${file}`, import.meta.url), 'utf8')

@@ -14,7 +14,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { VERSION } from '../../../core/base/version.ts'
+import { VERSION } from '../../../engine/helpers/version.ts'
 import { copyCheckout } from '../../../scripts/copy-checkout.ts'
 import { pack } from './installations.ts'
 import { blockWith, testMainUses } from './main-uses.ts'

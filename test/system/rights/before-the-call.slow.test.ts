@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Access, operationRoute, type Permission, toJson } from '../../../core/plugin.ts'
+import { type Access, operationRoute, type Permission, toJson } from '../../../engine/plugin.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { CALLER, configWith, fill, type Fixture, LOSSES, openSurfaces, stateOf } from './fixture.ts'

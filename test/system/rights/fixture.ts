@@ -11,7 +11,7 @@ import {
   type Store,
 } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { call } from '../../core/host/surfaces.ts'
+import { call } from '../../engine/plugin-host/surfaces.ts'
 import { pluginsWithOperations, recordsOf } from './operations.ts'
 
 /** What the examples refer to. */

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test, type TestContext } from 'node:test'
-import { ConcordError, definePlugin, type Store } from '../../../core/plugin.ts'
+import { ConcordError, definePlugin, type Store } from '../../../engine/plugin.ts'
 import { memoryNode } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { rejection } from '../../support/outcome.ts'

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ConcordError, Permission, Store } from '../../../core/plugin.ts'
+import type { ConcordError, Permission, Store } from '../../../engine/plugin.ts'
 import { LOSSES, simulated } from './fixture.ts'
 
 const config = { plugins: { coordination: true, auth: { embedded: 'trusted' } } } as const

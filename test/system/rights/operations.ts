@@ -8,10 +8,10 @@ import {
   type Operation,
   type Permission,
   type Store,
-} from '../../../core/plugin.ts'
-import type { AnyDefinition } from '../../../core/host/definition.ts'
+} from '../../../engine/plugin.ts'
+import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
 import type { Effect } from '../../../core/api/operations.ts'
-import { storeOperations } from '../../../core/store/store-methods.ts'
+import { storeOperations } from '../../../engine/calls/store-methods.ts'
 import type { SendOutcome } from '../../../plugins/event-stream/messages/protocol.ts'
 import { builtins } from '../../../plugins/index.ts'
 import type { Fixture } from './fixture.ts'

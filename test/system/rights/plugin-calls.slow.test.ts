@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { definePlugin, operation, type OperationCall, type Store } from '../../../core/plugin.ts'
+import { definePlugin, operation, type OperationCall, type Store } from '../../../engine/plugin.ts'
 import { pluginConformance } from '../../../runtime/testing/index.ts'
 import { LOSSES, simulated } from './fixture.ts'
 import { outcomeOf } from './operations.ts'

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import { type Store, definePlugin, operation } from '../../../core/plugin.ts'
+import { type Store, definePlugin, operation } from '../../../engine/plugin.ts'
 import { simulated } from './fixture.ts'
 import { outcomeOf } from './operations.ts'
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { definePlugin } from '../../../core/plugin.ts'
+import { definePlugin } from '../../../engine/plugin.ts'
 import { keyvStore } from '../../../runtime/adapters/keyv.ts'
 import { type Config, type Store, open } from '../../../runtime/index.ts'
 import { atEnd, memoryNode } from '../../support/node.ts'

@@ -13,9 +13,9 @@
 import fs from 'node:fs'
 import { dirname, join } from 'node:path'
 
-import { retryWhileBusy } from '../../../../core/base/busy-files.ts'
+import { retryWhileBusy } from '../../../../engine/helpers/busy-files.ts'
 import { sleep, untilBeat } from '../../../../core/base/time.ts'
-import type { Timer } from '../../../../core/ports.ts'
+import type { Timer } from '../../../../engine/ports.ts'
 import { systemPorts } from '../../../system/system-ports.ts'
 import { type Disk, isOutOfDescriptors, nodeDisk, statFile, unlessMissing } from '../disk.ts'
 import type { LockFiles } from '../layout.ts'

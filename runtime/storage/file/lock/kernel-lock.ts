@@ -8,7 +8,7 @@
 import fs from 'node:fs'
 import { dirname, join } from 'node:path'
 import type * as Sqlite from 'node:sqlite'
-import { withoutWarnings } from '../../../../core/base/without-warnings.ts'
+import { withoutWarnings } from '../../../system/without-warnings.ts'
 
 const FILE_MODE = 0o600
 /**

@@ -5,7 +5,7 @@
 import fs from 'node:fs'
 import os from 'node:os'
 
-import { retryWhileBusy } from '../../../../core/base/busy-files.ts'
+import { retryWhileBusy } from '../../../../engine/helpers/busy-files.ts'
 import { bootId, isSameBoot } from '../../../system/boot.ts'
 import { isRunning, pidNamespace } from '../../../system/pids.ts'
 import { systemPorts } from '../../../system/system-ports.ts'

@@ -9,7 +9,7 @@ import fs from 'node:fs'
 import { createServer, type Server } from 'node:net'
 import { join } from 'node:path'
 
-import { isForbidden } from '../../../../core/base/permission.ts'
+import { isForbidden } from '../../../system/permission.ts'
 import { closeKeepingFile, isListening } from '../../../system/local-socket.ts'
 import { errorCode, isOutOfDescriptors, statFile } from '../disk.ts'
 import { type LockFiles, temporary } from '../layout.ts'

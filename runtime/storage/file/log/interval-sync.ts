@@ -3,7 +3,7 @@
  * `IDLE_MS` after that, the log is notified that it is idle. After `settle`, nothing runs in the background, and the file may
  * be closed.
  */
-import type { Clock, Timer } from '../../../../core/ports.ts'
+import type { Clock, Timer } from '../../../../engine/ports.ts'
 import { type OpenSegment, syncSegment } from './open-segment.ts'
 
 /** So long that a log with occasional writes never becomes idle: the first write after that waits for an fsync. */

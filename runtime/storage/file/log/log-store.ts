@@ -22,7 +22,7 @@
 import { assert } from '../../../../core/base/assert.ts'
 import { Writer } from '../../../../core/codec/bytes.ts'
 import type { ConcordError } from '../../../../core/errors.ts'
-import type { Clock, Entropy, LogBatch, LogRoom, LogStore, RecoveredLog } from '../../../../core/ports.ts'
+import type { Clock, Entropy, LogBatch, LogRoom, LogStore, RecoveredLog } from '../../../../engine/ports.ts'
 import type { Entry, HardState, Index, SnapshotMeta, Term } from '../../../../core/raft/types.ts'
 import { type Disk, diskFull, isDiskFull, shortWrite } from '../disk.ts'
 import { type Damage, storageFailed } from '../errors.ts'

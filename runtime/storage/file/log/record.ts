@@ -9,7 +9,7 @@
 import { crc32 } from '../../../../core/codec/crc32.ts'
 import { MalformedError, NewerFormatError, Reader, type Writer } from '../../../../core/codec/bytes.ts'
 import { readEntry, readHardState, writeEntry, writeHardState } from '../../../../core/codec/entry.ts'
-import type { LogBatch } from '../../../../core/ports.ts'
+import type { LogBatch } from '../../../../engine/ports.ts'
 import type { Entry, HardState, Index } from '../../../../core/raft/types.ts'
 
 export const RECORD_HEADER_BYTES = 24

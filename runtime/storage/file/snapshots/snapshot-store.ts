@@ -9,7 +9,7 @@ import { join } from 'node:path'
 
 import { assert } from '../../../../core/base/assert.ts'
 import { ConcordError } from '../../../../core/errors.ts'
-import type { SnapshotReader, SnapshotStore, SnapshotWriter } from '../../../../core/ports.ts'
+import type { SnapshotReader, SnapshotStore, SnapshotWriter } from '../../../../engine/ports.ts'
 import type { EntryId, SnapshotMeta } from '../../../../core/raft/types.ts'
 import type { Disk } from '../disk.ts'
 import { corrupted, type Damage, storageFailed, storageRefused } from '../errors.ts'

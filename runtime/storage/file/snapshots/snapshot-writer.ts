@@ -4,7 +4,7 @@
  */
 import { assert } from '../../../../core/base/assert.ts'
 import type { ConcordError } from '../../../../core/errors.ts'
-import type { SnapshotWriter } from '../../../../core/ports.ts'
+import type { SnapshotWriter } from '../../../../engine/ports.ts'
 import { type DiskFile, isDiskFull, syncFile, writeAll } from '../disk.ts'
 import {
   BLOCK_BYTES,

@@ -10,7 +10,7 @@
  * thread-disk.ts wraps the segment files of the log with `over`.
  */
 import fs from 'node:fs'
-import type { Clock } from '../../../../core/ports.ts'
+import type { Clock } from '../../../../engine/ports.ts'
 import { type DiskFile, HAS_DSYNC, openFlags } from '../disk.ts'
 
 /**

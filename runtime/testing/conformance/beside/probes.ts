@@ -1,12 +1,12 @@
 /** For each built-in plugin: its options in the test, and a short probe of what it promises. */
 import { join } from 'node:path'
-import type { Store } from '../../../../core/api/store.ts'
+import type { Store } from '../../../../engine/api/store.ts'
 import type { Value } from '../../../../core/api/types.ts'
-import { isNonArrayObject } from '../../../../core/host/definition-checks.ts'
+import { isNonArrayObject } from '../../../../engine/plugin-host/definition-checks.ts'
 import { fromJson } from '../../../../core/codec/tagged-json.ts'
 import { ConcordError } from '../../../../core/errors.ts'
 import { isTransformRefusal } from '../../../../core/hooks/tap-errors.ts'
-import type { Concord } from '../../../open/embedded-node.ts'
+import type { Concord } from '../../../lifecycle/embedded-node.ts'
 import { type Checks, expectValue, isSame, withDescription, shown } from './checks.ts'
 import type { Sample } from './samples.ts'
 

@@ -1,8 +1,8 @@
 /** Writes keys that the plugin concerns, and notes what `get` gives for them: the reference for all other reads. */
-import type { Store } from '../../../../core/api/store.ts'
+import type { Store } from '../../../../engine/api/store.ts'
 import type { Value } from '../../../../core/api/types.ts'
 import { isUint8Array } from 'node:util/types'
-import type { Clock } from '../../../../core/ports.ts'
+import type { Clock } from '../../../../engine/ports.ts'
 import { systemPorts } from '../../../system/system-ports.ts'
 import type { OperationUse, Put, Step } from '../usage.ts'
 import { type Checks, Inconclusive, expectValue, isSame, withDescription, shown } from './checks.ts'

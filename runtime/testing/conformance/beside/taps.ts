@@ -1,9 +1,9 @@
 /** Wraps the taps of a plugin to learn what they do. The wrappers do not change its behaviour. */
 import { isDeepStrictEqual } from 'node:util'
 import { copyArgument } from '../../../../core/codec/copy-argument.ts'
-import type { AnyDefinition } from '../../../../core/host/definition.ts'
-import type { PluginHooks } from '../../../../core/plugin.ts'
-import type { Clock } from '../../../../core/ports.ts'
+import type { AnyDefinition } from '../../../../engine/plugin-host/definition.ts'
+import type { PluginHooks } from '../../../../engine/plugin.ts'
+import type { Clock } from '../../../../engine/ports.ts'
 
 /** What the taps have done, on all nodes. */
 export interface TapRecord {

@@ -1,7 +1,7 @@
 /** The checks on three simulated nodes: each gives the same values and accepts the same writes, also after a restart. */
 import type { Value } from '../../../../core/api/types.ts'
 import { ConcordError, messageOf } from '../../../../core/errors.ts'
-import type { BuiltinPlugins } from '../../../../core/plugin.ts'
+import type { BuiltinPlugins } from '../../../../engine/plugin.ts'
 import type { Config } from '../../../config/index.ts'
 import { type TestCluster, foundCluster } from '../../cluster.ts'
 import type { Put, Step } from '../usage.ts'

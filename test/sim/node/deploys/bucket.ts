@@ -1,7 +1,7 @@
 /** The place for backups, which outlives all instances. Its calls take simulated time. */
 import { createHash } from 'node:crypto'
 import { sleep } from '../../../../core/base/time.ts'
-import type { Clock } from '../../../../core/ports.ts'
+import type { Clock } from '../../../../engine/ports.ts'
 import type { BackupPlace } from '../../../../plugins/backup/index.ts'
 import type { Stream } from '../../../../runtime/testing/prng.ts'
 import { contentOf } from './memory-files.ts'

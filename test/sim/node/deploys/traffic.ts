@@ -3,7 +3,7 @@
  * counter show the order of calls; a write to a key of its own shows how often it was applied.
  */
 import { ConcordError } from '../../../../core/errors.ts'
-import type { NodeHandle } from '../../../../runtime/open/restart/restarting-handle.ts'
+import type { NodeHandle } from '../../../../runtime/lifecycle/restart/restarting-handle.ts'
 import { mix } from '../../raft/hash.ts'
 import { Violation } from '../../raft/invariants.ts'
 import { type Instance, type World, serves } from './world.ts'

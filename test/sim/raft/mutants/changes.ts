@@ -3,7 +3,7 @@
  */
 import type { Edit, Mutant } from './mutant.ts'
 
-const inLog = (find: string, put: string): Edit => ({ file: 'core/changes/change-log.ts', find, put })
+const inLog = (find: string, put: string): Edit => ({ file: 'engine/change-log/change-log.ts', find, put })
 const inSelection = (find: string, put: string): Edit => {
   return { file: 'plugins/event-stream/selected-reading.ts', find, put }
 }
@@ -29,7 +29,7 @@ export const changeMutants: readonly Mutant[] = [
     needs,
     edits: [
       {
-        file: 'core/changes/reader.ts',
+        file: 'engine/change-log/reader.ts',
         find: 'if (batch.revision <= this.#after) {',
         put: 'if (batch.revision < this.#after) {',
       },
@@ -106,7 +106,7 @@ export const changeMutants: readonly Mutant[] = [
     needs,
     edits: [
       {
-        file: 'core/node/snapshots.ts',
+        file: 'engine/node/snapshots.ts',
         find: 'await this.#changeLog?.flush()',
         put: 'await undefined',
       },
@@ -129,7 +129,7 @@ export const changeMutants: readonly Mutant[] = [
     needs,
     edits: [
       {
-        file: 'core/changes/dispatcher.ts',
+        file: 'engine/change-log/dispatcher.ts',
         find: 'for (const notices of wanted) if (!notices.add(batch)) this.leave(notices)',
         put: 'for (const notices of [...wanted].slice(0, 1)) if (!notices.add(batch)) this.leave(notices)',
       },

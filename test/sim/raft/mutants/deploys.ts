@@ -2,11 +2,11 @@
 import type { Mutant } from './mutant.ts'
 
 const POLICY = 'plugins/autopilot/policy.ts'
-const MANAGED = 'core/raft-node/managed'
+const MANAGED = 'engine/raft-driver/managed'
 const DECIDE = 'plugins/backup/history/decide.ts'
 const LINEAGE = 'plugins/backup/history/lineage.ts'
-const OPEN = 'runtime/open/managed'
-const CLUSTER = 'core/raft-node/cluster'
+const OPEN = 'runtime/lifecycle/managed'
+const CLUSTER = 'engine/raft-driver/cluster'
 const TOTAL_STOP = 'test/plugins/backup/total-stop.slow.test.ts'
 const FORKS = 'test/plugins/backup/forks.slow.test.ts'
 const INTENT = 'test/plugins/backup/intent.slow.test.ts'
@@ -56,22 +56,22 @@ export const deployMutants: readonly Mutant[] = [
   ]),
   mutant('A09', 'lets a leaving leader go on leading', [POLICY, 'leavingLeader.length > 0 ?', 'false ?']),
   mutant('A10', 'lets a voter go with its vote', [
-    'core/raft-node/managed/presence-table.ts',
+    'engine/raft-driver/managed/presence-table.ts',
     ' && !isVoter && isMembershipSettled(this.#node.raft)',
     '',
   ]),
   mutant('A11', 'does not tell its leader its zone', [
-    'core/raft-node/managed/own-presence.ts',
+    'engine/raft-driver/managed/own-presence.ts',
     'this.#zone = zone ?? null',
     'this.#zone = null',
   ]),
   mutant('A12', 'closes without waiting for the handover', [
-    'runtime/open/managed/departure.ts',
+    'runtime/lifecycle/managed/departure.ts',
     'startedMs + leaveMsOf(config)',
     'startedMs',
   ]),
   mutant('A13', 'stops for good when it was removed while it was away', [
-    'runtime/open/managed/removal-watch.ts',
+    'runtime/lifecycle/managed/removal-watch.ts',
     '!this.#wasDismissed && !this.#isConfirmed',
     'false',
   ]),
@@ -252,7 +252,7 @@ export const deployMutants: readonly Mutant[] = [
       'this.#admitsMembers && !this.#perhapsCrashed()',
       '!this.#perhapsCrashed()',
     ],
-    ['test/core/raft-node/presence.test.ts', /closes with its vote neither confirms/],
+    ['test/engine/raft-driver/presence.test.ts', /closes with its vote neither confirms/],
   ),
   tested(
     'A45',

@@ -9,9 +9,10 @@ import type { Mutant, NamedTest } from './mutant.ts'
 export const root = fileURLToPath(new URL('../../../..', import.meta.url))
 
 /** The folders that each simulator needs. */
-const CORE = ['core/raft', 'core/base', 'runtime/testing', 'test/sim/raft']
+const CORE = ['core/raft', 'engine/helpers', 'runtime/testing', 'test/sim/raft']
 const NODE = [
   'core',
+  'engine',
   'plugins',
   'runtime',
   'package.json',
@@ -21,7 +22,7 @@ const NODE = [
   'test/support/watches',
 ]
 /** The folders that a named test needs. */
-const TESTS = ['core', 'plugins', 'runtime', 'package.json', 'test', 'scripts/test-clock.ts']
+const TESTS = ['core', 'engine', 'plugins', 'runtime', 'package.json', 'test', 'scripts/test-clock.ts']
 const TEST_TIMEOUT_MS = 240_000
 
 export interface Verdict {

@@ -190,7 +190,7 @@ export const nodeMutants: readonly Mutant[] = [
     needs: 'node',
     edits: [
       {
-        file: 'core/node/read-waiters.ts',
+        file: 'engine/node/read-waiters.ts',
         find: '(point.index > appliedIndex || minRevision > revision)',
         put: 'minRevision > revision',
       },
@@ -226,7 +226,7 @@ export const nodeMutants: readonly Mutant[] = [
     needs: 'node',
     edits: [
       {
-        file: 'core/node/apply.ts',
+        file: 'engine/node/apply.ts',
         find: 'throw unusableStateError(error, `entry ${entry.index}`, ports.dataDir)',
         put: 'machine.appliedTerm = entry.term\n      machine.appliedIndex = entry.index\n      return { results: [], changes: [], table: undefined }',
       },

@@ -335,7 +335,7 @@ export const otherMutants: readonly Mutant[] = [
     needs: 'node',
     edits: [
       {
-        file: 'core/raft-node/loop.ts',
+        file: 'engine/raft-driver/loop.ts',
         find: 'Math.min(releasedIndex(raft), node.machine.appliedIndex)',
         put: 'node.machine.appliedIndex',
       },

@@ -2,7 +2,7 @@
  * A process of the combined workload: a member that runs the workload on its own node, or a client. Its argument is a
  * JSON `Orders`. Except in `killDuringRestore` it uses only the public API, so that it also runs on another version of Concord.
  */
-import { definePlugin } from '../../../../core/plugin.ts'
+import { definePlugin } from '../../../../engine/plugin.ts'
 import type * as Concord from '../../../../runtime/index.ts'
 import { type Observation, observeApplied } from '../../../support/coordination/observations.ts'
 import {

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { type TestContext, suite, test } from 'node:test'
 import { pino } from 'pino'
 
-import { type OperationCall, definePlugin } from '../../../../core/plugin.ts'
+import { type OperationCall, definePlugin } from '../../../../engine/plugin.ts'
 import { type TestCluster, testCluster } from '../../../../runtime/testing/index.ts'
 import { rolesOf } from '../../../support/local-cluster.ts'
 

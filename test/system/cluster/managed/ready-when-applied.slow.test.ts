@@ -1,7 +1,7 @@
 // A new instance receives a long log faster than it applies it.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { definePlugin } from '../../../../core/plugin.ts'
+import { definePlugin } from '../../../../engine/plugin.ts'
 import { addresses, localCluster } from '../../../support/local-cluster.ts'
 import { until } from '../../../support/until.ts'
 

@@ -5,7 +5,7 @@ import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { VERSION } from '../../../../core/base/version.ts'
+import { VERSION } from '../../../../engine/helpers/version.ts'
 import { scaffold } from '../../../../runtime/cli/commands/scaffold.ts'
 
 const docs = fileURLToPath(new URL('../../../../docs', import.meta.url))

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Locator, Page } from 'playwright-core'
-import { definePlugin } from '../../../../core/plugin.ts'
+import { definePlugin } from '../../../../engine/plugin.ts'
 import { displace, keeping, untilKept } from '../../../plugins/event-stream/keeping.ts'
 import { memoryNode, temporary } from '../../../support/node.ts'
 import { until } from '../../../support/until.ts'

@@ -3,7 +3,7 @@
  * helpers are for tests whose subject is the table, not that second.
  */
 import assert from 'node:assert/strict'
-import type { Clock } from '../../../../core/ports.ts'
+import type { Clock } from '../../../../engine/ports.ts'
 import type { Concord } from '../../../../runtime/index.ts'
 import { Processes } from '../../../../runtime/postgres/processes.ts'
 import { systemPorts } from '../../../../runtime/system/system-ports.ts'

@@ -6,10 +6,10 @@ import { type AddressInfo, connect, createServer } from 'node:net'
 import { hostname } from 'node:os'
 import { dirname } from 'node:path'
 import { type TestContext, after, test } from 'node:test'
-import { type SliceSpace, definePlugin, optionsSchema } from '../../../../core/plugin.ts'
-import { CONTROL } from '../../../../core/store/internal.ts'
+import { type SliceSpace, definePlugin, optionsSchema } from '../../../../engine/plugin.ts'
+import { CONTROL } from '../../../../engine/calls/internal.ts'
 import { type Concord, type Config, open } from '../../../../runtime/index.ts'
-import type { OpenNode } from '../../../../runtime/open/embedded-node.ts'
+import type { OpenNode } from '../../../../runtime/lifecycle/embedded-node.ts'
 import {
   HEARTBEAT_MS,
   NOTICE_MS,

@@ -1,0 +1,259 @@
+/**
+ * Implements `db.status` and the methods of `db.cluster`, such as adding a member or transferring the leadership. Each
+ * method is declared as a `StoreOperation`: its name, parameters and options, and a `run` function. store-methods.ts
+ * combines this list with the operations on keys.
+ *
+ * This file checks the arguments, and has each call authorized ("admitted"). Most of the real work is done by `log`,
+ * the node's replicated log. Calls that only report need the permission `read`, and the others need `admin`.
+ *
+ * This node may not have learned yet that a token was revoked. So if a hook has allowed an `admin` call on the basis of
+ * a stored key, the call is checked again on a state that is confirmed to be current (`log.readPoint` waits for that).
+ * The calls that go through `operate`, and `cluster.retire`, also carry `rights`, the revision of that key. If the
+ * leader or the state machine finds that the key has changed before the call has had any effect, the call is authorized
+ * again.
+ */
+import { type Call, NO_DETAILS, OPTIONS, throwIfAborted, withGrace } from './call-options.ts'
+import type { Status } from '../../core/api/types.ts'
+import { describe, invalidArgument } from '../../core/base/arguments.ts'
+import { copyArgument } from '../../core/codec/copy-argument.ts'
+import { type Admitted, admitLinearizably } from './admission.ts'
+import { AbortError, ConcordError } from '../../core/errors.ts'
+import { type RetireDone, USERS, encodeSliceRetire } from '../../core/machine/index.ts'
+import type { AdminRequest, AdminResult } from '../node/admin.ts'
+import type { ReplicatedLog } from '../node/replicated-log.ts'
+import { restrictedMember, restrictedStatus } from './hidden-keys.ts'
+import { storeOperation, type Backend, type StoreOperation } from './operation.ts'
+import { cannotBeGuarded } from './write/guard.ts'
+
+const ADMIN = [{ permission: 'admin' }] as const
+const READ = [{ permission: 'read' }] as const
+
+/** Requires the permission `admin`. Refuses a guard (a condition on a key), which these calls cannot honour. */
+function admit({ log, admission }: Backend, name: string, call: Call): Admitted | Promise<Admitted> {
+  if (call.guard !== undefined) throw cannotBeGuarded(`cluster.${name}`)
+  return admitLinearizably(log, admission, name, ADMIN, call)
+}
+
+/** Has the leader carry out an operation, from any node. */
+async function operate(
+  backend: Backend,
+  name: string,
+  change: AdminRequest,
+  call: Call,
+): Promise<AdminResult> {
+  const { log } = backend
+  const admitted = await admit(backend, name, call)
+  return continueInBackground(log, call, 'the change of the cluster', () =>
+    withCurrentRights(backend, admitted, call, ({ rights }) => log.operate(change, { ...call, rights })),
+  )
+}
+
+const named = (found: unknown): string | undefined => (typeof found === 'string' ? found : undefined)
+
+const ofMember = (name: string, kind: 'remove' | 'promote' | 'demote'): StoreOperation =>
+  storeOperation<string>({
+    name: `cluster.${name}`,
+    params: { member: 'data' },
+    target: named,
+    options: OPTIONS.call,
+    effect: 'cluster',
+    result: 'void',
+    run: async (backend, call, member) =>
+      void (await operate(backend, name, { kind, member: checkMember(member) }, call)),
+  })
+
+/**
+ * Returns the status. If the caller may read only some keys, it counts only those, and hides the hash of the state. It
+ * is a copy, because parts of the original belong to the node and its plugins, and the caller must not be able to
+ * change them.
+ */
+function statusFor({ log, status }: Backend, { request: { visiblePrefixes } }: Admitted): Status {
+  if (visiblePrefixes === undefined) return copyArgument(status({ mayReadAllKeys: true }))
+  return restrictedStatus(copyArgument(status({ mayReadAllKeys: false })), log.machine.users, visiblePrefixes)
+}
+
+/** The status once this node has applied every write that was acknowledged before the call. */
+async function linearizableStatus(backend: Backend, call: Call): Promise<Status> {
+  const { log, admission } = backend
+  const admitted = await admission.admitOrRefresh(log, 'status', READ, call)
+  await log.readPoint(call.consistency, 0, call)
+  return statusFor(backend, admission.recheck(admitted))
+}
+
+export const clusterOperations: readonly StoreOperation[] = [
+  storeOperation({
+    name: 'status',
+    params: {},
+    options: OPTIONS.status,
+    effect: 'read',
+    result: 'data',
+    run: (backend, call) => {
+      throwIfAborted(call)
+      if ((call.ownConsistency ?? 'eventual') !== 'eventual') return linearizableStatus(backend, call)
+      return statusFor(backend, backend.admission.admit('status', READ, call))
+    },
+  }),
+  storeOperation({
+    name: 'cluster.members',
+    params: {},
+    options: OPTIONS.call,
+    effect: 'read',
+    result: 'data',
+    run: ({ log, admission }, call) => {
+      throwIfAborted(call)
+      admission.admit('members', READ, call)
+      return log.members(call).then(copyArgument)
+    },
+  }),
+  storeOperation({
+    name: 'cluster.status',
+    params: {},
+    options: OPTIONS.call,
+    effect: 'read',
+    result: 'data',
+    run: ({ log, admission }, call) => {
+      const { visiblePrefixes } = admission.admit('members', READ, call).request
+      const members = log.within(log.memberStates(call), call).then(copyArgument)
+      return visiblePrefixes === undefined ? members : members.then((all) => all.map(restrictedMember))
+    },
+  }),
+  storeOperation<string>({
+    name: 'cluster.addMember',
+    params: { address: 'data' },
+    target: named,
+    options: OPTIONS.call,
+    effect: 'cluster',
+    result: 'data',
+    run: async (backend, call, address) => {
+      const change = { kind: 'add', address: checkAddress(address) } as const
+      const { member } = await operate(backend, 'addMember', change, call)
+      return { member: member! }
+    },
+  }),
+  ofMember('removeMember', 'remove'),
+  ofMember('promote', 'promote'),
+  ofMember('demote', 'demote'),
+  storeOperation<string | null | undefined>({
+    name: 'cluster.transferLeadership',
+    params: { to: 'optional' },
+    target: named,
+    options: OPTIONS.call,
+    effect: 'cluster',
+    result: 'data',
+    run: (backend, call, to) => {
+      const change = { kind: 'transfer', to: to === undefined ? null : checkMember(to) } as const
+      return operate(backend, 'transferLeadership', change, call)
+    },
+  }),
+  storeOperation({
+    name: 'cluster.leave',
+    params: {},
+    options: OPTIONS.call,
+    effect: 'cluster',
+    result: 'data',
+    run: async (backend, call) => {
+      await admit(backend, 'leave', call)
+      throwIfAborted(call)
+      await backend.leave(call)
+      return { member: backend.status({ mayReadAllKeys: false }).node.id }
+    },
+  }),
+  storeOperation({
+    name: 'cluster.snapshot',
+    params: {},
+    options: OPTIONS.call,
+    effect: 'cluster',
+    result: 'data',
+    run: async (backend, call) => {
+      await admit(backend, 'snapshot', call)
+      return continueInBackground(backend.log, call, 'the snapshot', () => backend.log.snapshot())
+    },
+  }),
+  storeOperation<string>({
+    name: 'cluster.retire',
+    params: { plugin: 'data' },
+    target: named,
+    options: OPTIONS.call,
+    effect: 'cluster',
+    result: 'data',
+    run: (backend, call, plugin) => {
+      checkPluginName(plugin)
+      const retire = async (admitted: Admitted): Promise<unknown> => {
+        const done = await withCurrentRights(backend, admitted, call, ({ request, rights }) => {
+          const header = { space: USERS, actor: request.actor, rights }
+          return backend.log.propose<RetireDone>((writer) => encodeSliceRetire(writer, header, plugin), call)
+        })
+        const pending = await backend.log.confirmRetirement(call)
+        return pending.length === 0 ? done : { ...done, pending }
+      }
+      const admitting = admit(backend, 'retire', call)
+      return admitting instanceof Promise ? admitting.then(retire) : retire(admitting)
+    },
+  }),
+]
+
+/**
+ * Runs `attempt`, and repeats it whenever it fails without effect because the caller's rights have changed since the
+ * authorization. The leader or the state machine detects that. Before each repeat, the node catches up with the leader
+ * and authorizes the call again. If the caller has lost the permission, this function rejects with that refusal.
+ */
+async function withCurrentRights<R>(
+  { log, admission }: Backend,
+  first: Admitted,
+  call: Call,
+  attempt: (admitted: Admitted) => Promise<R>,
+): Promise<R> {
+  for (let admitted = first; ; admitted = admission.recheck(admitted)) {
+    try {
+      return await attempt(admitted)
+    } catch (error) {
+      const isOutdated =
+        ConcordError.is(error) && error.code === 'RIGHTS_CHANGED' && error.outcome === 'not-applied'
+      if (!isOutdated) throw error
+      await log.readPoint('strong', 0, call)
+    }
+  }
+}
+
+/**
+ * Starts `work`, and waits for it until the call times out or is aborted. The work may continue after that, so the
+ * error has the outcome `unknown`. A timeout is retryable, although a retry may find the work done already.
+ */
+async function continueInBackground<R>(
+  log: ReplicatedLog,
+  call: Call,
+  what: string,
+  work: () => Promise<R>,
+): Promise<R> {
+  throwIfAborted(call)
+  try {
+    return await log.within(work(), withGrace(call))
+  } catch (error) {
+    if (error instanceof AbortError) throw new AbortError(error.cause, 'unknown')
+    if (!ConcordError.is(error) || error.code !== 'TIMEOUT') throw error
+    const options = { outcome: 'unknown', retryable: true } as const
+    throw new ConcordError(
+      'TIMEOUT',
+      `${what} did not finish in time; it continues in the background`,
+      options,
+    )
+  }
+}
+
+function checkMember(member: unknown): string {
+  if (typeof member === 'string' && member !== '' && member.isWellFormed()) return member
+  const why = `found ${describe(member)}, expected the name of a member`
+  throw new ConcordError('INVALID_ARGUMENT', why, { details: { field: 'member' } })
+}
+
+function checkAddress(address: unknown): string {
+  const port = typeof address === 'string' ? Number(/^[^\s/]+:(\d{1,5})$/.exec(address)?.[1]) : Number.NaN
+  if (port > 0 && port < 65_536) return address as string
+  const why = `found ${describe(address)}, expected host:port, where the node listens for peers`
+  throw new ConcordError('INVALID_ARGUMENT', why, { details: { field: 'address' } })
+}
+
+function checkPluginName(plugin: unknown): void {
+  if (typeof plugin === 'string' && plugin !== '' && plugin.isWellFormed()) return
+  throw invalidArgument('retire', plugin, 'the name of a plugin', NO_DETAILS)
+}

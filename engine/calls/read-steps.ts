@@ -1,0 +1,104 @@
+/**
+ * Reads of many or large values: a bound on the bytes of one result, checked before any value is decoded, and steps of a
+ * few milliseconds that yield to other work of the node. All values still belong to one consistent view.
+ */
+import { TimeSlice } from '../../core/base/time.ts'
+import { compareKeys } from '../../core/codec/index.ts'
+import { ConcordError } from '../../core/errors.ts'
+import {
+  type Keyspace,
+  type RecordView,
+  createBudget,
+  find,
+  openView,
+  openedBytesAt,
+  recordAt,
+  recordOf,
+} from '../../core/machine/index.ts'
+import { type Call, throwIfAborted } from './call-options.ts'
+import type { Backend } from './operation.ts'
+import type { Key } from '../../core/api/types.ts'
+
+/** The most bytes of values, encoded but not compressed, that one call returns. */
+export const MAX_ANSWER_BYTES = 64 * 1024 * 1024
+/** Values up to this total size are decoded at once. */
+const STEP_BYTES = 256 * 1024
+/** Maximum time before a read or a scan yields to the event loop. */
+export const STEP_MS = 2
+
+/**
+ * Whether the values of these keys are decoded in steps.
+ *
+ * @throws like `answerBytes`.
+ */
+export const needsSteps = (users: Keyspace, keys: readonly Key[]): boolean =>
+  // One value is at most as large as its own limit.
+  keys.length > 1 && answerBytes(users, keys) > STEP_BYTES
+
+/**
+ * The size of the values of these keys, encoded but not compressed.
+ *
+ * @throws `BATCH_TOO_LARGE` - they have more than `MAX_ANSWER_BYTES`. No value has been decoded.
+ */
+export function answerBytes(users: Keyspace, keys: readonly Key[]): number {
+  let bytes = 0
+  for (const key of keys) {
+    const slot = find(users, key)
+    if (slot !== -1) bytes += openedBytesAt(users, slot)
+  }
+  if (bytes <= MAX_ANSWER_BYTES) return bytes
+  throw new ConcordError(
+    'BATCH_TOO_LARGE',
+    `the values of these ${keys.length} keys have ${bytes} bytes, expected at most ${MAX_ANSWER_BYTES} in one answer: read fewer keys in one call`,
+    { details: { found: bytes, limit: MAX_ANSWER_BYTES } },
+  )
+}
+
+/**
+ * Returns the result of `answer` for each key, in the order of `keys`, or undefined for an absent key. All results come
+ * from the state at the time of the call, because a view keeps the old values of keys that change between the steps.
+ *
+ * @param resume called before each step but the first.
+ * @throws `SNAPSHOT_TOO_OLD` - these old values exceed `MAX_ANSWER_BYTES`. Keys that are not in `keys` can count too.
+ */
+export async function readInSteps<R>(
+  { log, clock }: Backend,
+  keys: readonly Key[],
+  call: Call,
+  resume: () => void,
+  answer: (record: RecordView) => R | undefined,
+): Promise<(R | undefined)[]> {
+  const positions = new Map<Key, number[]>()
+  for (const [position, key] of keys.entries()) {
+    const known = positions.get(key)
+    if (known === undefined) positions.set(key, [position])
+    else known.push(position)
+  }
+  const { users } = log.machine
+  const answers = Array.from<R | undefined>({ length: keys.length })
+  // Each duplicate of a key gets its own copy of the value.
+  const take = (record: RecordView): void => {
+    for (const position of positions.get(record.key)!) answers[position] = answer(record)
+  }
+  const sink = {
+    hasRoom: true,
+    slot: (slot: number) => take(recordAt(users, slot)),
+    kept: (record: Parameters<typeof recordOf>[0]) => take(recordOf(record)),
+  }
+  // A separate budget, so that changes during these milliseconds do not cost an iterator its view.
+  const view = openView(log.machine, { budget: createBudget(MAX_ANSWER_BYTES) })
+  const slice = new TimeSlice(clock, STEP_MS)
+  try {
+    for (const key of [...positions.keys()].sort(compareKeys)) {
+      if (slice.isOver) {
+        await slice.next()
+        throwIfAborted(call)
+        resume()
+      }
+      view.readKey(key, sink)
+    }
+  } finally {
+    view.close()
+  }
+  return answers
+}

@@ -1,0 +1,63 @@
+/** Entries of one consistent view: an iterator that knows the revision of the view. */
+import type { Entries, Entry, Revision } from '../../../core/api/types.ts'
+import { toArray } from '../../helpers/to-array.ts'
+
+/** Gets the revision of a read, once it has started. */
+export interface ViewRevision {
+  revision: Revision | undefined
+}
+
+const NOTED_IN = Symbol('viewRevision')
+
+/** Options of a read that also stores in `viewRevision` the revision at which its result is valid. */
+export function notingRevision<O extends object>(options: O, viewRevision: ViewRevision): O {
+  // An assignment is faster than a computed key after a spread.
+  const noting: { [NOTED_IN]?: ViewRevision } = { ...options }
+  noting[NOTED_IN] = viewRevision
+  return noting as O
+}
+
+/** Stores the revision, if `notingRevision` made the options. */
+export function noteRevision(options: object, revision: Revision): void {
+  const viewRevision = (options as { readonly [NOTED_IN]?: ViewRevision })[NOTED_IN]
+  if (viewRevision !== undefined) viewRevision.revision = revision
+}
+
+type Reading<T> = AsyncGenerator<Entry<T>, undefined, undefined>
+
+export class ViewEntries<T> implements Entries<T> {
+  readonly #viewRevision: ViewRevision = { revision: undefined }
+  readonly #reading: Reading<T>
+
+  constructor(read: (viewRevision: ViewRevision) => Reading<T>) {
+    this.#reading = read(this.#viewRevision)
+  }
+
+  get revision(): Revision | undefined {
+    return this.#viewRevision.revision
+  }
+
+  toArray(): Promise<Entry<T>[]> {
+    return toArray(this)
+  }
+
+  next(): Promise<IteratorResult<Entry<T>, undefined>> {
+    return this.#reading.next()
+  }
+
+  return(): Promise<IteratorResult<Entry<T>, undefined>> {
+    return this.#reading.return(undefined)
+  }
+
+  throw(error: unknown): Promise<IteratorResult<Entry<T>, undefined>> {
+    return this.#reading.throw(error)
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.return()
+  }
+}

@@ -1,0 +1,131 @@
+/**
+ * Keeps writes in order while permissions ("rights") change. A node admits (authorizes) a write by the rights that it
+ * knows, and notes their version, the rights revision, in the command. If the rights have changed by the time the
+ * command is applied, it is refused. revocable-write.ts then authorizes the write again, and proposes it again to the
+ * replicated log.
+ *
+ * That could reorder writes. Suppose that write A is admitted at rights revision 40, the rights change, and write B is
+ * admitted at revision 41. A is refused and proposed again, so it would be applied after B.
+ *
+ * To prevent this, B waits until no write that was admitted by older rights is in progress. A write is in progress from
+ * its proposal until it completes or is refused. Refused writes wait for the same moment. Then all are proposed
+ * together, the refused writes first. If each refused write were proposed again at once, a further change of rights
+ * could refuse an earlier write once more, and let a later write through.
+ *
+ * A node has one `RightsOrder`, which all its callers share.
+ */
+import { inMicrotask } from '../../helpers/deferred.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import type { RightsRevision } from '../../../core/machine/index.ts'
+import { asPromise } from './postponed-writes.ts'
+
+/** Memory of a waiting write, besides its command. */
+const WAITING_BYTES = 512
+
+/** Waits for `turn`, but rejects if the write's call times out or is aborted first. */
+type WithDeadline = (turn: Promise<void>) => Promise<void>
+
+export class RightsOrder {
+  readonly #limitBytes: number
+  /** The rights revision that admitted the writes in progress. */
+  #rights: RightsRevision | undefined
+  /** The number of calls of `begin` whose `end` has not been called yet. */
+  #inProgress = 0
+  /** For each refused write, the function that proposes it again. In the order of the refusals. */
+  readonly #refused = new Set<() => void>()
+  /** For each write that waits for its first proposal, the function that proposes it. Oldest first. */
+  readonly #waiting = new Set<() => void>()
+  #waitingBytes = 0
+
+  /** @param limitBytes bound of the memory of all waiting commands. */
+  constructor(limitBytes: number) {
+    this.#limitBytes = limitBytes
+  }
+
+  /** Whether a write that was admitted by `rights` may be proposed now, without overtaking an earlier write. */
+  isTurnOf(rights: RightsRevision | undefined): boolean {
+    return !this.#hasWaiting && (this.#inProgress === 0 || same(rights, this.#rights))
+  }
+
+  get #hasWaiting(): boolean {
+    return this.#refused.size > 0 || this.#waiting.size > 0
+  }
+
+  /** Counts a write as in progress, until `end`. */
+  begin(rights: RightsRevision | undefined): void {
+    this.#rights = rights
+    this.#inProgress++
+  }
+
+  /**
+   * Queues a write for which `isTurnOf` was false, and calls `go` when its turn has come. If `deadline` rejects first,
+   * `go` is not called.
+   *
+   * @throws `OVERLOADED` - the waiting writes use too much memory already.
+   */
+  inTurn<R>(bytes: number, deadline: WithDeadline, go: () => Promise<R>): Promise<R> {
+    const held = bytes + WAITING_BYTES
+    if (this.#waitingBytes + held > this.#limitBytes) return Promise.reject(tooManyWait())
+    return this.#waitIn(this.#waiting, held, deadline, go)
+  }
+
+  /**
+   * Like `inTurn`, but for a refused write. Call it before the write's `end`, because `end` starts only a queue that is
+   * not empty. Refused writes need no memory limit of their own, because the limit on writes in progress has covered
+   * them.
+   */
+  retry<R>(deadline: WithDeadline, go: () => Promise<R>): Promise<R> {
+    return this.#waitIn(this.#refused, 0, deadline, go)
+  }
+
+  async #waitIn<R>(
+    queue: Set<() => void>,
+    held: number,
+    deadline: WithDeadline,
+    go: () => Promise<R>,
+  ): Promise<R> {
+    let begun: Promise<R> | undefined
+    const { promise: turn, resolve } = Promise.withResolvers<void>()
+    const begin = (): void => {
+      begun = asPromise(go)
+      resolve()
+    }
+    queue.add(begin)
+    this.#waitingBytes += held
+    try {
+      await deadline(turn)
+    } catch (error) {
+      // If `go` has been called already, ignore the deadline. The result of `go` tells what became of the write.
+      if (begun === undefined) throw error
+    } finally {
+      queue.delete(begin)
+      this.#waitingBytes -= held
+    }
+    return begun!
+  }
+
+  /**
+   * Counts a write as no longer in progress. After the last such write, the queued writes start. They start in a
+   * microtask, because `end` is called while the node delivers results, and nothing may be proposed during that.
+   */
+  end(): void {
+    if (--this.#inProgress === 0 && this.#hasWaiting) inMicrotask(() => this.#beginWaiting())
+  }
+
+  /**
+   * Starts all queued writes in order. They need not wait for each other, because this loop is synchronous, so all of
+   * them are authorized by the same state of this node.
+   */
+  #beginWaiting(): void {
+    const waiting = [...this.#refused, ...this.#waiting]
+    this.#refused.clear()
+    this.#waiting.clear()
+    for (const begin of waiting) begin()
+  }
+}
+
+const same = (a: RightsRevision | undefined, b: RightsRevision | undefined): boolean =>
+  a?.revision === b?.revision && a?.key === b?.key && a?.space === b?.space
+
+const tooManyWait = (): ConcordError =>
+  new ConcordError('OVERLOADED', 'too many writes wait while rights change; slow down and try again')

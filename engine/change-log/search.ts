@@ -1,0 +1,52 @@
+/** Finds the changes of one key in a block, or its last batch. There is no index, because every write would pay for it. */
+import type { TimeSlice } from '../../core/base/time.ts'
+import { Writer } from '../../core/codec/bytes.ts'
+import { RecordedReader } from '../../core/machine/index.ts'
+import type { ChangeBatch, LastBatch } from './types.ts'
+
+/** The clock is read after about this many changes. */
+const CHANGES_PER_CHECK = 256
+
+/** The batches after the revision `after`, up to `through`, with only the changes of this key; newest first. */
+export async function changesOfKey(
+  bytes: Buffer,
+  key: string,
+  { after, through }: { readonly after: number; readonly through: number },
+  slice: TimeSlice,
+): Promise<ChangeBatch[]> {
+  const found: ChangeBatch[] = []
+  // Most blocks do not have the key, and searching their bytes is much faster than decoding them.
+  if (!bytes.includes(asRecorded(key))) return found
+  const reader = new RecordedReader(bytes)
+  let unchecked = 0
+  for (let batch = reader.next(); batch !== undefined && batch.revision <= through; batch = reader.next()) {
+    const changes = batch.changes.filter((change) => change.key === key)
+    if (changes.length > 0 && batch.revision > after)
+      found.push(Object.freeze({ ...batch, changes: Object.freeze(changes) }))
+    unchecked += batch.changes.length
+    if (unchecked < CHANGES_PER_CHECK) continue
+    unchecked = 0
+    if (slice.isOver) await slice.next()
+  }
+  return found.reverse()
+}
+
+/** The last batch after the revision `after`, up to `through`. */
+export function lastBatchIn(
+  bytes: Buffer,
+  { after, through }: { readonly after: number; readonly through: number },
+): LastBatch | undefined {
+  const reader = new RecordedReader(bytes)
+  let last: ChangeBatch | undefined
+  for (let batch = reader.next(); batch !== undefined && batch.revision <= through; batch = reader.next())
+    last = batch
+  if (last === undefined || last.revision <= after) return undefined
+  return { revision: last.revision, clusterTime: last.clusterTime, wallTime: last.wallTime, isKept: true }
+}
+
+/** Records and commands both have a key as its length, followed by its UTF-8. */
+function asRecorded(key: string): Buffer {
+  const writer = new Writer(64)
+  writer.utf8(key.toWellFormed())
+  return writer.buffer.subarray(0, writer.length)
+}

@@ -1,0 +1,115 @@
+/**
+ * An operator's commands to the cluster. A member is given by its name, or by its whole id where two
+ * incarnations have the same name. The leader executes them.
+ */
+import { succeeds } from '../helpers/succeeds.ts'
+import { ConcordError } from '../../core/errors.ts'
+import { demote, promote, remove } from '../../core/raft/index.ts'
+import type { CurrentMembership, Membership, MembershipChange, NodeId } from '../../core/raft/index.ts'
+import type { AuthorizedCall } from './replicated-log.ts'
+import { abridge } from '../../core/base/quote.ts'
+
+export type AdminRequest =
+  /** Adds the empty node at an address. It need not know where the cluster is. */
+  | { readonly kind: 'add'; readonly address: string }
+  /** Permanent: its id is never a member again. */
+  | { readonly kind: 'remove'; readonly member: string }
+  | { readonly kind: 'promote'; readonly member: string }
+  | { readonly kind: 'demote'; readonly member: string }
+  /** Hand leadership over; without `to`, to the voter with the most complete log. */
+  | { readonly kind: 'transfer'; readonly to: string | null }
+
+export interface AdminResult {
+  /** Who leads afterwards, as far as the node that was asked knows. */
+  readonly leader: NodeId | null
+  /** ID of the member that was added. */
+  readonly member?: NodeId | undefined
+}
+
+/**
+ * Computes the requested change from the current membership; undefined when nothing is left to do. Throws the
+ * reason when it is not possible.
+ */
+export type ChangeRequest = (current: CurrentMembership) => MembershipChange | undefined
+
+export interface Leader {
+  readonly membership: Membership
+  leader(): NodeId | null
+  change(request: ChangeRequest, call: AuthorizedCall): Promise<void>
+  /** Runs an operator's promotion of this member, and records the choice if a plugin manages the members. */
+  asChoice(id: NodeId, promotion: () => Promise<void>): Promise<void>
+  handOver(to?: NodeId): Promise<NodeId | null>
+  /** Resolves with the id of the new member. */
+  invite(address: string, call: AuthorizedCall): Promise<NodeId>
+}
+
+/** @throws `CHANGE_REFUSED`, `INVALID_ARGUMENT` (no such member) - nothing was done. `TIMEOUT`, `NOT_LEADER`. */
+export async function execute(
+  leader: Leader,
+  request: AdminRequest,
+  call: AuthorizedCall,
+): Promise<AdminResult> {
+  if (request.kind === 'add') {
+    return { member: await leader.invite(request.address, call), leader: leader.leader() }
+  }
+  if (request.kind === 'transfer') {
+    const to = request.to === null ? undefined : memberNamed(leader.membership, request.to)
+    return { leader: await leader.handOver(to) }
+  }
+  const id = memberNamed(leader.membership, request.member)
+  if (request.kind !== 'promote' && id === leader.leader()) await transferAway(leader, id)
+  const change = (): Promise<void> => leader.change(requestFor(request.kind, id), call)
+  await (request.kind === 'promote' ? leader.asChoice(id, change) : change())
+  return { leader: leader.leader() }
+}
+
+/**
+ * A leader does not remove or demote itself: it would be gone before it could report the outcome. A newly
+ * elected leader has not heard from any voter yet, and so names the others one by one.
+ */
+async function transferAway(leader: Leader, self: NodeId): Promise<void> {
+  const others = leader.membership.voters.filter((id) => id !== self)
+  for (const successor of [undefined, ...others]) {
+    if (others.length > 0 && (await tookOver(leader, successor))) {
+      throw new ConcordError('NOT_LEADER', 'the node to be removed or demoted has handed its leadership over')
+    }
+  }
+  // No other node can lead; the change itself is then refused for that reason.
+}
+
+const tookOver = (leader: Leader, successor: NodeId | undefined): Promise<boolean> =>
+  succeeds(leader.handOver(successor))
+
+function requestFor(kind: 'remove' | 'promote' | 'demote', id: NodeId): ChangeRequest {
+  return (current) => {
+    const { voters, learners, members } = current.membership
+    const isMember = voters.includes(id) || learners.includes(id)
+    if (kind === 'remove') return isMember ? remove(current, id) : undefined
+    if (kind === 'promote') return voters.includes(id) ? undefined : promote(current, [id])
+    return isMember && members[id]!.staysLearner !== true ? demote(current, id) : undefined
+  }
+}
+
+function memberNamed({ members }: Membership, name: string): NodeId {
+  if (Object.hasOwn(members, name)) return name
+  const ids = Object.keys(members).filter((id) => members[id]!.name === name)
+  if (ids.length === 1) return ids[0]!
+  const found = Object.entries(members).map(([id, info]) => (ids.includes(id) ? id : info.name))
+  const why =
+    ids.length === 0
+      ? `no member is named ${abridge(name)}; the members are ${found.join(', ')}`
+      : `${ids.length} members are named ${name}: give one of the ids ${ids.join(', ')}`
+  throw new ConcordError('INVALID_ARGUMENT', why, { details: { field: 'member', found: abridge(name) } })
+}
+
+/** Checks a request from a peer; undefined when it is invalid. */
+export function adminRequestOf(value: unknown): AdminRequest | undefined {
+  if (typeof value !== 'object' || value === null) return undefined
+  const { kind, member, to, address } = value as Readonly<Record<string, unknown>>
+  if (kind === 'add' && typeof address === 'string') return { kind, address }
+  if (kind === 'transfer' && (to === null || typeof to === 'string')) return { kind, to }
+  if ((kind === 'remove' || kind === 'promote' || kind === 'demote') && typeof member === 'string') {
+    return { kind, member }
+  }
+  return undefined
+}

@@ -1,0 +1,184 @@
+/**
+ * Estimates the memory of the state that a restore leads to, while its records are read, and refuses one that does not
+ * fit. Once its command is in the log, every member has to carry it out, at every start until the next snapshot.
+ */
+import { TimeSlice } from '../../../core/base/time.ts'
+import { MalformedError } from '../../../core/codec/bytes.ts'
+import { encodedOf } from '../../../core/codec/stored.ts'
+import { type DeclaredRecords, pluginOfRecord } from '../../../core/hooks/builtin-records.ts'
+import {
+  INDEX,
+  type IndexDefinition,
+  type Machine,
+  type MemoryUse,
+  StateParser,
+  type StateRecord,
+  addUse,
+  countedIndexes,
+  encodedValueOf,
+  indexIn,
+  memoryUse,
+  memoryUseOfEntries,
+  memoryUseOfRecord,
+  memoryUseOfSpace,
+  noUse,
+  pluginSpace,
+  scan,
+} from '../../../core/machine/index.ts'
+import { checkFits, checkFitsVolume, withLimitsOfHost, withReserves } from '../../node/memory-quota.ts'
+import { type Reserve, usesOfPluginSpaces } from '../../node/plugin-reserves.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
+import type { Clock } from '../../ports.ts'
+import { type Stager, stagedSizeOf } from './stager.ts'
+import type { CheckOptions } from './whole-state-types.ts'
+
+interface Scope extends Pick<CheckOptions, 'prefix' | 'spaces'> {
+  readonly clock: Clock
+  /** Plugins whose data can be dropped, and so does not count against the quota. */
+  readonly transient: readonly string[]
+  /** Absent if nothing is staged, as in a dry run: the size of the parts is then computed here. */
+  readonly stager?: Pick<Stager, 'storedBytes'> | undefined
+}
+
+/** How long the count of the replaced keys may run before it yields to the event loop. */
+const SLICE_MS = 5
+
+/**
+ * Passes the chunks of a state on.
+ *
+ * @param isFirst the state is the first of a new cluster, so it only has to fit into the memory of the members.
+ * @throws `MEMORY_FULL` - as soon as the records so far do not fit.
+ */
+export async function* withinQuota(
+  state: AsyncIterable<Uint8Array>,
+  log: Pick<ReplicatedLog, 'machine' | 'status'>,
+  kinds: readonly DeclaredRecords[],
+  scope: Scope,
+  isFirst = false,
+): AsyncGenerator<Uint8Array> {
+  const replaced = await useOfKeys(log.machine, scope)
+  const { machine } = log
+  addUse(replaced, useOfSpaces(machine, Object.keys(scope.spaces ?? {})))
+  const { memory } = log.status()
+  const before = memoryUse(machine)
+  const transient = useOfSpaces(machine, scope.transient)
+  const lasting = addUse({ ...before }, transient, -1)
+  const after = addUse({ ...lasting }, replaced, -1)
+  // A restore of all keys does not copy the transient spaces.
+  const copied = scope.prefix === '' ? noUse() : transient
+  const size = new RestoredSize(machine, scope, kinds, after, isFirst)
+  const kept = keptSpaces(machine, scope)
+  let stagedBytes = 0
+  for await (const chunk of state) {
+    stagedBytes = scope.stager?.storedBytes ?? stagedBytes + stagedSizeOf(chunk)
+    size.add(chunk)
+    // The old state stays until its copy, which begins as large as it, has become the new state.
+    const peak = {
+      bytes: before.bytes + copied.bytes + Math.max(lasting.bytes, after.bytes),
+      heapBytes: before.heapBytes + copied.heapBytes + Math.max(lasting.heapBytes, after.heapBytes),
+    }
+    const grows = after.bytes > lasting.bytes || after.heapBytes > lasting.heapBytes
+    const limits = (isFirst ? withLimitsOfHost : withReserves)(memory, [...kept, ...size.ofPlugins.values()])
+    checkFits('this restore', limits, grows ? after : noUse(), peak)
+    checkFitsVolume(memory, before.bytes + stagedBytes, Math.max(lasting.bytes, after.bytes))
+    yield chunk
+  }
+}
+
+/**
+ * Estimates the users' keys that the restore replaces, with their index entries. They are counted in the same way as
+ * the restored keys, so restoring unchanged data never counts as growth.
+ */
+async function useOfKeys(machine: Machine, { prefix, clock }: Scope): Promise<MemoryUse> {
+  const use = noUse()
+  if (prefix === undefined) return use
+  const indexes = countedIndexes(machine)
+  const slice = new TimeSlice(clock, SLICE_MS)
+  for (const { key, value } of scan(machine.users, { prefix })) {
+    const encoded = encodedOf(value)
+    addUse(use, memoryUseOfRecord(key, encoded.bytes))
+    addUse(use, memoryUseOfEntries(indexes, key, encoded))
+    if (slice.isOver) await slice.next()
+  }
+  return use
+}
+
+function useOfSpaces(machine: Machine, plugins: readonly string[]): MemoryUse {
+  const use = noUse()
+  for (const name of plugins) {
+    const space = pluginSpace(machine, name)
+    if (space !== undefined) addUse(use, memoryUseOfSpace(space))
+  }
+  return use
+}
+
+/** The use of each plugin's space that the restore does not replace, except the transient ones. */
+function keptSpaces(machine: Machine, { spaces = {}, transient }: Scope): MemoryUse[] {
+  const uses = usesOfPluginSpaces(machine)
+  for (const name of [...Object.keys(spaces), ...transient]) uses.delete(pluginSpace(machine, name)?.id ?? -1)
+  return [...uses.values()]
+}
+
+class RestoredSize {
+  /** The parts of the restored data that have a reserve. */
+  readonly ofPlugins = new Map<Reserve, MemoryUse>()
+  readonly #kinds: readonly DeclaredRecords[]
+  readonly #use: MemoryUse
+  readonly #prefix: string | undefined
+  readonly #spaceIds: ReadonlySet<unknown>
+  /** The indexes in which the restored keys get entries. */
+  readonly #indexes: IndexDefinition[]
+  /** Whether an index of the backup counts in addition to those of the cluster. */
+  readonly #addsIndex: (id: string) => boolean
+  #parser: StateParser | undefined = new StateParser()
+
+  /** @param use to which the records are added. */
+  constructor(
+    machine: Machine,
+    { prefix, spaces = {} }: Scope,
+    kinds: readonly DeclaredRecords[],
+    use: MemoryUse,
+    isFirst: boolean,
+  ) {
+    this.#kinds = kinds
+    this.#use = use
+    this.#prefix = prefix
+    this.#spaceIds = new Set(Object.values(spaces))
+    this.#indexes = countedIndexes(machine)
+    // Only a restore of all keys creates indexes. They must not prevent the recovery of a lost cluster, whose nodes can
+    // run without an index that they cannot hold.
+    this.#addsIndex = (id) => prefix === '' && !isFirst && !machine.indexes.has(id)
+  }
+
+  add(chunk: Uint8Array): void {
+    try {
+      for (const record of this.#parser?.records(chunk) ?? []) {
+        const { space, key, bytes } = record
+        if (space === 'users') this.#addUserKey(record)
+        else if (this.#spaceIds.has(space)) this.#add(memoryUseOfRecord(key, bytes), space)
+        else if (space === 'facts' && key.startsWith(INDEX) && this.#addsIndex(key.slice(INDEX.length)))
+          this.#indexes.push(indexIn(key, Object(record.value)))
+      }
+    } catch (error) {
+      if (!(error instanceof MalformedError)) throw error
+      // The bytes are not a state: the restore reports that.
+      this.#parser = undefined
+    }
+  }
+
+  #add(use: MemoryUse, reserve: Reserve | undefined): void {
+    addUse(this.#use, use)
+    if (reserve !== undefined)
+      this.ofPlugins.set(reserve, addUse(this.ofPlugins.get(reserve) ?? noUse(), use))
+  }
+
+  #addUserKey(record: StateRecord): void {
+    const { key, bytes } = record
+    if (this.#prefix === undefined || !key.startsWith(this.#prefix)) return
+    this.#add(
+      memoryUseOfRecord(key, bytes),
+      pluginOfRecord(this.#kinds, key, () => record.value),
+    )
+    addUse(this.#use, memoryUseOfEntries(this.#indexes, key, encodedValueOf(record)))
+  }
+}

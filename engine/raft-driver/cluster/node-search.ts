@@ -1,0 +1,179 @@
+/** Asks the addresses from the config and from discovery which node is there, for a node that belongs to no cluster. */
+import { messageOf } from '../../../core/errors.ts'
+import type { Clock, Discovery, NodeDescriptor, Timer } from '../../ports.ts'
+import { decodeNodeInfo, encodeJoinRequest, type NodeInfo } from '../peers/join-messages.ts'
+import { wasRefusedAs } from '../peers/refusal.ts'
+
+/** Once a node has answered that can admit this one, the others get this much longer. */
+const STRAGGLER_MS = 100
+/** Bounds the addresses that are remembered as this node's own. */
+const MAX_OWN = 16
+
+export interface NodeSearchParts {
+  readonly clock: Clock
+  readonly self: NodeDescriptor
+  readonly candidates: () => readonly string[]
+  /** See `Discovery.lookUp`. */
+  readonly lookUp?: Discovery['lookUp']
+  readonly maxAgeMs?: Discovery['maxAgeMs']
+  readonly ask: (address: string, request: Uint8Array) => Promise<Uint8Array>
+}
+
+/** Results of a round of requests, for the log. */
+export interface SearchResult {
+  /** Nodes that have answered, by name and address. */
+  readonly answered: readonly string[]
+  /** Addresses at which no node has answered. */
+  readonly silent: readonly string[]
+}
+
+export interface Search extends SearchResult {
+  /** Monotonic time before the first request, also the one to DNS. */
+  readonly startedMs: number
+  /** The nodes that have answered, each once, this one excluded. */
+  readonly seen: readonly NodeInfo[]
+  /** Why addresses were silent, and why DNS has failed. */
+  readonly errors: readonly string[]
+  /** With `lookUp`: why `seen` may lack a running instance, in words that complete "waits for". */
+  readonly gap: string | undefined
+}
+
+/** A node that has answered at an address. */
+interface Occupant {
+  readonly incarnation: string
+  /** A monotonic time at which it already had that address. */
+  readonly sinceMs: number
+}
+
+const CACHES_EXPIRE = 'cached answers of DNS to expire, which may omit a running cluster'
+const NOTHING_LISTED =
+  'DNS to list this node; it lists no address. Check the name in cluster.discovery.dns, that it has a port unless it names SRV records, and that it includes instances that are not ready'
+
+export class NodeSearch {
+  readonly #parts: NodeSearchParts
+  /** DNS may list this node under another address than the one that it gives: a name, or that of the other IP version. */
+  readonly #own: Set<string>
+  /** The nodes of the last round, by address. They are asked again, because the next answer of DNS may be cut differently. */
+  #occupants: ReadonlyMap<string, Occupant> = new Map()
+  /** The addresses of the last whole list that had not answered; the next round asks them. */
+  #overlooked: readonly string[] = []
+  /** When DNS first answered. */
+  #sinceMs: number | undefined
+
+  constructor(parts: NodeSearchParts) {
+    this.#parts = parts
+    this.#own = new Set([parts.self.address])
+  }
+
+  /** For how many milliseconds this node has been getting answers from DNS. It has had its address at least that long. */
+  get searchedMs(): number {
+    return this.#sinceMs === undefined ? 0 : Math.floor(this.#parts.clock.monotonicMs() - this.#sinceMs)
+  }
+
+  /**
+   * Never rejects.
+   *
+   * @param further addresses to ask besides those of discovery.
+   * @param suffices whether an answer makes it needless to wait for silent addresses.
+   */
+  async run(further: readonly string[], suffices: (node: NodeInfo) => boolean): Promise<Search> {
+    const { clock, self, candidates, lookUp } = this.#parts
+    const startedMs = clock.monotonicMs()
+    const errors: string[] = []
+    const listed = lookUp && (await lookUp().catch((error: unknown) => void errors.push(messageOf(error))))
+    if (listed !== undefined) this.#sinceMs ??= clock.monotonicMs()
+    const known = [...this.#occupants.keys(), ...this.#overlooked]
+    this.#overlooked = []
+    const isOther = (address: string): boolean => !this.#own.has(address)
+    const addresses = [...new Set([...(listed ?? []), ...candidates(), ...further, ...known])].filter(isOther)
+    const answers = await this.#askAll(addresses, suffices, errors)
+    if (lookUp !== undefined) this.#remember(answers)
+    const nodes = addresses.flatMap((address) => answers.get(address) ?? [])
+    const byIncarnation = new Map(nodes.map((node) => [node.incarnation, node]))
+    byIncarnation.delete(self.incarnation)
+    const silent = addresses.filter((address) => isOther(address) && !answers.has(address))
+    return {
+      startedMs,
+      seen: [...byIncarnation.values()],
+      answered: nodes.map(({ name, address }) => `${name} at ${address}`).sort(),
+      silent,
+      errors: errors.toSorted(),
+      gap: lookUp && this.#gapIn(listed, silent),
+    }
+  }
+
+  /**
+   * Why a list that DNS gives at `atMs` cannot be trusted yet, in words that complete "waits for". Addresses are reused, so
+   * a list that is older than one of the nodes may mean its predecessor, whose cluster has moved to other addresses.
+   */
+  cacheDoubt(atMs: number = this.#parts.clock.monotonicMs()): string | undefined {
+    const maxAgeMs = this.#parts.maxAgeMs?.() ?? 0
+    const starts = [...this.#occupants.values()].map(({ sinceMs }) => sinceMs)
+    const youngestMs = atMs - Math.max(this.#sinceMs ?? atMs, ...starts)
+    if (youngestMs >= maxAgeMs) return undefined
+    return `${CACHES_EXPIRE}: by their TTL, ${Math.ceil(maxAgeMs / 1000)} s after the start of the newest instance`
+  }
+
+  /**
+   * Checks the last round against a whole and recent list, which takes many queries. Resolves with the reason why that
+   * round may have missed an instance, in words that complete "waits for". Never rejects.
+   */
+  async doubt(): Promise<string | undefined> {
+    const { clock, lookUp } = this.#parts
+    const askedMs = clock.monotonicMs()
+    const tooEarly = this.cacheDoubt(askedMs)
+    if (lookUp === undefined || tooEarly !== undefined) return tooEarly
+    const listed = await lookUp({ whole: true }).catch(() => undefined)
+    this.#overlooked = (listed ?? []).filter(
+      (address) => !this.#own.has(address) && !this.#occupants.has(address),
+    )
+    // Check the age again: these answers may have had a longer TTL.
+    return this.#gapIn(listed, this.#overlooked) ?? this.cacheDoubt(askedMs)
+  }
+
+  #remember(answers: ReadonlyMap<string, NodeInfo>): void {
+    const nowMs = this.#parts.clock.monotonicMs()
+    const occupants = new Map<string, Occupant>()
+    for (const [address, { incarnation, searchedMs = 0 }] of answers) {
+      const known = this.#occupants.get(address)
+      const knownMs = known?.incarnation === incarnation ? known.sinceMs : nowMs
+      occupants.set(address, { incarnation, sinceMs: Math.min(knownMs, nowMs - searchedMs) })
+    }
+    this.#occupants = occupants
+  }
+
+  async #askAll(
+    addresses: readonly string[],
+    suffices: (node: NodeInfo) => boolean,
+    errors: string[],
+  ): Promise<ReadonlyMap<string, NodeInfo>> {
+    const { clock, lookUp, ask } = this.#parts
+    const request = encodeJoinRequest({ kind: 'who' })
+    const answers = new Map<string, NodeInfo>()
+    const enough = Promise.withResolvers<void>()
+    let timer: Timer
+    const askOne = async (address: string): Promise<void> => {
+      try {
+        const node = decodeNodeInfo(await ask(address, request))
+        answers.set(address, node)
+        if (suffices(node)) timer ??= clock.after(STRAGGLER_MS, enough.resolve, { keepAlive: false })
+      } catch (error) {
+        const isOwn = lookUp !== undefined && wasRefusedAs(error, 'itself')
+        if (isOwn && this.#own.size < MAX_OWN) this.#own.add(address)
+        else errors.push(messageOf(error))
+      }
+    }
+    await Promise.race([Promise.all(addresses.map(askOne)), enough.promise])
+    clock.cancel(timer)
+    return answers
+  }
+
+  /** A list without this node is older than this node, and may lack others that have started since. */
+  #gapIn(listed: readonly string[] | undefined, silent: readonly string[]): string | undefined {
+    if (listed === undefined) return 'DNS to answer'
+    if (listed.length === 0) return NOTHING_LISTED
+    const missing = silent.filter((address) => listed.includes(address))
+    if (missing.length > 0) return `${missing.join(', ')} to answer, or to be dropped by DNS`
+    return listed.some((address) => this.#own.has(address)) ? undefined : 'DNS to list this node'
+  }
+}

@@ -1,0 +1,31 @@
+/** The first step of `open`, which takes its argument before the code of a node is loaded. */
+import { ConcordError } from '../../core/errors.ts'
+import type { BuiltinPlugins } from '../../engine/plugin.ts'
+import { type Config, type ResolvedConfig, loadConfig, resolveConfig } from '../config/index.ts'
+import { systemPorts } from '../system/system-ports.ts'
+import { checkTimers } from './fake-timers.ts'
+
+interface OpenContext {
+  readonly builtins: BuiltinPlugins
+}
+
+/** The config that `open` (see runtime/index.ts) runs with, given its argument and the plugins that a config may name. */
+export async function configToOpen(
+  config: Config | undefined,
+  context: OpenContext,
+): Promise<ResolvedConfig> {
+  if (config?.env !== undefined) throw envOfNoMode()
+  const resolved = config === undefined ? await loadConfig(context) : await resolveConfig(config, context)
+  const { storage, cluster, thread } = resolved
+  await checkTimers(systemPorts.clock, storage !== 'memory' || cluster !== undefined || thread)
+  return resolved
+}
+
+/** The environment is ignored for a config that is passed to `open`, so no section of `env` could ever apply. */
+function envOfNoMode(): ConcordError {
+  const message =
+    'expected no env in what open() is given, since NODE_ENV and CONCORD_* do not count there; found one. Give the config that is meant, or leave env to a file and call open()'
+  return new ConcordError('CONFIG_INVALID', `env: ${message}`, {
+    details: { problems: [{ path: 'env', message }] },
+  })
+}

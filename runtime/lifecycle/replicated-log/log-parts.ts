@@ -1,0 +1,65 @@
+/** What an implementation of the replicated log is built from, and what it returns to `open`. */
+import type { NodeChangeLog } from '../../../engine/change-log/change-log.ts'
+import type { Log } from '../../../engine/plugin-host/context-types.ts'
+import type { NodeLimits, NodeListener, NodeStart } from '../../../engine/node/node-state.ts'
+import type { ManagedLog } from '../../../engine/node/replicated-log.ts'
+import type { Clock, Entropy } from '../../../engine/ports.ts'
+import type { NodeId } from '../../../core/raft/index.ts'
+import type { Telemetry } from '../../../core/telemetry.ts'
+import type { ResolvedConfig } from '../../config/index.ts'
+import type { StartAct } from '../accept-loss.ts'
+import { memoryLimits, memoryOfProcess } from '../memory-limits.ts'
+import type { EndWatch } from '../managed/end-watch.ts'
+import type { Peers } from '../node-peers.ts'
+import type { NodeRun } from '../node-run.ts'
+import type { NodeStorage } from '../node-storage.ts'
+
+export interface LogParts extends Pick<
+  NodeStart,
+  'slices' | 'sliceSettings' | 'objectionOfStandbys' | 'plugins' | 'valuePlugins' | 'urls' | 'reports'
+> {
+  readonly id: NodeId
+  readonly config: ResolvedConfig
+  readonly act: StartAct
+  readonly clock: Clock
+  readonly entropy: Entropy
+  readonly telemetry: Telemetry
+  readonly logger: Log
+  readonly storage: NodeStorage
+  readonly dataDir: string | undefined
+  /** Undefined on a node that is configured without peers. */
+  readonly peers: Peers | undefined
+  /** Only if a plugin manages the members. */
+  readonly endWatch?: EndWatch | undefined
+  readonly changeLog: NodeChangeLog | undefined
+  readonly events: NodeListener
+  /** Undefined unless the node can start again. */
+  readonly run: NodeRun | undefined
+}
+
+export interface OpenedLog {
+  readonly log: ManagedLog
+  /** Before `log.start()`: accepts connections from peers. */
+  listen?(): Promise<void>
+  /** After `log.start()`: puts the configured settings into effect, or begins to search for the cluster. */
+  join(): Promise<void>
+}
+
+export function nodeLimits({ config, peers }: LogParts): NodeLimits {
+  return {
+    entryBytes: config.limits.entryBytes,
+    queueBytes: config.limits.queueBytes,
+    snapshotLogBytes: config.snapshot.logBytes,
+    memory: memoryLimits(config, memoryOfProcess()),
+    records: config.records,
+    voters: peers?.voters ?? 1,
+    managed:
+      config.membershipPlugin === undefined
+        ? undefined
+        : {
+            zone: config.node.zone,
+            wantedVoters: config.cluster?.voters,
+            hasFixedMembers: config.cluster?.members !== undefined,
+          },
+  }
+}

@@ -1,0 +1,87 @@
+/** The socket of a node that has no data directory, in a directory of its own that ends with the node. */
+import { rmSync } from 'node:fs'
+import { mkdir } from 'node:fs/promises'
+import type { Clock, Timer } from '../../engine/ports.ts'
+import { storeKeyOf } from '../config/storage.ts'
+import type { PostgresConfig } from '../config/index.ts'
+import {
+  isOwnDirectory,
+  makeSocketDirectory,
+  removeDeadDirectories,
+  removeSocketFiles,
+} from '../protocol/socket-directories.ts'
+import { type Endpoint, type EndpointOptions, NO_SOCKET, openEndpoint } from '../server/socket-server.ts'
+
+/** Cleaners of the temporary directory delete files that are some days old. */
+const CHECK_MS = 60_000
+
+const directories = new Set<string>()
+
+/** A process may end without closing its node. */
+function removeAll(): void {
+  for (const dir of directories) {
+    try {
+      rmSync(dir, { recursive: true, force: true })
+    } catch {} // the next node that starts removes it
+  }
+}
+
+/**
+ * Like `openEndpoint`. Undefined also if the temporary directory is read-only.
+ */
+export async function openTemporaryEndpoint(
+  postgres: PostgresConfig,
+  options: Omit<EndpointOptions, 'dir' | 'verify'>,
+  clock: Clock,
+): Promise<Endpoint | undefined> {
+  const { log } = options
+  await removeDeadDirectories().catch((error: unknown) =>
+    log.debug({ err: error }, 'could not remove old sockets'),
+  )
+  const dir = await makeSocketDirectory(storeKeyOf(postgres)).catch((error: unknown) =>
+    log.warn({ err: error }, NO_SOCKET),
+  )
+  if (typeof dir !== 'string') return undefined
+  if (directories.size === 0) process.on('exit', removeAll)
+  directories.add(dir)
+  const verify = async (): Promise<void> => {
+    if (!(await isOwnDirectory(dir)))
+      throw new Error(`${dir} is no longer the private directory of this node`)
+  }
+  const remove = async (): Promise<void> => {
+    await verify()
+      .then(() => removeSocketFiles(dir))
+      .catch(() => undefined)
+    directories.delete(dir)
+    if (directories.size === 0) process.off('exit', removeAll)
+  }
+  const endpoint = await openEndpoint({ ...options, dir, verify })
+  if (endpoint === undefined) return remove().then(() => undefined)
+
+  let timer: Timer | undefined
+  let repairing: Promise<void> | undefined
+  const repair = async (): Promise<void> => {
+    if (!(await endpoint.isDamaged())) return
+    await mkdir(dir, { mode: 0o700 }).catch(() => undefined)
+    await verify()
+    await endpoint.repair()
+  }
+  const check = (): void => {
+    timer = clock.after(CHECK_MS, () => {
+      check()
+      repairing = repair().catch((error: unknown) => log.warn({ err: error }, NO_SOCKET))
+    })
+  }
+  check()
+  return {
+    get path() {
+      return endpoint.path
+    },
+    async close() {
+      clock.cancel(timer)
+      await repairing
+      await endpoint.close()
+      await remove()
+    },
+  }
+}

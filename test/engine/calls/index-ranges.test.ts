@@ -1,0 +1,50 @@
+// A scan by index with several ranges finds each key of their union once.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { definePlugin } from '../../../engine/plugin.ts'
+import { memoryNode } from '../../support/node.ts'
+
+type Span = readonly [least: number, most: number]
+
+const digits = definePlugin({
+  name: 'digits',
+  version: '1.0.0',
+  apiVersion: 1,
+  slice: {
+    version: 1,
+    apply(space, name: string) {
+      space.indexes.create(name, { prefix: '', paths: [[]], multi: false, unique: false })
+    },
+  },
+  setup: (ctx) => ctx.slice,
+  operations: (operation) => ({
+    digitsIn: operation({
+      summary: 'Join the keys that the index finds',
+      input: { spans: { type: 'value' } },
+      access: 'store',
+      effect: 'read',
+      async run(call, { spans }) {
+        const members = (spans as Span[]).map(([least, most]) => ({ least, most }))
+        const index = { name: 'value', members }
+        let keys = ''
+        for await (const page of call.scan({ index }, ({ key }) => key)) keys += page.join('')
+        return { keys, count: call.service.indexes.count(index) }
+      },
+    }),
+  }),
+})
+
+test('ranges may share their start, overlap or contain each other', async (t) => {
+  const db = await memoryNode(t, { use: [digits], plugins: { digits: true } as never })
+  await db.putMany(Array.from({ length: 10 }, (_, value) => ({ key: String(value), value })))
+  await db.plugin(digits).propose('value')
+  await db.plugin(digits).indexes.build('value')
+  const store = db as unknown as { digitsIn(input: { spans: Span[] }): Promise<unknown> }
+  const check = async (keys: string, ...given: Span[]): Promise<void> => {
+    for (const spans of [given, given.toReversed()])
+      assert.deepEqual(await store.digitsIn({ spans }), { keys, count: keys.length })
+  }
+  await check('12345', [1, 5], [1, 2])
+  await check('123456', [1, 4], [3, 6])
+  await check('1234589', [1, 5], [2, 3], [8, 9])
+})
