@@ -3,7 +3,7 @@
  * the storage for the log and for snapshots, and the transport to other nodes. They have nothing to do with TCP ports.
  * This file exports only types, and the real implementations are in runtime/.
  *
- * Apart from a few helpers in engine/helpers/, code in core/ reaches time, randomness, the disk and the network only through
+ * Apart from a few files in helpers/, code in engine/ reaches time, randomness, the disk and the network only through
  * these interfaces. So the simulator, the test kit for users and `concord dev` can run the same code with other
  * implementations, such as a network in memory.
  */

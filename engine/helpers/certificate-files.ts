@@ -1,6 +1,6 @@
 /**
  * Checks the files of a certificate, and loads them again when they are renewed, so that a renewal needs no restart.
- * `cluster.tls` and `plugins.http.tls` both use this. core/ cannot import `node:fs`, so the caller does the reading.
+ * `cluster.tls` and `plugins.http.tls` both use this. engine/ cannot import `node:fs`, so the caller does the reading.
  */
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
 import type { Stats } from 'node:fs'

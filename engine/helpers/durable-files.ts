@@ -1,6 +1,6 @@
 /**
  * Makes files and their names survive a power cut. Commands and plugins call these functions before they report a file as
- * written. The parameter `fs` is the module `node:fs`, which core does not import.
+ * written. The parameter `fs` is the module `node:fs`, which engine/ does not import.
  */
 import type NodeFs from 'node:fs'
 import { dirname, join } from 'node:path'

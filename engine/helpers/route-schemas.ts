@@ -61,7 +61,7 @@ const RULES = {
 /** Throws if the schema cannot be used, such as one with an unknown format. */
 type Compile = (part: RequestPart, schema: Schema) => ValidateFunction
 
-/** @param addresses the checks of `node:net`, which core/ cannot import. A caller that validates nothing passes `true`. */
+/** @param addresses the checks of `node:net`, which engine/ cannot import. A caller that validates nothing passes `true`. */
 export function schemaCompiler(Ajv: typeof Ajv2020, addresses: Record<'ipv4' | 'ipv6', Format>): Compile {
   const rules = { ...RULES, formats: { ...FORMATS, ...addresses } }
   // In a path and a query every value is text, and is converted. Types in a body are not converted.
