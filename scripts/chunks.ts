@@ -15,7 +15,15 @@ const inPlace = (source: string): Chunk => ({ file: source.replace(/\.ts$/, ''),
 
 /** Lowest first. What is in none of them, such as plugins and commands, esbuild splits by the entries that need it. */
 export const CHUNKS: readonly Chunk[] = [
-  named('base', 'engine/helpers/', 'core/errors.ts', 'core/codec/tagged-json.ts'),
+  named(
+    'base',
+    'core/base/',
+    'engine/helpers/',
+    'engine/private-interfaces/',
+    'core/hooks/only-records.ts',
+    'core/errors.ts',
+    'core/codec/tagged-json.ts',
+  ),
   inPlace('runtime/system/system-ports.ts'),
   named('definitions', 'engine/plugin-host/definition.ts'),
   named('config-schema', 'runtime/config/validate/core-validators.ts'),

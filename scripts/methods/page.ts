@@ -129,9 +129,9 @@ class Types {
 
 const wordsOf = ({ text }: Code): string[] => [...new Set(text.match(/\b[A-Z]\w+/g))]
 
-/** The helpers from which the core builds its public types. */
+/** The helpers from which core/ and engine/ build their public types. */
 const isPrivate = ({ source, isExported }: Declaration): boolean =>
-  !isExported && source.file.startsWith('core/')
+  !isExported && /^(?:core|engine)\//.test(source.file)
 
 const signaturesOf = ({ source, overloads }: Method): Code => ({
   source,

@@ -67,13 +67,13 @@ const SHARED = { 'engine/helpers/shared.ts': '', 'test/engine/helpers/a.test.ts'
 test('a source calls for the tests of the sources, helpers and tests that import more than its types', async (t) => {
   const dir = await project(t, {
     ...SHARED,
-    'plugins/cache/index.ts': "import {\n  a,\n} from '../../core/base/shared.ts'",
-    'plugins/lazy/index.ts': "const load = () => import('../../core/base/shared.ts')",
-    'plugins/typed/index.ts': "import type { A } from '../../core/base/shared.ts'",
+    'plugins/cache/index.ts': "import {\n  a,\n} from '../../engine/helpers/shared.ts'",
+    'plugins/lazy/index.ts': "const load = () => import('../../engine/helpers/shared.ts')",
+    'plugins/typed/index.ts': "import type { A } from '../../engine/helpers/shared.ts'",
     'test/plugins/lazy/a.test.ts': '',
     'test/plugins/typed/a.test.ts': '',
-    'test/system/direct.test.ts': "import { a } from '../../core/base/shared.ts'",
-    'test/system/helper.ts': "export { a } from '../../core/base/shared.ts'",
+    'test/system/direct.test.ts': "import { a } from '../../engine/helpers/shared.ts'",
+    'test/system/helper.ts': "export { a } from '../../engine/helpers/shared.ts'",
     'test/system/indirect.test.ts': "import { a } from './helper.ts'",
     'test/system/tools/s3.test.ts': "import { a } from '../helper.ts'\nspawn('weed')",
   })
@@ -100,7 +100,7 @@ test('if the users of a source have too many tests, the plan names their folders
   const dir = await project(t, {
     ...SHARED,
     ...Object.fromEntries(many),
-    'plugins/large/index.ts': "import '../../core/base/shared.ts'",
+    'plugins/large/index.ts': "import '../../engine/helpers/shared.ts'",
   })
   const plan = planFor(dir, ['engine/helpers/shared.ts'], 'all')
   assert.deepEqual(testsOf(plan), ['test/engine/helpers/a.test.ts', STATIC])

@@ -35,7 +35,7 @@ test('a source selects the quick and the slow tests of its folder, even if it wa
       'test/engine/calls/',
       'test/system/contract/',
       'test/system/cluster/',
-      'test/runtime/lifecycle/rejoin/',
+      'test/runtime/lifecycle/',
     ),
   )
   assert.ok(select('runtime/postgres/a.ts').includes('test/system/tools/postgres/failover.test.ts'))
@@ -58,6 +58,7 @@ test('a rule for a whole folder holds only for the files that its tests can load
     pathOf('bench/suites', 'sizing', 'ts'),
     pathOf('runtime', 'new', 'ts'),
     pathOf('core', 'new', 'ts'),
+    pathOf('engine', 'new', 'ts'),
     pathOf('test/core/raft', 'new', 'ts'),
   ]
   assert.deepEqual(neverLoaded.flatMap(select), [])

@@ -9,7 +9,7 @@ import type { Mutant, NamedTest } from './mutant.ts'
 export const root = fileURLToPath(new URL('../../../..', import.meta.url))
 
 /** The folders that each simulator needs. */
-const CORE = ['core/raft', 'engine/helpers', 'runtime/testing', 'test/sim/raft']
+const CORE = ['core/raft', 'core/base', 'engine/helpers', 'runtime/testing', 'test/sim/raft']
 const NODE = [
   'core',
   'engine',
