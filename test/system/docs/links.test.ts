@@ -96,7 +96,9 @@ test('README and the example config have a line for each built-in plugin', () =>
 
 test('the package contains what its pages link to', () => {
   // README also shows readers of the repository where the minimal core is.
-  const ofManual = links.filter(({ page, target }) => page !== 'README.md' || !/^core\/\w+\/$/.test(target))
+  const ofManual = links.filter(
+    ({ page, target }) => page !== 'README.md' || !/^core\/(?:raft|machine|hooks)\/$/.test(target),
+  )
   assert.deepEqual(
     ofManual.filter(({ page, target }) => isPacked(page) && !isPacked(target)),
     [],
