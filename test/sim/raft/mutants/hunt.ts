@@ -8,8 +8,15 @@ import type { Mutant, NamedTest } from './mutant.ts'
 
 export const root = fileURLToPath(new URL('../../../..', import.meta.url))
 
-/** The folders that each simulator needs. */
-const CORE = ['core/raft', 'core/base', 'engine/helpers', 'runtime/testing', 'test/sim/raft']
+/** The paths that each simulator needs. */
+const CORE = [
+  'core/raft',
+  'core/base',
+  'engine/helpers',
+  'runtime/testing',
+  'test/sim/raft',
+  'test/support/raft-invariants.ts',
+]
 const NODE = [
   'core',
   'engine',
@@ -18,8 +25,7 @@ const NODE = [
   'package.json',
   'test/sim/raft',
   'test/sim/node',
-  'test/support/coordination',
-  'test/support/watches',
+  'test/support',
 ]
 /** The folders that a named test needs. */
 const TESTS = ['core', 'engine', 'plugins', 'runtime', 'package.json', 'test', 'scripts/test-clock.ts']
