@@ -12,8 +12,6 @@ import type { Lane } from './hello.ts'
 export interface NetworkHooks {
   /** Milliseconds, 0 by default. On each lane of a link, what is sent later does not arrive earlier. */
   readonly delayMs?: ((from: NodeId, to: NodeId, lane: Lane) => number) | undefined
-  /** Whether a message, a request or an answer is lost on the way. Never, by default. */
-  readonly loses?: ((from: NodeId, to: NodeId, what: 'message' | 'request' | 'answer') => boolean) | undefined
   /**
    * The names by which cuts and partitions identify the ends of a link: by default, ids and addresses
    * themselves.
@@ -58,7 +56,7 @@ export class MemoryNetwork {
   hooks: NetworkHooks
   readonly #listening = new Map<string, MemoryEndpoint>()
   readonly #left = new WeakSet<MemoryEndpoint>()
-  readonly #cuts = new Set<string>()
+  protected readonly cuts = new Set<string>()
   /** Arrival time of the latest message on each lane of each link. */
   readonly #arrivals = new Map<string, number>()
   #ports = 4100
@@ -70,22 +68,12 @@ export class MemoryNetwork {
 
   // ---------------------------------------------------------------------------------- the faults
 
-  /** Nothing passes from one to the other, until `reconnect`. */
-  cut(from: string, to: string): void {
-    this.#cuts.add(linkOf(from, to))
-  }
-
-  reconnect(from: string, to: string): void {
-    this.#cuts.delete(linkOf(from, to))
-    this.#reportPending()
-  }
-
   /** Nothing passes between nodes of different groups; of the same, everything. */
   partition(...groups: readonly (readonly string[])[]): void {
-    this.#cuts.clear()
+    this.cuts.clear()
     for (const group of groups) {
       const others = groups.filter((other) => other !== group).flat()
-      for (const from of group) for (const to of others) this.#cuts.add(linkOf(from, to))
+      for (const from of group) for (const to of others) this.cuts.add(linkOf(from, to))
     }
     this.#reportPending()
   }
@@ -105,7 +93,7 @@ export class MemoryNetwork {
 
   passes(from: string, to: string): boolean {
     const { nodeOf = itself } = this.hooks
-    return !this.#cuts.has(linkOf(nodeOf(from), nodeOf(to)))
+    return !this.cuts.has(linkOf(nodeOf(from), nodeOf(to)))
   }
 
   // -------------------------------------------------------------------------------- the stations
@@ -163,18 +151,17 @@ export class MemoryNetwork {
   // --------------------------------------------------------------------------------- the carrying
 
   /**
-   * Calls `arrive` at the other end, unless the message is lost, or the link is cut when it is sent or when
-   * it arrives.
+   * Calls `arrive` at the other end, unless the link is cut when the message is sent or when it arrives. A
+   * subclass can use `_what` to lose messages of one kind.
    */
   deliver(
     from: NodeId,
     to: NodeId,
     lane: Lane,
     arrive: () => void,
-    what: 'message' | 'request' | 'answer' | 'news',
+    _what: 'message' | 'request' | 'answer' | 'news',
   ): void {
     if (!this.passes(from, to)) return
-    if (what !== 'news' && this.hooks.loses?.(from, to, what) === true) return
     const now = this.clock.monotonicMs()
     const link = `${linkOf(from, to)} ${lane}`
     const atMs = Math.max(now + (this.hooks.delayMs?.(from, to, lane) ?? 0), this.#arrivals.get(link) ?? now)
@@ -191,4 +178,4 @@ export class MemoryNetwork {
 
 const itself = (end: string): string => end
 
-const linkOf = (from: string, to: string): string => `${from} > ${to}`
+export const linkOf = (from: string, to: string): string => `${from} > ${to}`

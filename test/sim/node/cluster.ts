@@ -8,7 +8,7 @@ import type { Clocks } from '../../../runtime/testing/clocks.ts'
 import { Computer } from '../../../runtime/testing/computer.ts'
 import type { Stream } from '../../../runtime/testing/prng.ts'
 import { Simulation } from '../../../runtime/testing/simulation.ts'
-import { MemoryNetwork } from '../../../runtime/transport/memory.ts'
+import { LossyNetwork } from '../../support/lossy-network.ts'
 import { mixText } from '../raft/hash.ts'
 import { CoordinationChecker } from '../../support/coordination/checker.ts'
 import { ScheduleChecker } from '../../support/coordination/schedule-checker.ts'
@@ -49,7 +49,7 @@ export interface SimulatedCluster {
   readonly plan: Plan
   readonly profile: Profile
   readonly simulation: Simulation
-  readonly network: MemoryNetwork
+  readonly network: LossyNetwork
   readonly members: Member[]
   readonly history: History
   /** Of the applications that watch keys, one each. */
@@ -109,14 +109,8 @@ export function createCluster(plan: Plan, trace?: (line: string) => void): Simul
     plan,
     profile,
     simulation,
-    network: new MemoryNetwork(simulation.clock, {
+    network: new LossyNetwork(simulation.clock, {
       delayMs: () => profile.delayMs * (0.3 + chance.exponential(0.7)),
-      loses: (from, to, what) => {
-        if (!chance.chance(profile.lossRate)) return false
-        counters.lost++
-        log(cluster, `lost ${what} ${from} > ${to}`)
-        return true
-      },
       nodeOf: nameOf,
       receive: (to, arrive) => {
         const process = cluster.members.find(({ name }) => name === nameOf(to))?.computer.process
@@ -150,6 +144,12 @@ export function createCluster(plan: Plan, trace?: (line: string) => void): Simul
     calls: new Map(),
     atOnce: 0,
     names: 0,
+  }
+  cluster.network.loses = (from, to, what) => {
+    if (!chance.chance(profile.lossRate)) return false
+    counters.lost++
+    log(cluster, `lost ${what} ${from} > ${to}`)
+    return true
   }
   for (let at = 0; at < profile.nodes; at++) addMember(cluster)
   return cluster

@@ -227,7 +227,7 @@ function rot(cluster: SimulatedCluster, member: Member, bits: number, downMs: nu
 export function repair(cluster: SimulatedCluster): void {
   cluster.isHealed = true
   cluster.network.heal()
-  cluster.network.hooks = { ...cluster.network.hooks, loses: undefined }
+  cluster.network.loses = undefined
   for (const member of cluster.members) {
     member.stallUntil = 0
     member.hasBug = false
