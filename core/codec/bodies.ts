@@ -9,7 +9,7 @@ const SCRATCH_BYTES = 64 * 1024
 let scratch = new Writer()
 
 /**
- * The encoding of a value that a compressor gets, in a buffer of its own.
+ * Encodes a value into a new buffer, in the form that a compressor receives.
  *
  * @throws `INVALID_VALUE`, and `VALUE_TOO_LARGE` above 16 MiB, like a write.
  */

@@ -8,8 +8,10 @@ export const isFromReadTap = (
   ConcordError.is(error) && error.details?.['hook'] === 'read'
 
 /**
- * Whether a call was refused because the plugin `details.plugin` transforms a value that an index, a slice or `increment`
- * needs as it is stored. Other `UNSUPPORTED` errors may end with an upgrade, or at another node; this one does not.
+ * Whether a call was refused because a plugin transforms the value, for example by encrypting it. Indexes, slices and
+ * `increment` work directly on the stored value. `details.plugin` names the plugin.
+ *
+ * Other `UNSUPPORTED` errors may end with an upgrade, or at another node; this one does not.
  */
 export function isTransformRefusal(error: unknown): boolean {
   if (!ConcordError.is(error) || error.code !== 'UNSUPPORTED') return false

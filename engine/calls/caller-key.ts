@@ -14,7 +14,8 @@ function idOf(object: object): number {
 }
 
 /**
- * A text that is equal for views of one store whose defaults differ only in `signal` and `timeoutMs`. Their calls have the
+ * Returns a string by which you can tell whether two `db` objects of one store have the same caller. They get the same
+ * string if their default options match, apart from `signal` and `timeoutMs`. Their calls then have the
  * same rights, so they may share a stream or a write. That holds for `call.store` in all calls of one operation, too.
  * It contains the token of the store: do not log it.
  */

@@ -15,7 +15,7 @@ interface VolumeCounts {
 }
 
 /**
- * Free and total bytes of a volume, from the result of `fs.statfs`, whose `bsize` is not the unit of its counts everywhere.
+ * Converts the result of `fs.statfs` to free and total bytes. Simply multiplying by `bsize` is wrong on some systems.
  * A `totalBytes` of 0 means that the file system reports no sizes, and not that it is full.
  */
 export function volumeSpace(counts: VolumeCounts): {

@@ -9,7 +9,7 @@ export interface ViewRevision {
 
 const NOTED_IN = Symbol('viewRevision')
 
-/** Options of a read that also stores in `viewRevision` the revision at which its result is valid. */
+/** Extends the options of a read, so that the read writes the revision of its result into an object that you pass. */
 export function notingRevision<O extends object>(options: O, viewRevision: ViewRevision): O {
   // An assignment is faster than a computed key after a spread.
   const noting: { [NOTED_IN]?: ViewRevision } = { ...options }
