@@ -73,7 +73,7 @@ test('touching more than 64 MiB at once costs only the values of these touches',
   )
   await assert.rejects(untilEnd(db, { after }), {
     code: 'COMPACTED',
-    details: { field: 'value', after, oldest: revision },
+    details: { field: 'value', after: revision - 1, oldest: revision },
   })
   const reloaded = await untilEnd(db, { keys: ['pages/0', 'end'], after, snapshot: true })
   assert.ok(reloaded.some(({ snapshot }) => snapshot === 'begin'))
