@@ -18,7 +18,7 @@ import type { DecodedOp } from './commands/command.ts'
 import { type Keyspace, dueAt, encodedAt, find, keyAt } from './keyspace/keyspace.ts'
 import { type Machine, USERS } from './machine.ts'
 import { type Refused, refusal } from './commands/result.ts'
-import type { UniqueIndex } from './indexes/unique-index.ts'
+import type { DecodedSlots, UniqueIndex } from './indexes/unique-index.ts'
 import { uniqueIndexKeysOf } from './indexes/index-keys.ts'
 import { type Run, expireKey, nextRevision } from './write.ts'
 
@@ -166,10 +166,11 @@ function notUnique(
   due: Set<number>,
 ): Refused | undefined {
   const taken = new Map<string, string>()
+  const decoded: DecodedSlots = new Map()
   for (const [key, value] of last) {
     if (value === undefined || !key.startsWith(unique.definition.prefix)) continue
     for (const indexKey of uniqueIndexKeysOf(value, unique.definition)) {
-      const slot = unique.owner(users, indexKey, (one) => !last.has(keyAt(users, one)))
+      const slot = unique.owner(users, indexKey, decoded, (one) => !last.has(keyAt(users, one)))
       const isDue = slot >= 0 && dueAt(users, slot, clusterTime)
       if (isDue) due.add(slot)
       const other = slot < 0 || isDue ? taken.get(indexKey) : keyAt(users, slot)

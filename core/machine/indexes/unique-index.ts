@@ -10,6 +10,12 @@ import { haveSameIndexKeys, uniqueIndexKeysOf } from './index-keys.ts'
 
 const SEED = 0x756e6971 // "uniq"
 
+/**
+ * The index keys of the slots that one check has decoded so far. Long arrays that share their items would otherwise be
+ * decoded for each item. It is valid only until the space changes, so each check begins with an empty one.
+ */
+export type DecodedSlots = Map<number, ReadonlySet<string>>
+
 export class UniqueIndex implements Derived {
   readonly definition: IndexDefinition
   readonly #table = createTable()
@@ -25,8 +31,6 @@ export class UniqueIndex implements Derived {
    * already.
    */
   #checked: { readonly value: Encoded; readonly indexKeys: readonly string[] | undefined } | undefined
-  /** The key that `#has` decoded last. Two long arrays that share their items would otherwise be decoded for each item. */
-  #decoded: { readonly slot: number; readonly indexKeys: ReadonlySet<string> } | undefined
 
   constructor(definition: IndexDefinition, bound: string | undefined) {
     this.definition = definition
@@ -84,7 +88,7 @@ export class UniqueIndex implements Derived {
       return true
     }
     const indexKeys = uniqueIndexKeysOf(value, this.definition)
-    if (indexKeys.some((indexKey) => this.#hasOther(space, slot, indexKey))) return false
+    if (indexKeys.some(this.#isShared(space, slot))) return false
     this.#checked = { value, indexKeys }
     return true
   }
@@ -92,12 +96,13 @@ export class UniqueIndex implements Derived {
   /** Slot of the first other key, in key order, that shares an index key with this slot and is not due; -1: none. */
   other(space: Keyspace, slot: number, clusterTime: number): number {
     let first = -1
+    const decoded: DecodedSlots = new Map()
     for (const indexKey of uniqueIndexKeysOf(encodedAt(space, slot), this.definition)) {
       // All of them are examined, because the table has another order after a restart.
       this.#find(indexKey, (one) => {
         if (one === slot || dueAt(space, one, clusterTime)) return false
         const isFirst = first < 0 || compareKeys(keyAt(space, one), keyAt(space, first)) < 0
-        if (isFirst && this.#has(space, one, indexKey)) first = one
+        if (isFirst && this.#has(space, one, indexKey, decoded)) first = one
         return false
       })
     }
@@ -105,23 +110,25 @@ export class UniqueIndex implements Derived {
   }
 
   /** The slot of a key that has this index key, among those for which `may` holds; -1 when there is none. */
-  owner(space: Keyspace, indexKey: string, may: (slot: number) => boolean): number {
+  owner(space: Keyspace, indexKey: string, decoded: DecodedSlots, may: (slot: number) => boolean): number {
     // `may` comes first: it is cheap, whereas `#has` may have to decode a long array.
-    return this.#find(indexKey, (slot) => may(slot) && this.#has(space, slot, indexKey))
+    return this.#find(indexKey, (slot) => may(slot) && this.#has(space, slot, indexKey, decoded))
   }
 
   #find(indexKey: string, isIt: (slot: number) => boolean): number {
     return findUnder(this.#table, hashKey(SEED, indexKey), isIt)
   }
 
-  #has(space: Keyspace, slot: number, indexKey: string): boolean {
-    if (this.#decoded?.slot !== slot)
-      this.#decoded = { slot, indexKeys: new Set(uniqueIndexKeysOf(encodedAt(space, slot), this.definition)) }
-    return this.#decoded.indexKeys.has(indexKey)
+  #has(space: Keyspace, slot: number, indexKey: string, decoded: DecodedSlots): boolean {
+    if (!decoded.has(slot))
+      decoded.set(slot, new Set(uniqueIndexKeysOf(encodedAt(space, slot), this.definition)))
+    return decoded.get(slot)!.has(indexKey)
   }
 
-  #hasOther(space: Keyspace, slot: number, indexKey: string): boolean {
-    return this.owner(space, indexKey, (one) => one !== slot) >= 0
+  /** Returns a test of whether a key other than the one in `slot` has an index key. */
+  #isShared(space: Keyspace, slot: number): (indexKey: string) => boolean {
+    const decoded: DecodedSlots = new Map()
+    return (indexKey) => this.owner(space, indexKey, decoded, (one) => one !== slot) >= 0
   }
 
   #isSeen(space: Keyspace, slot: number): boolean {
@@ -131,17 +138,13 @@ export class UniqueIndex implements Derived {
   }
 
   #add(space: Keyspace, slot: number, indexKeys: readonly string[]): void {
-    for (const indexKey of indexKeys) {
-      if (!this.isInForce && this.#hasOther(space, slot, indexKey)) this.duplicates++
-      addSlot(this.#table, slot, hashKey(SEED, indexKey))
-    }
+    if (!this.isInForce) this.duplicates += indexKeys.filter(this.#isShared(space, slot)).length
+    for (const indexKey of indexKeys) addSlot(this.#table, slot, hashKey(SEED, indexKey))
   }
 
   #drop(space: Keyspace, slot: number, value: Encoded): void {
-    this.#decoded = undefined
-    for (const indexKey of uniqueIndexKeysOf(value, this.definition)) {
-      dropSlot(this.#table, slot, hashKey(SEED, indexKey))
-      if (!this.isInForce && this.#hasOther(space, slot, indexKey)) this.duplicates--
-    }
+    const indexKeys = uniqueIndexKeysOf(value, this.definition)
+    for (const indexKey of indexKeys) dropSlot(this.#table, slot, hashKey(SEED, indexKey))
+    if (!this.isInForce) this.duplicates -= indexKeys.filter(this.#isShared(space, slot)).length
   }
 }

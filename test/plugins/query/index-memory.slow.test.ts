@@ -110,3 +110,22 @@ test('long arrays are not searched once for each of their items', async (t) => {
   await assert.rejects(db.indexes.create({ ...TAGS, name: 'unique', unique: true }), { code: 'NOT_UNIQUE' })
   assert.ok(searches < 10, `${searches} searches`)
 })
+
+test('a unique index does not decode two arrays for each item that a third shares with them', async (t) => {
+  const db = await memoryNode(t, { plugins })
+  const { tags } = tagged(1000)
+  await db.put('item/even', { tags: tags.filter((tag) => tag % 2 === 0) })
+  await db.put('item/odd', { tags: tags.filter((tag) => tag % 2 === 1) })
+  await db.put('item/whole', { tags })
+  // Each decoded array is filtered once.
+  const { filter } = Array.prototype
+  let decodings = 0
+  function counting(this: unknown[], isWanted: (item: unknown) => boolean): unknown[] {
+    if (this.length === 500) decodings++
+    return filter.call(this, isWanted)
+  }
+  Object.assign(Array.prototype, { filter: counting })
+  t.after(() => Object.assign(Array.prototype, { filter }))
+  await assert.rejects(db.indexes.create({ ...TAGS, unique: true }), { code: 'NOT_UNIQUE' })
+  assert.ok(decodings > 0 && decodings < 50, `${decodings} decodings`)
+})

@@ -161,7 +161,7 @@ export const changeMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'core/machine/indexes/unique-index.ts',
-        find: 'if (indexKeys.some((indexKey) => this.#hasOther(space, slot, indexKey))) return false',
+        find: 'if (indexKeys.some(this.#isShared(space, slot))) return false',
         put: '',
       },
     ],
