@@ -3,8 +3,10 @@ import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import type { Store } from '../../../runtime/index.ts'
+import { stopSystemClock } from '../../support/clock.ts'
 import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 
 const MiB = 1024 * 1024
@@ -52,6 +54,20 @@ test('a new index is refused even if only its last key has many entries', async 
   assert.deepEqual(await db.indexes.list(), [])
   await db.delete(longKey(0))
   assert.deepEqual(await db.indexes.create(TAGS), { created: true })
+})
+
+test('an index that was created before its count ended is dropped again if it does not fit', async (t) => {
+  const clock = stopSystemClock(t)
+  const db = await memoryNode(t, QUOTA)
+  await Promise.all(Array.from({ length: 5000 }, (_, n) => db.put(`item/${n}`, tagged(1))))
+  const { revision } = await db.put(longKey(0), tagged(5000))
+  const refused = assert.rejects(db.indexes.create(TAGS), { code: 'MEMORY_FULL' })
+  // The count takes about ten turns of the event loop, and `create` waits for it at most 500 ms.
+  await setImmediate()
+  await clock.advance(500)
+  await refused
+  assert.ok((await db.status()).revision > revision, 'the index existed for a while')
+  assert.deepEqual(await db.indexes.list(), [])
 })
 
 test('a process that cannot hold an index runs without it, until deletes make room', async (t) => {
