@@ -65,6 +65,20 @@ test('after a long stop, no member makes a range read or a lock wait for the exp
   }
 })
 
+test('snapshots that wait for the expiry of their keys do not hold up the snapshot of other keys', async (t) => {
+  const cluster = await agedCluster(t, (db) => db.put('flags/on', true))
+  const { db } = await cluster.leader()
+  // A node reads only four snapshots at a time.
+  const waiting = Array.from({ length: 4 }, () =>
+    db.watch({ prefix: 'aged/sessions/', snapshot: true, timeoutMs: 600_000 }),
+  )
+  const begun = Promise.allSettled(waiting.map((watch) => watch.next()))
+  assert.deepEqual(keysOf(await changesOf(db, { prefix: 'flags/', snapshot: true }, 1)), ['flags/on'])
+  assert.ok(await hasManySessions(db))
+  for (const watch of waiting) await watch.return?.()
+  await begun
+})
+
 test('a member that catches up by a snapshot keeps its full history', async (t) => {
   const cluster = await agedCluster(t)
   const { db, name: leader } = await cluster.leader()
