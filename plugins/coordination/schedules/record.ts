@@ -162,6 +162,23 @@ export function storedIn([state, run]: readonly (Entry | undefined)[]): Stored {
   throw new ConcordError('INVALID_ARGUMENT', text, { details: { key: foreign.key } })
 }
 
+/**
+ * Calls `write` with the record. While the record exceeds `limits.valueBytes`, it forgets the older half of `manualRuns`
+ * and tries again. Otherwise a low limit would stop the schedule for good.
+ */
+export async function writeFitting<R>(
+  record: ScheduleRecord,
+  write: (record: ScheduleRecord) => Promise<R>,
+): Promise<R> {
+  try {
+    return await write(record)
+  } catch (error) {
+    const { manualRuns: runs = [] } = record
+    if (runs.length === 0 || !ConcordError.is(error) || error.code !== 'VALUE_TOO_LARGE') throw error
+    return writeFitting({ ...record, manualRuns: runs.slice(Math.ceil(runs.length / 2)) }, write)
+  }
+}
+
 export const isNoted = (spans: readonly Span[], timeMs: number): boolean =>
   spans.some(([from, to]) => from <= timeMs && timeMs <= to)
 

@@ -50,3 +50,14 @@ test('a caller whose retry is replaced by a later request gets its failed attemp
   const { plannedMs, run } = await cluster.settle(waiting)
   assert.deepEqual([run?.plannedMs, run?.outcome], [plannedMs, 'failed'])
 })
+
+test('the remembered runs do not make the record too large for a low limits.valueBytes', async (t) => {
+  const { cluster, leader } = await fleet(t, 1, { limits: { valueBytes: 2048 } })
+  // Messages of all lengths let the record reach the limit at a request, at the start of a run and at its end.
+  let message = ''
+  await leader.db.schedule(name, YEARLY, () => Promise.reject(new Error(message)), { onError() {} })
+  for (; message.length < 200; message += 'xxxx') {
+    const { run } = await cluster.settle(leader.db.schedules.run({ name, wait: true, timeoutMs: 60_000 }))
+    assert.equal(run?.error, message)
+  }
+})
