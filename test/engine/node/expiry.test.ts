@@ -141,3 +141,25 @@ test('a read of a range has every expired key in it removed, ahead of the others
   assert.equal(read.value![1], 0)
   assert.ok(read.value![0]! > 0)
 })
+
+test('a read of a range also has expired keys removed behind many live ones, or written while it waits', async () => {
+  const { clock, log, db, raftNode } = await heldNode()
+  const put = (key: string, ttl?: number): unknown => outcome(db.put(key, 1, { ttl }))
+  for (const key of numbered('a/', 10_000)) put(key, 0.01)
+  for (const key of numbered('b/live/', 300)) put(key)
+  for (const key of ['b/early', 'b/old']) put(key, 0.015)
+  await clock.settle()
+  log.held = true
+  put('b/delayed', 0.015)
+  // Without these, the leader would soon remove the keys above by itself, because they would be the last that were written.
+  for (const key of numbered('c/', 10_000)) put(key, 0.01)
+  await clock.settle()
+  clock.nowMs += 20
+  const { users } = raftNode.machine
+  const counts = (): unknown[] => [countKeys(users, 'a/') > 0, countKeys(users, 'b/')]
+  const read = outcome(db.entries({ prefix: 'b/' }).next().then(counts))
+  await clock.settle()
+  log.letGo()
+  await clock.settle()
+  assert.deepEqual(read, { value: [true, 300] })
+})

@@ -96,27 +96,36 @@ test("a changed key does not make a client's transaction too large", async (t) =
   assert.deepEqual([first, runs], ['changed', 2])
 })
 
+const writeBoth = (store: Store, value: string) => store.putMany(['a', 'b'].map((key) => ({ key, value })))
+
+/** Connects to a store whose keys `a` and `b` are `lost`. `loseWrite` sets them back to `old`, and returns the new node. */
+async function losingStore(t: TestContext): Promise<{ db: Store; loseWrite: () => Promise<Store> }> {
+  const [dir, copy] = [await temporary(t), await temporary(t)]
+  const first = await fileNode(t, dir)
+  await writeBoth(first, 'old')
+  await first.close()
+  await cp(dir, copy, { recursive: true })
+  const node = await fileNode(t, dir)
+  await writeBoth(node, 'lost')
+  const db = await connect(join(dir, 'data'), { lazy: true })
+  atEnd(t, () => db.close())
+  const loseWrite = async (): Promise<Store> => {
+    await node.close()
+    await rm(join(dir, 'data'), { recursive: true })
+    await cp(copy, dir, { recursive: true })
+    return fileNode(t, dir)
+  }
+  return { db, loseWrite }
+}
+
 for (const isReused of [false, true]) {
   test(`a client's run sees one moment although the store loses a write${isReused ? ' and reuses its revision' : ''}`, async (t) => {
-    const [dir, copy] = [await temporary(t), await temporary(t)]
-    const writeBoth = (store: Store, value: string) =>
-      store.putMany(['a', 'b'].map((key) => ({ key, value })))
-    let node = await fileNode(t, dir)
-    await writeBoth(node, 'old')
-    await node.close()
-    await cp(dir, copy, { recursive: true })
-    node = await fileNode(t, dir)
-    await writeBoth(node, 'lost')
-    const db = await connect(join(dir, 'data'), { lazy: true })
-    atEnd(t, () => db.close())
+    const { db, loseWrite } = await losingStore(t)
     const seen = await db.txn(
       async (tx) => {
         const a = await tx.get('a')
         if (a === 'lost') {
-          await node.close()
-          await rm(join(dir, 'data'), { recursive: true })
-          await cp(copy, dir, { recursive: true })
-          node = await fileNode(t, dir)
+          const node = await loseWrite()
           if (isReused) await writeBoth(node, 'new')
         }
         return [a, await tx.get('b')]
@@ -126,3 +135,20 @@ for (const isReused of [false, true]) {
     assert.deepEqual(seen, isReused ? ['new', 'new'] : ['old', 'old'])
   })
 }
+
+test('a client does not commit what it has derived from a lost write', async (t) => {
+  const { db, loseWrite } = await losingStore(t)
+  await db.txn(
+    async (tx) => {
+      const a = await tx.get<string>('a')
+      if (a === 'lost') {
+        await writeBoth(await loseWrite(), 'new')
+        // This read waits until the client has reconnected.
+        await db.get('b', { timeoutMs: 60_000 })
+      }
+      tx.put('copy', a!)
+    },
+    { timeoutMs: 60_000 },
+  )
+  assert.equal(await db.get('copy'), 'new')
+})
