@@ -65,14 +65,17 @@ export async function localBackup(call: Call): Promise<LocalBackup | undefined> 
 
 /** The node's backups are not available to this user. */
 const WITHOUT_NODE: readonly string[] = ['CANNOT_CONNECT', 'PLUGIN_NOT_ENABLED', 'UNAUTHORIZED', 'FORBIDDEN']
+/** How long the list may take. A place that never answers would otherwise delay a restore by up to 15 minutes. */
+const LIST_MS = 10_000
 
 async function isOnNode(call: Call, name: string): Promise<boolean> {
   try {
     const { store } = await call.connect()
-    return (await store.backup.list()).some((one) => one.name === name)
+    return (await store.backup.list({ timeoutMs: LIST_MS })).some((one) => one.name === name)
   } catch (error) {
     if (!ConcordError.is(error)) throw error
-    if (error.code === 'STORAGE_FAILED') call.hint(`Using the local file. Cannot list ${error.message}`)
+    if (error.code === 'STORAGE_FAILED' || error.code === 'TIMEOUT')
+      call.hint(`Using the local file, because the node cannot list its backups: ${error.message}`)
     else if (!WITHOUT_NODE.includes(error.code)) throw error
     return false
   }

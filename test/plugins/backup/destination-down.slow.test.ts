@@ -5,7 +5,10 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 
 import { commands } from '../../support/cli/command.ts'
+import { stopSystemClock } from '../../support/clock.ts'
 import { fileNode, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
+import { memoryPlace } from './memory-place.ts'
 
 /** Opens a node whose destination is a file instead of a directory. */
 async function withoutDestination(t: TestContext) {
@@ -49,4 +52,22 @@ test('a local file is restored by its path or its name, and into a stopped node'
   await db.close()
   await run('restore', name, '--yes')
   assert.equal(await (await fileNode(t, dir)).get('a'), 1)
+})
+
+test('a local file is restored by its name although the destination never answers', async (t) => {
+  const clock = stopSystemClock(t)
+  const dir = await temporary(t)
+  const place = memoryPlace()
+  const db = await fileNode(t, dir, { plugins: { backup: { place: () => place } } })
+  await db.put('a', 1)
+  const { name } = await db.backup.create({ path: dir })
+  await db.put('a', 2)
+  const list = t.mock.method(place, 'list', () => new Promise(() => undefined))
+  const restoring = commands(t, dir)(['--data', join(dir, 'data'), 'backup', 'restore', name, '--yes'])
+  await until('the destination is asked', () => list.mock.callCount() > 0)
+  await clock.advance(11_000)
+  const { code, stderr } = await restoring
+  assert.equal(code, 0, stderr)
+  assert.match(stderr, /Using the local file/)
+  assert.equal(await db.get('a'), 1)
 })
