@@ -125,9 +125,21 @@ test('the backups after a change are made although older processes lack the plug
   const web = await join(t, 'mixed', {})
   const { revision } = await web.put('k', 1)
   const admin = await join(t, 'mixed', { plugins: { backup: { place: () => place } } })
-  await join(t, 'mixed', { plugins: { backup: { place: () => place, afterChangeMs: 100 } } })
+  const config = { plugins: { backup: { place: () => place, afterChangeMs: 100 } } }
+  const [first, second] = [await join(t, 'mixed', config), await join(t, 'mixed', config)]
   await until('a backup', () => place.files.size > 0)
   assert.ok((await admin.backup.list())[0]!.revision! >= revision)
+
+  const save = async (value: number): Promise<void> => {
+    const put = await web.put('k', value)
+    await until('the change is saved', async () =>
+      (await admin.backup.list()).some((one) => one.revision! >= put.revision),
+    )
+  }
+  for (let value = 2; value < 8; value++) await save(value)
+  assert.partialDeepStrictEqual((await second.status()).reports['backup'], { afterChange: { made: 0 } })
+  await first.close()
+  await save(8)
 })
 
 test('a process removes its own failed upload, but not the running one of a process with the same id', async (t) => {
