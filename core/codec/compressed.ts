@@ -1,8 +1,13 @@
 /**
- * Compressed envelopes. Core decompresses all of them, so that data stays readable without the plugin that compressed
- * it; only that plugin creates them, with `valueBody` and `packCompressed`.
+ * Wraps and decompresses compressed values. Compressing is left to the callers, such as a plugin. Decompressing is done
+ * here, so that data stays readable without the plugin that compressed it.
  *
- * An envelope states the size of its decompressed body, at most 16 MiB. Decompression stops at that size.
+ * An encoded value is an "envelope": a first byte, called the "form", and then a "body" that holds the value itself
+ * (see stored.ts). To compress a value, a caller takes its body with `valueBody`, compresses those bytes, and wraps the
+ * result with `packCompressed`. The new envelope holds a form that names the algorithm, the size of the original body
+ * (`rawBytes`), the size of the compressed data, and that data.
+ *
+ * `rawBytes` is at most 16 MiB, and decompression stops at that size. So a few bytes cannot expand without limit.
  */
 import * as zlib from 'node:zlib'
 
@@ -24,7 +29,10 @@ import {
 import { type Encoded, pack, type Packed, readHead } from './stored.ts'
 
 const FORMS = { zlib: ZLIB, gzip: GZIP, zstd: ZSTD, brotli: BROTLI } as const
-/** Enough for 16 MiB; with the default, a few bytes could cause an allocation of 128 MiB. */
+/**
+ * Limits zstd's window to 2^24 bytes, which is enough for a body of 16 MiB. With the default limit, a few bytes of
+ * input could cause an allocation of 128 MiB.
+ */
 const ZSTD_WINDOW_LOG = 24
 
 /** The algorithms that every node can decompress: `zlib`, `gzip`, `zstd` and `brotli`. */
@@ -40,10 +48,11 @@ export const isCompression = (found: unknown): found is Compression =>
 export function isCompressible({ buffer, from }: Encoded): boolean {
   if (buffer[from] !== SCALAR) return buffer[from] === PACKED
   const tag = buffer[from + 1]!
+  // The byte after the form is a tag that gives the type. These two ranges are the tags of strings.
   return (tag >= TAG_LATIN1 && tag <= TAG_UTF16) || (tag >= TAG_SHORT && tag < TAG_SMALL)
 }
 
-/** The part of a value that is compressed: the tagged body of its uncompressed envelope, as a view. */
+/** Returns the body of an uncompressed envelope, which is the part to compress. The result is a view, not a copy. */
 export function valueBody(envelope: Uint8Array): Uint8Array {
   const reader = new Reader(envelope)
   const { head } = readHead(reader)
@@ -51,7 +60,7 @@ export function valueBody(envelope: Uint8Array): Uint8Array {
   return reader.bytes(reader.remaining)
 }
 
-/** The envelope of a body of `rawBytes` (1 byte to 16 MiB) that has been compressed to `data`. */
+/** Builds the envelope for compressed `data`. `rawBytes` is the size before compression, from 1 byte to 16 MiB. */
 export function packCompressed(compression: Compression, rawBytes: number, data: Uint8Array): Packed {
   assert(rawBytes > 0 && rawBytes <= MAX_VALUE_BYTES, 'a body has 1 byte to 16 MiB')
   const writer = new Writer(data.length + 32)
@@ -62,7 +71,10 @@ export function packCompressed(compression: Compression, rawBytes: number, data:
   return pack(writer.buffer, 0, writer.length)
 }
 
-/** Decompresses `data`, which must contain nothing else. */
+/**
+ * Decompresses `data` with the algorithm that `form` names. Throws `MalformedError` unless the result has exactly
+ * `rawBytes` bytes, or if other bytes follow the compressed stream.
+ */
 export function decompress(form: number, data: Uint8Array, rawBytes: number): Buffer {
   const { buffer, engine } = inflate(form, data, rawBytes)
   if (buffer.length !== rawBytes) {
@@ -78,8 +90,8 @@ export function decompress(form: number, data: Uint8Array, rawBytes: number): Bu
 }
 
 /**
- * Node.js appends an empty frame when the output of zstd has filled its buffer exactly, for example with 16 KiB of
- * compressed data.
+ * An empty zstd frame, which is the one thing that may follow the compressed stream. Node.js appends it when the output
+ * of zstd has filled its buffer exactly, for example with 16 KiB of compressed data.
  */
 const EMPTY_FRAME = Buffer.from('28b52ffd2000010000', 'hex')
 const isEmptyFrame = (form: number, rest: Uint8Array): boolean => form === ZSTD && EMPTY_FRAME.equals(rest)

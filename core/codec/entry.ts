@@ -1,8 +1,15 @@
 /**
- * Encodes and decodes log entries, and the memberships, hard states and snapshot metadata stored beside them.
+ * Turns Raft's records into bytes and back, so that they can be stored and sent. Disk and network use the same bytes.
+ * The records, whose types are in core/raft/types.ts, are:
  *
- * Disk and network use the same bytes. Each record begins with its own format number, so that a node that finds a
- * newer one stops before it applies anything. See docs/internals/disk-format.md.
+ * - An entry of the replicated log.
+ * - A membership, which lists the nodes of the cluster and says which of them vote.
+ * - A hard state, which holds the term and the vote that a node must remember across a crash.
+ * - A snapshot's metadata, which names the last entry that the snapshot covers.
+ *
+ * Each of these begins with its own format number, so that a node that finds a newer format stops before it applies
+ * anything. A "varint" is an integer in as few bytes as it needs. A list is written as its length and then its items.
+ * See docs/internals/disk-format.md.
  */
 import { MalformedError, NewerFormatError, type Reader, type Writer, unknownFormat } from './bytes.ts'
 import type {
@@ -18,9 +25,11 @@ import type {
 
 const FORMAT = 1
 
+/** An entry's kind is stored as its position in this list, so the order must not change. */
 const ENTRY_KINDS: readonly EntryKind[] = ['noop', 'commands', 'membership']
 const NO_BYTES = new Uint8Array(0)
 
+/** Reads the format number, and throws if it is not `FORMAT`. `what` names the record in the error message. */
 function readFormat(reader: Reader, what: string): void {
   const at = reader.offset
   const found = reader.u8()
@@ -43,7 +52,7 @@ export function writeEntry(writer: Writer, entry: Entry): void {
   }
 }
 
-/** `data` of the entry is a view of the bytes that are read. Throws `MalformedError`. */
+/** Reads one entry. Its `data` is a view of the reader's bytes, not a copy. Throws `MalformedError`. */
 export function readEntry(reader: Reader): Entry {
   readFormat(reader, 'entry')
   const kindAt = reader.offset
@@ -77,7 +86,8 @@ export function writeMembership(writer: Writer, membership: Membership): void {
 
 function readIds(reader: Reader): string[] {
   const ids: string[] = []
-  // Each id takes at least one byte, so a wrong count reaches the end of the input before it can exhaust the memory.
+  // The count needs no limit. Each id takes at least one byte, so with a wrong count the reader fails at the end of the
+  // input before the list can exhaust the memory.
   for (let left = reader.varint(); left > 0; left--) ids.push(reader.utf8())
   return ids
 }
@@ -104,6 +114,7 @@ export function readMembership(reader: Reader): Membership {
   return { voters, outgoing, learners, members: Object.fromEntries(members), removed }
 }
 
+/** The bits of the byte that says which optional fields of a hard state follow: `votedFor` and `wallMark`. */
 const HAS_VOTE = 1
 const HAS_MARK = 2
 
@@ -127,6 +138,7 @@ export function readHardState(reader: Reader): HardState {
   return (has & HAS_MARK) === 0 ? { term, votedFor } : { term, votedFor, wallMark: readWallMark(reader) }
 }
 
+/** Reads the offset between the node's wall clock and the cluster's clock, and the term in which it was measured. */
 function readWallMark(reader: Reader): WallMark {
   const at = reader.offset
   const offsetMs = reader.f64le()
@@ -134,6 +146,10 @@ function readWallMark(reader: Reader): WallMark {
   return { offsetMs, term: reader.varint() }
 }
 
+/**
+ * Writes a list that describes the first entry of each of several terms. Nodes compare these lists to detect logs with
+ * different histories. The list has no format number of its own.
+ */
 export function writeTermStarts(writer: Writer, starts: readonly TermStart[]): void {
   writer.varint(starts.length)
   for (const { index, term, clusterTime, wallTime } of starts) {
@@ -144,7 +160,9 @@ export function writeTermStarts(writer: Writer, starts: readonly TermStart[]): v
   }
 }
 
-/** Throws `MalformedError` unless indexes and terms ascend, and times are finite. */
+/**
+ * Reads what `writeTermStarts` wrote. Throws `MalformedError` unless indexes and terms ascend, and times are finite.
+ */
 export function readTermStarts(reader: Reader): TermStart[] {
   const starts: TermStart[] = []
   for (let left = reader.varint(); left > 0; left--) {

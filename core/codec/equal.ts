@@ -1,6 +1,9 @@
 /**
- * Whether two values are equal, for `expected`: both would be stored as the same bytes, except for the order of
- * fields.
+ * Compares two values by their content. A value that is read from the store is a decoded copy, so `===` cannot tell
+ * whether it is the object that a caller expects, as in the option `expected` of a conditional write.
+ *
+ * Comparing the encoded bytes would not do either, because the encoding keeps the order of fields. For example, `{ a:
+ * 1, b: 2 }` and `{ b: 2, a: 1 }` have different bytes, but are equal here.
  */
 import { assertNever } from '../base/assert.ts'
 import { MAX_DEPTH } from './format.ts'
@@ -21,6 +24,7 @@ function equal(a: unknown, b: unknown, depth: number): boolean {
   if (Object.is(a, b)) return true
   if (typeof a !== 'object' || typeof b !== 'object' || a === null || b === null) return false
   const kind = kindOf(a)
+  // `kindOf` gives undefined for an object that cannot be stored. The limit on depth also ends the walk of a cycle.
   if (kind === undefined || kind !== kindOf(b) || depth >= MAX_DEPTH) return false
   switch (kind) {
     case 'date':
@@ -50,6 +54,10 @@ function equalObjects(a: Record<string, unknown>, b: Record<string, unknown>, de
   return names.every((name) => Object.hasOwn(b, name) && equal(a[name], b[name], depth))
 }
 
+/**
+ * Compares two maps in two steps. A primitive key is simply looked up in `b`. A key that is an object cannot be looked
+ * up, because a `Map` finds objects by identity, so entries with such keys are paired by their content.
+ */
 function equalMaps(
   a: ReadonlyMap<unknown, unknown>,
   b: ReadonlyMap<unknown, unknown>,
@@ -67,12 +75,16 @@ function equalMaps(
   )
 }
 
+/** Compares two sets as `equalMaps` compares keys: primitives are looked up, and objects are paired by content. */
 function equalSets(a: ReadonlySet<unknown>, b: ReadonlySet<unknown>, depth: number): boolean {
   if (a.size !== b.size || ![...a].every((item) => isObject(item) || b.has(item))) return false
   return equalItems([...a].filter(isObject), [...b].filter(isObject), (x, y) => equal(x, y, depth))
 }
 
-/** Items that are objects have no identity here: each needs a partner of its own. Usually the first candidate matches. */
+/**
+ * Whether two lists have the same items, in any order. Each item of `b` can be matched only once, so `[x, x]` does not
+ * equal `[x, y]`. The search is quadratic at worst, but usually the first candidate matches.
+ */
 function equalItems<T>(a: readonly T[], b: readonly T[], same: (x: T, y: T) => boolean): boolean {
   if (a.length !== b.length) return false
   const left = [...b]

@@ -1,9 +1,16 @@
 /**
- * Finds one field of an encoded value without decoding the rest: what an index reads at every change.
+ * Finds one field of an encoded value without decoding the rest. An index needs a few fields of a value whenever that
+ * value changes, and skipping the other fields saves building them.
  *
- * A path is a list of names. Objects have fields by name, arrays by index; `[]` is the value itself. A field that
- * is `undefined` is missing. Containers are not validated when they are stored, so a path may lead to invalid bytes:
- * then the field counts as missing, on every node.
+ * A "path" is a list of names. For example, `['tags', '0']` leads to 'a' in `{ tags: ['a'] }`, and `[]` leads to the
+ * value itself. A path can enter objects and arrays only. A field that is `undefined` counts as missing.
+ *
+ * An encoded value is an "envelope" (see stored.ts). Its first byte, the "form", is `SCALAR` for a primitive, `PACKED`
+ * for a container such as an object, or names a compression. The "body" follows. In the body, each value begins with a
+ * "tag", a byte that gives its type. An object lists all its field names first, and then their values.
+ *
+ * Containers are not validated when they are stored, so a path may lead to invalid bytes. The field then counts as
+ * missing, on every node.
  */
 import { MalformedError, Reader } from './bytes.ts'
 import { decompress } from './compressed.ts'
@@ -35,14 +42,16 @@ import {
 import { readNames } from './shapes.ts'
 import { type Encoded, readHead } from './stored.ts'
 
-/** A tagged value inside an envelope; valid as long as the bytes of the envelope are. */
+/**
+ * Where a field's bytes are, beginning with its tag. They are not copied, so use them only while the envelope is valid.
+ */
 export interface Field {
   readonly buffer: Buffer
   readonly from: number
   readonly to: number
 }
 
-/** Undefined when the field is missing. */
+/** Locates the field at `path`, decompressing the value if necessary. Returns undefined if the field is missing. */
 export function findField(value: Encoded, path: readonly string[]): Field | undefined {
   try {
     return find(value, path)
@@ -52,7 +61,7 @@ export function findField(value: Encoded, path: readonly string[]): Field | unde
   }
 }
 
-/** A copy of the field; undefined when its bytes are invalid. */
+/** Decodes a field into a new JavaScript value. Returns undefined if its bytes are invalid. */
 export function openField({ buffer, from, to }: Field): unknown {
   try {
     return open(new Reader(buffer, from, to))
@@ -65,7 +74,8 @@ export function openField({ buffer, from, to }: Field): unknown {
 /** Whether two values have the same bytes at a path, or both lack the field. */
 export function haveSameField(left: Encoded, right: Encoded, path: readonly string[]): boolean {
   const a = findField(left, path)
-  // Both values are parsed in the same way: if all bytes up to the end of the field are equal, so is the field.
+  // Shortcut for two uncompressed containers: compare both bodies from their start to where the field ends in `left`.
+  // If those bytes are equal, a search in `right` would find the same field, so the search is not needed.
   if (a !== undefined && a.buffer === left.buffer && left.buffer[left.from] === PACKED) {
     const from = bodyStart(left)
     const start = bodyStart(right)
@@ -81,16 +91,20 @@ export function haveSameField(left: Encoded, right: Encoded, path: readonly stri
   return b.to - b.from === a.to - a.from && isSame(a.buffer, a.from, a.to, b.buffer, b.from)
 }
 
-/** Up to this size a loop is faster than a call to the runtime. */
+/** Up to this size, a loop is faster than a call to `Buffer.compare`. */
 const LOOP_BYTES = 64
 
+/** Whether the bytes of `a` from `from` up to `to` equal as many bytes of `b` from `start` on. */
 function isSame(a: Buffer, from: number, to: number, b: Buffer, start: number): boolean {
   if (to - from > LOOP_BYTES) return a.compare(b, start, start + to - from, from, to) === 0
   for (let at = from, right = start; at < to; at++, right++) if (a[at] !== b[right]) return false
   return true
 }
 
-/** The offset after the form and the length. */
+/**
+ * Returns where the body of a `PACKED` envelope begins, after the form and the length. The length takes one or more
+ * bytes, of which all but the last have their top bit set.
+ */
 function bodyStart({ buffer, from }: Encoded): number {
   let at = from + 1
   while (buffer[at]! >= 0x80) at++
@@ -108,15 +122,19 @@ function find({ buffer, from, to }: Encoded, path: readonly string[]): Field | u
   return { buffer: reader.buffer, from: start, to: reader.offset }
 }
 
-/** Shortcut for most values: they are packed, and the length of the body takes one byte. */
+/** Returns a reader at the start of the body, which is decompressed if necessary. */
 function bodyOf(buffer: Buffer, from: number, to: number): Reader {
+  // Shortcut for most values: they are not compressed, and the length of the body takes one byte.
   if (buffer[from] === PACKED && buffer[from + 1]! < 0x80) return new Reader(buffer, from + 2, to)
   const reader = new Reader(buffer, from, to)
   const { head, bytes, rawBytes } = readHead(reader)
   return head === PACKED ? reader : new Reader(decompress(head, reader.bytes(bytes), rawBytes))
 }
 
-/** Moves to a field of the current container. */
+/**
+ * Moves the reader from the tag of an object or array to the tag of its field `name`, by skipping the values before
+ * that field. Returns false if there is no such field.
+ */
 function enter(reader: Reader, name: string): boolean {
   const tag = reader.u8()
   let position = -1
@@ -136,6 +154,7 @@ const ARRAY_INDEX = /^(0|[1-9]\d*)$/
 /** Skips one tagged value. */
 function skipValue(reader: Reader, depth: number): void {
   const tag = reader.u8()
+  // A small integer is contained in its tag. The tag of a short string contains its length.
   if (tag >= TAG_SMALL) return
   if (tag >= TAG_SHORT) {
     reader.skip(tag - TAG_SHORT)
@@ -175,6 +194,7 @@ function skipValue(reader: Reader, depth: number): void {
       for (let count = readNames(reader).names.length; count > 0; count--) skipValue(reader, depth + 1)
       return
     default:
+      // The tags up to `TAG_NAN` (null, false, true, undefined and NaN) have no bytes after them.
       if (tag > TAG_NAN) throw new MalformedError(`unknown tag ${tag}`, reader.offset - 1)
   }
 }

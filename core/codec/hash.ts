@@ -1,16 +1,22 @@
 /**
- * Hashes of keys and of encoded values, 32 bits, the same on every node and in every version: they are part of the
- * hash of the state that nodes compare. Not for secrets, and not resistant to chosen values.
+ * Computes 32-bit hashes of keys and of encoded values. Nodes compare a hash of their whole state to check that they
+ * hold the same data, and these hashes are part of it. So the results must be the same on every node and in every
+ * version. They are not for secrets, and do not resist values that were chosen to collide.
  *
- * Blocks are mixed as in MurmurHash3, in two alternating lanes. A long value is first reduced by the CRC of zlib,
- * which processes a gigabyte in less than a second. Only the length decides which of the two is used. A short key is
- * read by characters; a long one is copied out and read by words. How V8 represents the string in memory does not
- * matter.
+ * The input is cut into "words" of 32 bits, which are mixed as in MurmurHash3. The words go alternately into two
+ * running hashes, called "lanes", which are combined at the end. For speed, the method depends on the length:
+ *
+ * - A short key is read character by character. A long key is copied into a buffer and read word by word.
+ * - A short value is read word by word. A long value is first reduced to zlib's CRC-32, which processes a gigabyte in
+ *   less than a second.
+ *
+ * The result does not depend on how V8 represents a string in memory.
  */
 import { codeUnitAt } from './code-units.ts'
 import { crc32 } from './crc32.ts'
 import { isLatin1 } from './scalars.ts'
 
+// A to D are the multipliers of MurmurHash3. `LANE` makes the second lane start differently from the first.
 const A = 0xcc9e2d51
 const B = 0x1b873593
 const C = 0x85ebca6b
@@ -19,19 +25,24 @@ const LANE = 0x9e3779b9
 
 /** Up to this length, reading characters is faster than copying them out. */
 const SHORT_UNITS = 128
-/** Fits a user's key at two bytes per character; a key of the request table may be longer. */
+/**
+ * The buffer into which long keys are copied. It fits a user's key at two bytes per character. The keys under which the
+ * store remembers requests can be longer, and then get a buffer of their own.
+ */
 const scratch = Buffer.allocUnsafeSlow(2048)
 
-/** A different `seed` gives an independent hash. The result is a signed 32-bit integer, like all hashes here. */
+/** Hashes a key. A different `seed` gives an independent hash. Like all hashes here, it is a signed 32-bit integer. */
 export function hashKey(seed: number, key: string): number {
   if (key.length < SHORT_UNITS) return hashUnits(seed, key)
   const isNarrow = isLatin1(key)
   const bytes = key.length * (isNarrow ? 1 : 2)
   const units = bytes <= scratch.length ? scratch : Buffer.allocUnsafeSlow(bytes)
   units.write(key, 0, isNarrow ? 'latin1' : 'utf16le')
+  // Invert the seed for two-byte text, because a different one-byte text could have the same bytes.
   return hashWords(isNarrow ? seed : ~seed, new DataView(units.buffer), 0, bytes)
 }
 
+/** Hashes a string by its UTF-16 code units. Two units make one word, and the last up to three are mixed singly. */
 function hashUnits(seed: number, text: string): number {
   const units = text.length
   let a = seed
@@ -45,7 +56,7 @@ function hashUnits(seed: number, text: string): number {
   return finish(a, b, units)
 }
 
-/** `hashLong` hashes the values that are longer than this. */
+/** Callers hash a value of up to this size with `hashWords`, and a longer value with `hashLong`. */
 export const WORDS_LIMIT_BYTES = 4096
 
 /** Hashes `length` bytes from `from` on. */
@@ -62,22 +73,26 @@ export function hashWords(seed: number, view: DataView, from: number, length: nu
     a = mix(a, view.getInt32(at, true))
     at += 4
   }
+  // Up to three bytes are left. They make one last word.
   let rest = 0
   for (; at < end; at++) rest = (rest << 8) | view.getUint8(at)
   return finish(a, mix(b, rest), length)
 }
 
+/** Hashes a long value by mixing its CRC-32 with the seed and the length. */
 export function hashLong(seed: number, bytes: Uint8Array): number {
   const sum = crc32(bytes)
   return finish(mix(seed, sum), mix(seed ^ LANE, ~sum), bytes.length)
 }
 
+/** Mixes one word into a lane, and returns the new lane. Each pair of shifts is a rotation of the 32 bits. */
 function mix(lane: number, block: number): number {
   const k = Math.imul(block, A)
   const h = lane ^ Math.imul((k << 15) | (k >>> 17), B)
   return (Math.imul((h << 13) | (h >>> 19), 5) + 0xe6546b64) | 0
 }
 
+/** Combines both lanes and the length, and then spreads their bits over the whole result. */
 function finish(a: number, b: number, length: number): number {
   let h = a ^ Math.imul((b << 16) | (b >>> 16), A) ^ length
   h = Math.imul(h ^ (h >>> 16), C)

@@ -1,21 +1,28 @@
 /**
- * Detects the kind of a container by its prototype, so that an instance of a class is not mistaken for a plain
- * object, which it would become when decoded. Prototypes of another realm (a `vm` context, as in some test runners)
- * count like those of this one.
+ * Decides whether an object can be stored, and as which "kind": array, plain object, map, set, date or bytes.
+ *
+ * The decision is made by the object's prototype. An instance of a class such as `User` is refused, because it would
+ * come back from the store as a plain object, without its methods.
+ *
+ * A "realm" is a set of JavaScript globals. Each `vm` context has its own, and some test runners run tests in such a
+ * context. A `Map` from another realm has a different `Map.prototype`, but must still count as a map. So `kindOf` first
+ * compares with the prototypes of this realm, and then falls back on checks that work in any realm.
  */
 import { inspect, types } from 'node:util'
 import { isThenable } from '../base/guards.ts'
 
 /**
- * Whether the value is a `Uint8Array` of any realm. Under jsdom, buffers of Node.js are not instances of the global `Uint8Array`.
+ * Whether the value is a `Uint8Array` of any realm. `instanceof` would not do: under jsdom, a Node.js `Buffer` is not
+ * an instance of the global `Uint8Array`.
  */
 export const isBytes = types.isUint8Array
 
-/** These hold for values of any realm, too, unlike `instanceof`. */
+/** Unlike `instanceof`, these checks also recognize values of other realms. */
 export const { isDate, isMap, isSet } = types
 
 export type Kind = 'array' | 'object' | 'map' | 'set' | 'date' | 'bytes'
 
+/** Returns the kind of an object, or undefined if it is of no kind that can be stored. Its content is not checked. */
 export function kindOf(value: object): Kind | undefined {
   const prototype: unknown = Object.getPrototypeOf(value)
   if (Array.isArray(value)) return prototype === Array.prototype || isDirect(value) ? 'array' : undefined
@@ -37,6 +44,7 @@ export function kindOf(value: object): Kind | undefined {
   }
 }
 
+/** Finds the kind of an object whose prototype `kindOf` does not know, such as an object from another realm. */
 function kindOfForeign(value: object): Kind | undefined {
   if (types.isUint8Array(value)) return 'bytes'
   if (inheritsNothing(value)) return 'object'
@@ -46,18 +54,20 @@ function kindOfForeign(value: object): Kind | undefined {
   return types.isDate(value) ? 'date' : undefined
 }
 
-/** Bounds the walk: a proxy can have an endless chain of prototypes. */
+/** The most empty prototypes that `inheritsNothing` follows. Without a limit, a proxy could make the chain endless. */
 const MAX_EMPTY_PROTOTYPES = 4
 
 /**
- * Whether all prototypes are empty, up to null or an `Object.prototype`. Parsers such as those of fastify's
- * `request.query` create objects with an empty prototype, because these are faster than objects without one.
+ * Whether the object's prototypes are all empty, up to null or an `Object.prototype`. Such an object counts as plain.
+ * Some parsers, such as the one behind fastify's `request.query`, create objects with an empty prototype, because these
+ * are faster than objects without a prototype.
  */
 function inheritsNothing(value: object): boolean {
   let prototype = Object.getPrototypeOf(value) as object | null
   for (let empty = 0; empty <= MAX_EMPTY_PROTOTYPES; empty++) {
     if (prototype === null || isRoot(prototype)) return true
-    // Listing the methods of a class takes long, and the signal of each operation gets here.
+    // Test for `constructor` first, which rules out a class without the slow listing of its methods. Speed matters,
+    // because the `AbortSignal` of each operation gets here.
     if (Object.hasOwn(prototype, 'constructor') || Reflect.ownKeys(prototype).length > 0) return false
     prototype = Object.getPrototypeOf(prototype) as object | null
   }
@@ -65,8 +75,9 @@ function inheritsNothing(value: object): boolean {
 }
 
 /**
- * The first symbol key whose field would be lost, if there is one. Fields that are not enumerable are no data, and
- * neither are those that only tell how to print the object, as in the rows of Prisma.
+ * Returns the first of `symbols` under which `value` holds data, or undefined. Symbol keys cannot be stored, so that
+ * data would be lost. A field that is not enumerable does not count as data. Nor does a field that only says how to
+ * print the object, as in the rows that Prisma returns.
  */
 export function symbolWithData(value: object, symbols: readonly symbol[]): symbol | undefined {
   return symbols.find(
@@ -78,8 +89,8 @@ export function symbolWithData(value: object, symbols: readonly symbol[]): symbo
 }
 
 /**
- * Whether the prototype inherits directly from an `Object.prototype`, which excludes subclasses of `Map`, `Array` and
- * others.
+ * Whether the value's prototype inherits directly from an `Object.prototype`. That is true for a `Map` or an `Array` of
+ * any realm. It is false for an instance of their subclasses, whose chain of prototypes is longer.
  */
 function isDirect(value: object): boolean {
   const prototype: unknown = Object.getPrototypeOf(value)
@@ -87,8 +98,9 @@ function isDirect(value: object): boolean {
 }
 
 /**
- * While a test uses fake timers, `new Date()` creates instances of a subclass, whose own property `constructor` is
- * `Date`. They may be stored after the test has turned the timers off.
+ * Whether the value is a date that was created under fake timers in a test. `new Date()` then creates an instance of a
+ * subclass, and gives it an own property `constructor` that is `Date`. The check looks at the value alone, because the
+ * date may be stored after the test has turned the fake timers off.
  */
 function isOfFakeClock(value: object): boolean {
   if (!types.isDate(value)) return false
@@ -108,7 +120,7 @@ function isRoot(prototype: unknown): boolean {
   )
 }
 
-/** Why a value cannot be stored, and what its caller probably meant. */
+/** Returns the text of the error for a value that cannot be stored, with a hint at what the caller probably meant. */
 export function unsupportedValueReason(value: unknown): string {
   const why = `${nameKind(value)} cannot be stored`
   if (isThenable(value)) return `${why}: await missing?`

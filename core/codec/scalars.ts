@@ -1,9 +1,15 @@
 /**
- * Encodes and decodes numbers, bigints and strings. Each value has exactly one encoding; the reader refuses others,
- * so that a decoded value encodes to the same bytes again.
+ * Encodes and decodes "scalars", which are the primitive values that can be stored. Each encoding begins with a "tag",
+ * one byte that gives the type (format.ts). Common values are kept short by putting data into the tag itself. For
+ * example, the integer 5 is the one byte `TAG_SMALL + 5`, and 'hi' is `TAG_SHORT + 2` followed by two bytes. Other
+ * lengths and integers are written as "varints", which take as few bytes as the number needs.
  *
- * A string takes one byte per character if all are at most U+00FF. Otherwise it is UTF-8 or, with lone surrogates,
- * which have no UTF-8 encoding, two bytes per unit.
+ * Each value has exactly one encoding, and the reader refuses all others, such as 5 written as a float. So a decoded
+ * value encodes to the same bytes again.
+ *
+ * A string takes one byte per character if all characters are at most U+00FF (Latin-1). Any other string is written as
+ * UTF-8, unless it has a lone surrogate, which UTF-8 cannot express. It then takes two bytes per "unit". A unit is a
+ * UTF-16 code unit, as counted by `length`.
  */
 import { MalformedError, type Reader, type Writer } from './bytes.ts'
 import { codeUnitAt } from './code-units.ts'
@@ -31,7 +37,10 @@ export type Scalar = string | number | boolean | null | bigint
 // This test costs nothing on a string that V8 stores with one byte per character.
 const ABOVE_LATIN1 = /[^\0-\xff]/
 
-/** Up to this length, a loop is faster than that test and a call out of JavaScript. Below `SHORT_LIMIT`. */
+/**
+ * Up to this length, `writeFewUnits` is faster than `isLatin1` followed by a native copy. This must be below
+ * `SHORT_LIMIT`, because `writeFewUnits` puts the length into the tag.
+ */
 const FEW_UNITS = 24
 
 export function isLatin1(text: string): boolean {
@@ -60,7 +69,10 @@ export function writeString(writer: Writer, text: string): void {
   }
 }
 
-/** Checks and copies in one pass. Returns false, with nothing written, for a character above U+00FF. */
+/**
+ * Writes a short Latin-1 string, checking and copying its characters in one pass. Returns false if it meets a character
+ * above U+00FF. `writer.length` is then unchanged, so nothing counts as written.
+ */
 function writeFewUnits(writer: Writer, text: string, units: number): boolean {
   writer.reserve(1 + units)
   const { buffer, length: at } = writer
@@ -84,6 +96,7 @@ export function writeNumber(writer: Writer, value: number): void {
     }
   } else if (value < 0) {
     writer.u8(TAG_NEGATIVE)
+    // A varint cannot be negative, so -1 is written as 0, -2 as 1, and so on.
     writer.varint(-1 - value)
   } else if (value < SMALL_LIMIT) {
     writer.u8(TAG_SMALL + value)
@@ -93,6 +106,9 @@ export function writeNumber(writer: Writer, value: number): void {
   }
 }
 
+/**
+ * Writes a tag that gives the sign, the number of bytes, and the absolute value, highest byte first. 0n has no bytes.
+ */
 export function writeBigint(writer: Writer, value: bigint): void {
   writer.u8(value < 0n ? TAG_NEGATIVE_BIGINT : TAG_BIGINT)
   const hex = value === 0n ? '' : (value < 0n ? -value : value).toString(16)
@@ -102,7 +118,7 @@ export function writeBigint(writer: Writer, value: bigint): void {
   writer.length += writer.buffer.write(hex.padStart(bytes * 2, '0'), writer.length, 'hex')
 }
 
-/** The value of a tag that was just read; undefined when it is not the tag of a scalar. */
+/** Reads the scalar whose `tag` the caller has just read. Returns undefined if the tag is not that of a scalar. */
 export function readScalar(reader: Reader, tag: number): Scalar | undefined {
   if (tag >= TAG_SMALL) return tag - TAG_SMALL
   if (tag >= TAG_SHORT) return reader.latin1(tag - TAG_SHORT)
@@ -149,6 +165,7 @@ function readNegative(reader: Reader): number {
   return value
 }
 
+/** Reads a varint, and refuses one below `least`, because so small a number should have been put into the tag. */
 function readLong(reader: Reader, least: number, what: string): number {
   const value = reader.varint()
   if (value < least) throw new MalformedError(`${what} that has a shorter form`, reader.offset)
@@ -158,6 +175,7 @@ function readLong(reader: Reader, least: number, what: string): number {
 function readBigint(reader: Reader, negative: boolean): bigint {
   const bytes = reader.varint()
   const from = reader.skip(bytes)
+  // Refuse a negative zero and a leading zero byte. Either would be a second encoding of the same number.
   if (bytes === 0 ? negative : reader.buffer[from] === 0) {
     throw new MalformedError('expected a bigint in its shortest form', from)
   }

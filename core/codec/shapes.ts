@@ -1,31 +1,39 @@
 /**
- * Shapes: the field names of an object, in order, and their encoding.
+ * Writes and reads the field names of objects, and avoids encoding and decoding the same names again and again.
  *
- * Most objects in a store have one of a few shapes. An object's names are written together, before its values, so a
- * known shape takes one comparison of bytes to read and one copy to write. Both tables are caches of a fixed size,
- * with one slot per hash: they affect the speed, never the result.
+ * A "shape" is the list of an object's field names, in order. For example, `{ id: 1, name: 'Ada' }` has the shape
+ * `['id', 'name']`. Most objects in a store have one of a few shapes. An object's names are written together, before
+ * its values. So a known shape can be written with one copy of bytes, and recognized with one comparison of bytes.
+ *
+ * Two caches remember shapes: `byNames` for writing, and `byBytes` for reading. Each is an array of fixed size, in
+ * which a cheap hash picks the slot. A new shape replaces the one in its slot. A cached shape is compared in full
+ * before it is used, so the caches affect the speed, but never the result.
  */
 import { MalformedError, Reader, type Writer } from './bytes.ts'
 import { codeUnitAt } from './code-units.ts'
 import { readScalar, writeString } from './scalars.ts'
 
 const SLOTS = 512
-/** Longer lists of names mostly belong to objects that are used as maps, and occur once. */
+/** Shapes with more bytes than this are not cached. They mostly belong to objects used as maps, and occur only once. */
 const MAX_CACHED_BYTES = 512
+/** The most bytes of a shape that `slotOfBytes` hashes. */
 const SAMPLES = 16
 
 export interface Shape {
   readonly names: readonly string[]
   /** The names, encoded. */
   readonly bytes: Uint8Array
-  /** No name exists on `Object.prototype`, so fields can be created by assignment. */
+  /**
+   * True if none of the names exists on `Object.prototype`, so that the fields can be created by assignment. A name
+   * such as `__proto__` needs `define`, because assigning to it would change the prototype.
+   */
   readonly plain: boolean
 }
 
 const byNames = Array.from<Shape | undefined>({ length: SLOTS })
 const byBytes = Array.from<Shape | undefined>({ length: SLOTS })
 
-/** Writes the length of the names and the names. They come from `Object.keys`. */
+/** Writes the size of the encoded names in bytes, and then the names. `names` must come from `Object.keys`. */
 export function writeNames(writer: Writer, names: readonly string[]): void {
   const slot = slotOfNames(names)
   const known = byNames[slot]
@@ -40,6 +48,7 @@ export function writeNames(writer: Writer, names: readonly string[]): void {
   if (bytes <= MAX_CACHED_BYTES) {
     byNames[slot] = makeShape(names, writer.buffer.subarray(from, writer.length))
   }
+  // The size is known only now, so it is inserted before the names.
   writer.insertVarint(from, bytes)
 }
 
@@ -56,6 +65,10 @@ export function readNames(reader: Reader): Shape {
   return shape
 }
 
+/**
+ * Decodes the names, and checks them by giving them to a trial object. `Object.keys` lists each name once, and lists
+ * array indexes such as '1' first. So it returns a different list for `['a', 'a']` or `['a', '1']`, which are refused.
+ */
 function parseNames(buffer: Buffer, from: number, to: number): readonly string[] {
   const reader = new Reader(buffer, from, to)
   const template: Record<string, unknown> = {}
@@ -87,6 +100,10 @@ export function define(object: object, name: string, value: unknown): void {
   Object.defineProperty(object, name, { value, writable: true, enumerable: true, configurable: true })
 }
 
+/**
+ * Picks a slot of `byNames`. For speed, it hashes only the number of names, and each name's length and middle
+ * character.
+ */
 function slotOfNames(names: readonly string[]): number {
   let hash = names.length
   for (let i = 0; i < names.length; i++) {
@@ -97,6 +114,7 @@ function slotOfNames(names: readonly string[]): number {
   return (hash ^ (hash >>> 9)) & (SLOTS - 1)
 }
 
+/** Picks a slot of `byBytes`. For speed, it hashes only the size and a sample of evenly spaced bytes. */
 function slotOfBytes(buffer: Buffer, from: number, bytes: number): number {
   const step = Math.floor(bytes / SAMPLES) + 1
   let hash = bytes

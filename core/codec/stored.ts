@@ -1,10 +1,19 @@
 /**
- * The forms of an encoded value. `Encoded` is an envelope in place, in a buffer that it does not own: commands
- * contain it, and the machine copies it. `Stored` is what leaves the machine: scalars as themselves, everything else
- * as a `Packed`, which owns its bytes.
+ * Lets values be checked, passed around and copied without decoding the objects in them.
  *
- * Below 4 KiB a `Packed` keeps its bytes as a string with one character per byte, above that as an array: for 100
- * bytes the string takes 160 bytes of heap; an array takes 340, and a microsecond to create.
+ * An encoded value is an "envelope". Its first byte, the "form", is `SCALAR` for a primitive value, `PACKED` for a
+ * container such as an object, or names a compression. Then come any sizes, and then the "body". An uncompressed body
+ * begins with a "tag", a byte that gives the type. For example, the envelope of 5 is the two bytes `SCALAR` and
+ * `TAG_SMALL + 5`. See docs/internals/value-format.md.
+ *
+ * The "machine" (core/machine) applies commands to the stored data. Values enter and leave it as two types:
+ *
+ * - An `Encoded` points at an envelope in a buffer that it does not own. Commands carry their values in this way, and
+ *   the machine copies the bytes that it keeps.
+ * - A `Stored` is what leaves the machine. It is a primitive value itself, or a `Packed`, which owns an envelope.
+ *
+ * Below 4 KiB, a `Packed` keeps its bytes as a string with one character per byte, and otherwise as a `Uint8Array`. A
+ * string is cheaper: for 100 bytes it takes 160 bytes of heap, while an array takes 340, and a microsecond to create.
  */
 import { isUtf8 } from 'node:buffer'
 
@@ -27,12 +36,15 @@ import {
 } from './format.ts'
 import { isLatin1, readScalar, type Scalar, writeBigint, writeNumber, writeString } from './scalars.ts'
 
+/** `pack` keeps an envelope below this size as a string. */
 export const TEXT_LIMIT_BYTES = 4096
 
 /**
- * The envelope of a value at `buffer[from .. to)`, as far as `readEncoded` checks it. The buffer has another owner:
- * the bytes are valid until the owner continues, or permanently when they are `lasting`, like those of a log entry,
- * and not `isPooled`.
+ * Points at the envelope in `buffer`, from offset `from` up to `to`. Only what `readEncoded` checks is known to be
+ * valid.
+ *
+ * The buffer belongs to other code, which may overwrite it as soon as that code continues. The bytes stay valid for
+ * good if they are `lasting`, as those of a log entry are, and the buffer is not from a pool (`isPooled` in slabs.ts).
  */
 export class Encoded {
   readonly buffer: Buffer
@@ -52,7 +64,10 @@ export class Encoded {
   }
 }
 
-/** A complete envelope; in a `Stored` that of a container, a compressed value or a large scalar. Must not be modified. */
+/**
+ * A complete envelope, which must not be modified. In a `Stored`, it holds a container, a compressed value or a large
+ * primitive value.
+ */
 export class Packed {
   /** The bytes of the envelope; below 4 KiB as a string with one character per byte. */
   readonly content: string | Uint8Array
@@ -64,25 +79,30 @@ export class Packed {
 
 export type Stored = Scalar | Packed
 
-/** Copies `buffer[from .. to)`, which begins with an envelope, so that `buffer` is not kept in memory. */
+/** Copies the envelope at `buffer[from .. to)` into a `Packed`. A view would keep the whole buffer in memory. */
 export function pack(buffer: Buffer, from: number, to: number): Packed {
   if (to - from < TEXT_LIMIT_BYTES) return new Packed(latin1Of(buffer, from, to))
   return new Packed(new Uint8Array(buffer.subarray(from, to)))
 }
 
-/** Size of a value when it is decompressed: more than that of its envelope, if it is compressed. */
+/** Returns the size of the envelope, or, for a compressed value, the size of its body after decompression. */
 export function openedBytes({ buffer, from, to }: Encoded): number {
   return buffer[from]! <= PACKED ? to - from : new Reader(buffer, from + 1, to).varint()
 }
 
-/** The first bytes of an envelope. The body follows: `bytes` of it, or a scalar, which determines its own length. */
+/** What an envelope says before its body. */
 export interface Head {
+  /** The form. */
   readonly head: number
+  /**
+   * The size of the body as it is stored. It is 0 for `SCALAR`, because a primitive value determines its own length.
+   */
   readonly bytes: number
   /** Size of the decompressed body; 0 when it is not compressed. */
   readonly rawBytes: number
 }
 
+/** Reads and checks the form and the sizes, and leaves the reader at the start of the body. */
 export function readHead(reader: Reader): Head {
   const from = reader.offset
   const head = reader.u8()
@@ -94,6 +114,7 @@ export function readHead(reader: Reader): Head {
     throw new MalformedError(`expected a length of 1 to ${MAX_VALUE_BYTES}, found ${rawBytes}`, from + 1)
   }
   const bytes = reader.varint()
+  // Skip the body to check that all of it is there, and then go back to its start.
   const body = reader.skip(bytes)
   reader.offset = body
   const tag = bytes === 0 ? -1 : reader.buffer[body]!
@@ -104,8 +125,8 @@ export function readHead(reader: Reader): Head {
 }
 
 /**
- * Skips one envelope and checks its format, without decoding it. Containers and compressed values are accepted
- * unchecked: they are validated when they are decoded. Throws `MalformedError`.
+ * Moves the reader past one envelope, and returns where the envelope is. Checks its format without decoding it. The
+ * content of a container or a compressed value is not checked until it is decoded. Throws `MalformedError`.
  */
 export function readEncoded(reader: Reader, lasting = false): Encoded {
   const from = reader.offset
@@ -118,7 +139,10 @@ export function readEncoded(reader: Reader, lasting = false): Encoded {
   return new Encoded(reader.buffer, from, reader.offset, lasting)
 }
 
-/** Strings, which may be long, are only checked; other scalars are quick to read. */
+/**
+ * Checks and skips the body of a `SCALAR` envelope. A Latin-1 or UTF-8 string may be long, so it is checked without
+ * being decoded. Any other value is simply read and discarded.
+ */
 function skipTopScalar(reader: Reader): void {
   const from = reader.offset
   const tag = reader.u8()
@@ -131,6 +155,7 @@ function skipTopScalar(reader: Reader): void {
   } else if (tag === TAG_UTF8) {
     const bytes = reader.bytes(reader.varint())
     if (!isUtf8(bytes)) throw new MalformedError('expected UTF-8', from)
+    // Each value has only one valid encoding. A string with no character above U+00FF must be written as Latin-1.
     if (!bytes.some(isAboveLatin1))
       throw new MalformedError('a string that has a shorter form', reader.offset)
   } else {
@@ -143,8 +168,8 @@ function skipTopScalar(reader: Reader): void {
 const isAboveLatin1 = (byte: number): boolean => byte >= 0xc4
 
 /**
- * Reads one envelope. Containers and compressed values are accepted unchecked: they are validated when they are
- * decoded. Throws `MalformedError`.
+ * Reads one envelope. Decodes a primitive value, and copies anything else into a `Packed`. The content of a container
+ * or a compressed value is not checked until it is decoded. Throws `MalformedError`.
  */
 export function readStored(reader: Reader): Stored {
   const from = reader.offset
@@ -154,6 +179,7 @@ export function readStored(reader: Reader): Stored {
   return pack(reader.buffer, from, reader.offset)
 }
 
+/** Reads the body of a `SCALAR` envelope. Throws if its tag is not that of a primitive value. */
 export function readTopScalar(reader: Reader): Scalar {
   const tag = reader.u8()
   const value = readScalar(reader, tag)
@@ -161,7 +187,10 @@ export function readTopScalar(reader: Reader): Scalar {
   return value
 }
 
-/** The tags between `TAG_BUFFER` and `TAG_SHORT` are reserved for later types. */
+/**
+ * Builds the error for a wrong tag. The tags between `TAG_BUFFER` and `TAG_SHORT` are reserved for later types, so such
+ * a tag is reported as a newer format. Any other tag is reported as malformed.
+ */
 const unexpectedTag = (expected: string, tag: number, offset: number): MalformedError =>
   unknownFormat(
     `expected the tag of a ${expected}, found ${tag}`,
@@ -170,7 +199,7 @@ const unexpectedTag = (expected: string, tag: number, offset: number): Malformed
     TAG_BUFFER,
   )
 
-/** The value of an envelope that `readEncoded` has checked, in the form that leaves the machine. */
+/** Converts an envelope that `readEncoded` has checked to a `Stored`. */
 export const storedOf = ({ buffer, from, to }: Encoded): Stored => storedAt(buffer, from, to)
 
 export function storedAt(buffer: Buffer, from: number, to: number): Stored {
@@ -178,19 +207,26 @@ export function storedAt(buffer: Buffer, from: number, to: number): Stored {
   return text < 0 ? readStored(new Reader(buffer, from, to)) : latin1Of(buffer, text, to)
 }
 
-/** Start of a string with one byte per character, which extends to the end; -1 when it is something else. */
+/**
+ * If the envelope holds a string with one byte per character, returns the offset of the first character. The string
+ * then extends to the end of the envelope. Returns -1 for any other value.
+ */
 export function textAt(buffer: Buffer, from: number, to: number): number {
   if (buffer[from] !== SCALAR) return -1
   const tag = buffer[from + 1]!
   if (tag >= TAG_SHORT && tag < TAG_SMALL) return from + 2
   if (tag !== TAG_LATIN1) return -1
+  // Skip the length, in which every byte but the last has its top bit set.
   let at = from + 2
   while (at < to && buffer[at]! >= 0x80) at++
   return at + 1
 }
 
-/** The bytes that `writeStored` writes; valid until the next call. */
+/**
+ * Converts a `Stored` to an `Encoded`. The bytes are in a shared buffer, so they are valid only until the next call.
+ */
 export function encodedOf(stored: Stored): Encoded {
+  // If a large value has made the buffer grow, replace the buffer so that its memory can be freed.
   if (scratch.buffer.length > SCRATCH_BYTES) scratch = new Writer(SCRATCH_BYTES)
   scratch.truncate(0)
   writeStored(scratch, stored)

@@ -1,4 +1,12 @@
-/** The state of a core that is visible from outside: numbers and names, copied. */
+/**
+ * Lets the rest of Concord see the state of this node's Raft algorithm, without reaching into the `RaftState`. `status`
+ * returns the values of one moment, which do not follow later changes.
+ *
+ * A log entry is "durable" when it is on this node's disk, "committed" when a quorum of the voters has stored it for
+ * good, and "applied" when it has been passed on to change the stored data. A leader's "peers" are the other nodes to
+ * which it sends its log. A "learner" is a member that receives the log but does not vote. A "lease" is the time in
+ * which a leader may answer reads without asking the other nodes.
+ */
 import { effectiveMembership, lastId, memoryBytes, termAt } from './log.ts'
 import { nextIndexOf } from './progress.ts'
 import { isAnswering, isCaughtUp } from './promotion.ts'
@@ -8,23 +16,33 @@ import type { Removal } from './removal.ts'
 import { isEstablished, leaderOf } from './role.ts'
 import type { Index, Membership, NodeId, Term, EntryId } from './types.ts'
 
+/** What a leader knows about one of its peers. */
 export interface PeerStatus {
   readonly id: NodeId
+  /**
+   * What the leader is doing: searching for the last entry on which both logs agree (`probe`), sending entries
+   * (`replicate`), or sending a snapshot.
+   */
   readonly kind: 'probe' | 'replicate' | 'snapshot'
+  /** Up to this index, the peer's log is known to be durable and equal to the leader's. */
   readonly matchIndex: Index
+  /** The next entry to send to the peer. */
   readonly nextIndex: Index
-  /** Monotonic time of its last response in this term. */
+  /**
+   * When the peer last responded in this term, by this node's monotonic clock. Before its first response, this is when
+   * the leader began to track the peer.
+   */
   readonly heardAtMs: number
-  /** It has responded in this term, and within an election timeout. */
+  /** Whether the peer has responded in this term, and did so less than an election timeout ago. */
   readonly answers: boolean
-  /** It is less than an election timeout behind: a learner that is may be promoted. */
+  /** Whether the peer responds and is less than an election timeout behind. A learner needs this to become a voter. */
   readonly caughtUp: boolean
 }
 
 export interface Status extends Leadership {
   readonly id: NodeId
   readonly votedFor: NodeId | null
-  /** The entry before the first one in memory. */
+  /** The index of the entry just before the first entry in memory. */
   readonly baseIndex: Index
   readonly snapshotIndex: Index
   readonly appliedIndex: Index
@@ -37,16 +55,21 @@ export interface Status extends Leadership {
   readonly membership: Membership
   /** Index of the entry (or snapshot) that the membership came from. */
   readonly membershipIndex: Index
-  /** Ticks that were late by more than an election timeout: this node was paused. */
+  /** Counts the ticks that were late by more than an election timeout, which means that this node was paused. */
   readonly stallCount: number
-  /** Leases that expired while this node led. A sole voter needs none. */
+  /**
+   * Counts the leases that expired while this node led. The only voter of a cluster needs no lease, so it counts none.
+   */
   readonly leaseLapseCount: number
   readonly storageFailed: boolean
-  /** It may lack entries that it has acknowledged, and does not vote until a leader has caught it up. */
+  /**
+   * Whether this node may have lost entries that it had acknowledged, for example in a power failure. If so, it does
+   * not vote until a leader has caught it up.
+   */
   readonly tailInDoubt: boolean
   /** The node that leadership is being transferred to. */
   readonly transferTo: NodeId | null
-  /** Not null: this node was removed from the cluster, for good. */
+  /** Set once this node has been removed from the cluster, which is final. */
   readonly removal: Removal | null
   /** Empty on a node that does not lead. */
   readonly peers: readonly PeerStatus[]
@@ -98,9 +121,11 @@ export function durableEnd({ log }: RaftState): EntryId {
 }
 
 /**
- * The last committed entry that each node, this one included, is known to have on disk, by its
- * acknowledgements to this leader in its term. None of them may ever lack it again. Empty on a node that does
- * not lead.
+ * Returns the last committed entry that each node, including this one, is known to have on disk. A node must never lack
+ * that entry later. For example, if the commit index is 10, the result is entry 8 for a peer that has acknowledged up
+ * to 8, and entry 10 for a peer that has acknowledged up to 12.
+ *
+ * Only acknowledgements to this leader in its current term count. The map is empty on a node that does not lead.
  */
 export function committedOn(raft: RaftState): ReadonlyMap<NodeId, EntryId> {
   const kept = new Map<NodeId, EntryId>()
@@ -115,6 +140,7 @@ export function committedOn(raft: RaftState): ReadonlyMap<NodeId, EntryId> {
   return kept
 }
 
+/** Returns the index and term of an entry, or undefined if the log does not know its term. */
 function entryAt({ log }: Pick<RaftState, 'log'>, index: Index): EntryId | undefined {
   const term = termAt(log, index)
   return typeof term === 'number' ? { index, term } : undefined

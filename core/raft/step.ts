@@ -1,6 +1,16 @@
 /**
- * Processes one input. The rules for terms come before everything else (3.3): a node that sees a higher term
- * adopts it and follows; the sender of a lower one gets the current term, or is ignored.
+ * Feeds events into the Raft algorithm, which has no clock and does no I/O of its own. `step` takes one "input", such
+ * as a timer tick, a message or the result of a disk write, and passes it to its handler. `propose` appends new
+ * commands to a leader's log. Both change the `RaftState`. The caller collects what to send and write afterwards
+ * (ready.ts).
+ *
+ * This file also applies Raft's rules for terms, so that the message handlers need not (3.3). A node that sees a higher
+ * term adopts it and becomes a follower. A request with a lower term is answered with the current term, and most other
+ * messages with a lower term are dropped. The exceptions are explained in `onMessage` and `answerStale`.
+ *
+ * A "lease" is the time in which a leader may answer reads without asking the other nodes. A "pre-vote" asks whether a
+ * node would get a vote, before that node starts an election. Numbers such as 3.3 are sections of the Raft thesis, and
+ * marks such as H05 name hazards in docs/internals/hazards.md.
  */
 import { assert, assertNever } from '../base/assert.ts'
 import { checkHistory } from './committed-conflict.ts'
@@ -44,6 +54,7 @@ import type { EntryId, NodeId, Term, Time } from './types.ts'
 
 const MAX_UNCOMMITTED_BYTES = 64 * 1024 * 1024
 
+/** Processes one input. `time` holds the current readings of the clocks. */
 export function step(raft: RaftState, time: Time, input: Input): void {
   if (raft.storageFailed) return stepAfterFailure(raft, input)
   advanceTime(raft, time)
@@ -51,7 +62,10 @@ export function step(raft: RaftState, time: Time, input: Input): void {
   if (!raft.storageFailed) campaignIfAlone(raft)
 }
 
-/** Reads and transfers are refused explicitly, even though this node sends nothing else any more. */
+/**
+ * Handles an input after the disk has failed. Reads and leadership transfers are refused explicitly, so that their
+ * callers get an answer. All other inputs are ignored.
+ */
 function stepAfterFailure(raft: RaftState, input: Input): void {
   if (input.type === 'read') read(raft, input.id)
   else if (input.type === 'transfer') onTransfer(raft, input.to)
@@ -59,12 +73,16 @@ function stepAfterFailure(raft: RaftState, input: Input): void {
   raft.touched = true
 }
 
-/** Called for every input and proposal: `time` is the current time from here on. */
+/**
+ * Makes `time` the current time, and notices whether this node was suspended or paused since the previous call. Called
+ * before an input or a proposal is handled.
+ */
 export function advanceTime(raft: RaftState, time: Time): void {
   assert(time.monotonicMs >= raft.time.monotonicMs, 'the monotonic clock went back')
   const { role, config } = raft
-  // Checked at every input: if the wall clock is set back later by the duration of a suspend, the suspend can
-  // no longer be detected.
+  // A leader gives up its lease if the two clocks have advanced by different amounts. The machine may have been
+  // suspended while its monotonic clock stood still, so the lease may really be over. This is checked at every input,
+  // because a wall clock that is later set back by the same amount would hide the suspend.
   if (role.kind === 'leader' && Math.abs(wallClockJumpMs(raft.time, time)) > config.driftMs)
     voidLease(raft, role)
   const wasPaused = time.monotonicMs - raft.time.monotonicMs > config.electionTimeoutMs
@@ -115,11 +133,16 @@ function handle(raft: RaftState, input: Input): void {
 }
 
 function onMessage(raft: RaftState, from: NodeId, message: Message): void {
+  // A notice that this node was removed from the cluster is handled whatever its term.
   if (message.type === 'removed') return onRemoved(raft, from, message)
+  // The next three cases must not raise this node's term: a removed node that asks for votes, a pre-vote (its term has
+  // not begun yet), and a vote request while this node still trusts its leader.
   if (rejectRemoved(raft, from, message)) return
   if (message.type === 'preVote') return onPreVote(raft, from, message)
   if (message.type === 'requestVote' && ignoresVoteRequest(raft, message)) return
   const leads = message.type === 'appendEntries' || message.type === 'installSnapshot'
+  // If the sender claims to lead, check that its log does not contradict what this node knows to be committed.
+  // `checkHistory` may throw, and runs even for a sender with a lower term.
   const isCompatible = !leads || checkHistory(raft, from, message)
   if (message.term < raft.term) return answerStale(raft, from, message)
   if (!isCompatible) return
@@ -145,7 +168,11 @@ function onMessage(raft: RaftState, from: NodeId, message: Message): void {
   }
 }
 
-/** 3.3: "If a server receives a request with a stale term number, it rejects the request." Results are dropped. */
+/**
+ * Handles a message whose term is lower than this node's. 3.3: "If a server receives a request with a stale term
+ * number, it rejects the request." The rejection carries the current term, from which the sender learns that it is
+ * behind. Other messages are dropped, except for the result of a pre-vote.
+ */
 function answerStale(raft: RaftState, from: NodeId, message: Exclude<Message, Removed>): void {
   const { term } = raft
   switch (message.type) {
@@ -188,8 +215,8 @@ function answerStale(raft: RaftState, from: NodeId, message: Exclude<Message, Re
 type Result = Extract<Message, { type: 'appendEntriesResult' | 'installSnapshotResult' }>
 
 /**
- * Only on a leader, and only from peers that it replicates to; acknowledgements of other nodes do not count
- * (H05).
+ * Handles a peer's response to entries or to a part of a snapshot. The response is ignored unless this node leads and
+ * replicates its log to the sender, because acknowledgements from other nodes must not count (H05).
  */
 function onResult(raft: RaftState, from: NodeId, message: Result): void {
   if (raft.role.kind !== 'leader') return
@@ -203,19 +230,28 @@ function onResult(raft: RaftState, from: NodeId, message: Result): void {
     onAppendEntriesResult(raft, leader, peer, message)
     rewindStalled(raft, peer)
   }
+  // Measure whether the peer keeps up with the log. A node must keep up before it can be made a voter.
   noteRound(peer, raft.commitIndex, raft.time.monotonicMs, raft.config.electionTimeoutMs)
 }
 
-/** The peer's acknowledgements are void: it is probed again, and does not count until it has responded. */
+/**
+ * Called when a peer has come back with fewer entries than it had acknowledged, for example after a power failure. The
+ * leader forgets those acknowledgements, and searches again for the last entry on which both logs agree. The peer does
+ * not count towards a quorum until it has responded again.
+ */
 function onPeerRegressed(raft: RaftState, id: NodeId): void {
   if (raft.role.kind !== 'leader' || !raft.role.peers.has(id)) return
   raft.role.peers.set(id, createPeer(id, lastIndex(raft.log) + 1, raft.time.monotonicMs))
 }
 
 /**
- * Appends an entry of commands for each of `datas`. Undefined when nothing was appended: this node does not
- * lead, is handing over, has a failed disk, leads in another term than `fenceTerm` (H23), or has too much
- * that is not committed: a leader without a quorum must not fill its memory.
+ * Appends one entry of commands for each item of `datas`, and returns the ids of the entries. Appends nothing and
+ * returns undefined in these cases:
+ *
+ * - This node does not lead, is handing its leadership over, or has a failed disk.
+ * - `fenceTerm` is given and is not the current term. A caller passes the term in which it made a decision, so that the
+ *   decision is not carried out in a later term (H23).
+ * - Too many bytes would be uncommitted. Without this limit, a leader that has lost its quorum would fill its memory.
  */
 export function propose(
   raft: RaftState,
@@ -237,8 +273,8 @@ export function propose(
 }
 
 /**
- * A proposal of any size is accepted when nothing is waiting: otherwise a very large one could never be
- * accepted.
+ * Whether `datas` fit within the limit on uncommitted bytes. If nothing is uncommitted, a proposal of any size fits.
+ * Otherwise a proposal that is larger than the limit could never be accepted.
  */
 function hasRoom(raft: RaftState, datas: readonly Uint8Array[]): boolean {
   const waiting = uncommittedBytes(raft)

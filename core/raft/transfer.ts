@@ -1,10 +1,18 @@
 /**
- * Leadership transfer (3.10): the leader accepts no proposals, lets the successor catch up, and tells it to
- * campaign at once, again with each heartbeat, until another node leads. It gives up after an election
- * timeout; in either case it has no lease for the rest of the term.
+ * Hands the leadership over to another voter, the "successor", so that the cluster need not wait for an election
+ * timeout when its leader has to go (3.10). Numbers such as 3.10 are sections of the Raft thesis.
  *
- * The result is reported once. A leader that has stepped down in the meantime learns it from the next leader, or from
- * an election timeout without one (`endTransfer` in outbox.ts).
+ * The leader stops accepting proposals, and waits until the successor has its whole log. It then sends the message
+ * TimeoutNow, which tells the successor to start an election at once. It repeats that message at the heartbeat interval
+ * until another node leads, and gives the transfer up after an election timeout.
+ *
+ * A "lease" is the time in which a leader may answer reads without asking the other nodes. Once a leader has sent
+ * TimeoutNow, it has no lease for the rest of its term, even if the transfer fails. The message could still arrive, so
+ * another leader could be elected at any moment.
+ *
+ * The result of a requested transfer is reported once, in `out.transfersEnded`. If the old leader has stepped down
+ * meanwhile, it reports the result when it hears from the next leader, or when an election timeout passes without a
+ * leader (`endTransfer` in outbox.ts).
  */
 import { campaign, canLead } from './election.ts'
 import { effectiveMembership, lastIndex } from './log.ts'
@@ -21,7 +29,7 @@ import type { Index, NodeId } from './types.ts'
 const MISSED_HEARTBEATS = 3
 
 export interface TransferEnd {
-  /** Null: no successor was named, and none was found. */
+  /** The successor. Null if the caller named none, and none was chosen. */
   readonly to: NodeId | null
   readonly outcome: TransferOutcome
 }
@@ -35,14 +43,20 @@ export type TransferOutcome =
   | 'timedOut'
   /** Not started: this node does not lead. */
   | 'notLeader'
-  /** A later request has named another node, or named none while `to` did not respond. */
+  /**
+   * A later request has named another node. Or it has named no node, and another was chosen because `to` was silent.
+   */
   | 'replaced'
-  /** Not started: `to` is not a voter, or only until the pending membership change completes. */
+  /** Not started: `to` is not a voter, or will lose its vote when the pending membership change completes. */
   | 'notAVoter'
   /** Not started: no other voter responds. */
   | 'noTarget'
 
-/** A later request replaces the pending transfer, whose successor may be dead. */
+/**
+ * Handles a request to transfer the leadership to `named`, or to the best voter if `named` is undefined. A request for
+ * a different successor replaces a pending transfer, because the earlier successor may be dead. A request that names
+ * the leader itself cancels a pending transfer.
+ */
 export function onTransfer(raft: RaftState, named: NodeId | undefined): void {
   const { role, config } = raft
   const end = (outcome: TransferOutcome) => raft.out.transfersEnded.push({ to: named ?? null, outcome })
@@ -59,8 +73,8 @@ export function onTransfer(raft: RaftState, named: NodeId | undefined): void {
 }
 
 /**
- * 4.2.2: this leader is no longer a voter. It steps down when another node leads, or when none has taken over
- * within an election timeout.
+ * Starts a transfer because this leader is no longer a voter (4.2.2). The leader steps down when another node leads, or
+ * when none has taken over within an election timeout. If no voter responds, it steps down at once.
  */
 export function leaveToSuccessor(raft: RaftState, leader: Leader): void {
   if (leader.transfer?.isLeaving === true) return
@@ -69,6 +83,10 @@ export function leaveToSuccessor(raft: RaftState, leader: Leader): void {
   beginTransfer(raft, leader, to, { isNamed: false, isRequested: false }).isLeaving = true
 }
 
+/**
+ * Starts a transfer to `to` and returns it. A pending transfer to the same node continues instead, and keeps its
+ * deadline. `isNamed` says that a caller chose the successor, and `isRequested` that a caller waits for the result.
+ */
 function beginTransfer(
   raft: RaftState,
   leader: Leader,
@@ -87,7 +105,7 @@ function beginTransfer(
   return (leader.transfer = { to, isNamed, isRequested, isLeaving, deadlineMs, sentAtMs: -Infinity })
 }
 
-/** The successor of the pending transfer, as long as it responds; otherwise the best one. */
+/** Keeps the successor of the pending transfer as long as it responds promptly. Otherwise picks the best voter. */
 function chooseSuccessor(raft: RaftState, leader: Leader): NodeId | undefined {
   const peers = respondingVoters(raft, leader)
   const to = leader.transfer?.to
@@ -98,15 +116,15 @@ function respondingVoters(raft: RaftState, leader: Leader): Peer[] {
   return votersAmong(raft, leader).filter((peer) => isAnswering(raft, peer))
 }
 
-/** The remaining voters, except for this node. */
+/** Returns the other voters. During a membership change, this leaves out those that are about to lose their vote. */
 function votersAmong(raft: RaftState, leader: Leader): Peer[] {
   const { voters } = effectiveMembership(raft.log).membership
   return voters.flatMap((id) => leader.peers.get(id) ?? [])
 }
 
 /**
- * Peers whose last response is about as recent as that of any other. They are compared with each other
- * because this node may have been paused itself.
+ * Returns the peers whose last response is about as recent as the newest response of any of them. The peers are
+ * compared with each other and not with the clock, because after a pause of this node all responses would look old.
  */
 function recentlyHeard({ config }: RaftState, peers: readonly Peer[]): Peer[] {
   const latestMs = Math.max(...peers.map(({ heardAtMs }) => heardAtMs))
@@ -114,8 +132,8 @@ function recentlyHeard({ config }: RaftState, peers: readonly Peer[]): Peer[] {
 }
 
 /**
- * Of the peers that respond promptly, the one with the most complete log; among equals, the one that
- * responded last.
+ * Picks the peer with the most complete log, from those that were heard recently. If several logs are equally complete,
+ * picks the peer that responded last.
  */
 function bestSuccessor(raft: RaftState, peers: readonly Peer[]): NodeId | undefined {
   const [best] = recentlyHeard(raft, peers).sort(
@@ -125,14 +143,16 @@ function bestSuccessor(raft: RaftState, peers: readonly Peer[]): NodeId | undefi
 }
 
 /**
- * Of the voters that keep up and have room for `bytes` of new commands, the one with the most complete log.
+ * Finds a successor for a leader whose disk is full. Considers the voters that keep up with the log and have disk space
+ * for `bytes` of new commands, and picks the one with the most complete log.
  */
 export function successorWithRoom(raft: RaftState, bytes: number): NodeId | undefined {
   return successorThatHas(raft, 0, bytes)
 }
 
 /**
- * If this leader's disk is slow: a voter that has stored what this disk has not, and has room for `bytes`.
+ * Finds a successor if this leader's disk is slow (slow-disk.ts). The successor must already have stored the entry that
+ * this leader is waiting to store, and must have disk space for `bytes` of new commands.
  */
 export function successorWithFasterDisk(raft: RaftState, bytes: number): NodeId | undefined {
   const { role } = raft
@@ -140,6 +160,10 @@ export function successorWithFasterDisk(raft: RaftState, bytes: number): NodeId 
   return index === undefined ? undefined : successorThatHas(raft, index, bytes)
 }
 
+/**
+ * Picks the best voter that keeps up, has stored the log up to `index`, and has `roomBytes` of disk space. Returns
+ * undefined if there is none, if this node does not lead, or if a transfer is already pending.
+ */
 function successorThatHas(raft: RaftState, index: Index, roomBytes: number): NodeId | undefined {
   const { role } = raft
   if (role.kind !== 'leader' || role.transfer !== null) return undefined
@@ -149,8 +173,8 @@ function successorThatHas(raft: RaftState, index: Index, roomBytes: number): Nod
 }
 
 /**
- * Once a turn: if the successor has all entries, sends it TimeoutNow. Repeated after each heartbeat, since
- * the message may be lost.
+ * Sends TimeoutNow to the successor if it has all entries. This is called after each batch of inputs. It sends the
+ * message again when a heartbeat interval has passed, because the message may have been lost.
  */
 export function completeTransfer(raft: RaftState, leader: Leader): void {
   const { transfer } = leader
@@ -173,12 +197,14 @@ function replaceSilentSuccessor(raft: RaftState, leader: Leader, transfer: Trans
 }
 
 /**
- * A successor that has just restarted need not wait for the end of a lease that it may have promised: the
- * leader has given up its lease, and no earlier leader has one.
+ * Runs on the successor, and starts an election because the leader has asked for it.
  *
- * After a pause of this node, messages from its beginning arrive first. The transfer may be over by then, and
- * this log behind: a campaign would only depose the leader. If the transfer is still wanted, the message is
- * repeated with the next heartbeat.
+ * A node that has just restarted normally waits before it campaigns, because it may have confirmed a lease before the
+ * restart. That wait is skipped here: the leader has given up its lease, and no earlier leader still has one.
+ *
+ * The message is ignored if this node has only just resumed after a pause, because it may have been sent early in the
+ * pause. The transfer may be over by now, and this node's log may be behind. An election would then only depose the
+ * leader. If the transfer is still wanted, the leader repeats the message a heartbeat later.
  */
 export function onTimeoutNow(raft: RaftState, from: NodeId): void {
   const { role, time, config } = raft
@@ -188,8 +214,8 @@ export function onTimeoutNow(raft: RaftState, from: NodeId): void {
 }
 
 /**
- * Ends a pending transfer, if there is one. The leader accepts proposals again, but has no lease for the rest
- * of the term.
+ * Ends a pending transfer, if there is one, and reports the outcome if a caller waits for it. The leader accepts
+ * proposals again. If it has already sent TimeoutNow, it still has no lease for the rest of the term.
  */
 export function endPending(raft: RaftState, leader: Leader, outcome: 'timedOut' | 'replaced'): void {
   const to = successorOf(leader)

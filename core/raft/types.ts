@@ -1,14 +1,26 @@
 /**
- * The basic types of the consensus core, under their published names (Figure 3.1 of the Raft thesis).
+ * The basic types of Raft, the algorithm by which the nodes agree on one log of commands. The names follow Figure 3.1
+ * of the Raft thesis, and numbers such as 4.3 are its sections. These terms are used below:
  *
- * They are plain aliases: an `Index` and a `Term` are not confused, because they travel as an `EntryId` where
- * both are needed.
+ * - The "core" is the algorithm in this folder. It does no I/O, and returns what to send, write and apply as a `Ready`.
+ * - A "voter" is a member that elects leaders and counts towards a quorum. A "learner" only receives the log.
+ * - An entry is "durable" when it is on this node's disk, and "committed" when a quorum has stored it for good.
+ * - A "snapshot" holds the state after some entry, so that the log up to that entry can be deleted ("compacted").
+ * - "Cluster time" is a clock that each leader continues from the previous one (clock.ts). Keys expire by it.
+ * - A "lease" is the time in which a leader may answer reads without asking the other nodes. It is safe because voters
+ *   that have just heard from the leader refuse to elect another one for at least that long.
+ *
+ * `Index` and `Term` are plain aliases of `number`. Where both are needed they travel as an `EntryId`, so that they are
+ * not mixed up.
  */
 
-/** One incarnation of a member: `name/incarnation`. Never reused, so votes count per incarnation. */
+/**
+ * Identifies a member, as `name/incarnation`. The incarnation tells apart members that have had the same name, such as
+ * a node and its replacement. An id is never reused, and votes are counted by id, not by name.
+ */
 export type NodeId = string
 
-/** Number of an election term, from 1; 0 is "before the first election". At most one leader in each. */
+/** The number of an election term, from 1. Term 0 means "before the first election". A term has at most one leader. */
 export type Term = number
 
 /** Position of an entry in the log, from 1; 0 is "none". */
@@ -24,12 +36,13 @@ export interface Time {
   /** Milliseconds of a monotonic clock. */
   readonly monotonicMs: number
   /**
-   * Milliseconds since 1970 UTC; may jump. Recorded in entries for people; compared only with other readings
-   * of the same clock.
+   * Milliseconds since 1970 UTC. This clock may jump. It is recorded in entries for people to read, and is compared
+   * only with other readings of the same clock.
    */
   readonly wallMs: number
 }
 
+/** A `noop` is the empty entry with which a leader begins its term. A `membership` entry changes the members. */
 export type EntryKind = 'noop' | 'commands' | 'membership'
 
 /** One log entry. Its content is opaque to the core, except for a membership. */
@@ -39,7 +52,7 @@ export interface Entry {
   readonly kind: EntryKind
   /** Cluster time in milliseconds, set by the leader; never decreases along the log. */
   readonly clusterTime: number
-  /** The leader's wall clock when it appended the entry; for people. */
+  /** The leader's wall clock when it appended the entry, for people to read. */
   readonly wallTime: number
   /** Encoded commands; empty unless `kind` is `commands`. */
   readonly data: Uint8Array
@@ -50,9 +63,12 @@ export interface Entry {
 /** The first entry of a term in a log. Its clock readings identify the election that began the term. */
 export type TermStart = Pick<Entry, 'index' | 'term' | 'clusterTime' | 'wallTime'>
 
-/** What a node knew as committed, kept across restarts to recognize a leader with another history. */
+/**
+ * What a node knew to be committed. The record is kept across restarts, so that the node can recognize a leader whose
+ * log contradicts those entries (committed-conflict.ts).
+ */
 export interface CommitRecord {
-  /** A committed entry that was durable on this node; 0 and 0: none. */
+  /** A committed entry that was durable on this node. Its index and term are 0 if there is none. */
   readonly entry: EntryId
   /** The starts of the latest committed terms, ascending. */
   readonly termStarts: readonly TermStart[]
@@ -61,24 +77,32 @@ export interface CommitRecord {
 export interface MemberInfo {
   readonly name: string
   readonly incarnation: string
-  /** Advertised `host:port` of the peer listener; empty on a single node, which opens none. */
+  /**
+   * The `host:port` at which other nodes reach this member. Empty on a single node, which does not listen for peers.
+   */
   readonly address: string
-  /** A learner that only an operator promotes: the policy leaves it alone. */
+  /** Marks a learner that is not made a voter automatically. Only an operator promotes it. */
   readonly staysLearner?: true | undefined
 }
 
-/** The members as of some entry. Joint (4.3) while `outgoing` is not empty: then both halves must agree. */
+/**
+ * The members of the cluster as of some entry. While the set of voters is being changed, `outgoing` is not empty and
+ * the membership is called "joint" (4.3). A decision then needs a majority of `voters` and a majority of `outgoing`.
+ */
 export interface Membership {
   readonly voters: readonly NodeId[]
   /** While joint, the previous voters. */
   readonly outgoing: readonly NodeId[]
   readonly learners: readonly NodeId[]
   readonly members: Readonly<Record<NodeId, MemberInfo>>
-  /** Tombstones, oldest first: ids that were members and never may be again; the last 256 of them. */
+  /** The last 256 ids that were removed from the cluster, oldest first. These ids may never be members again. */
   readonly removed: readonly NodeId[]
 }
 
-/** Must be on disk before any answer that depends on it is sent. */
+/**
+ * What a node must remember across a crash, apart from its log. It must be on disk before any answer that depends on it
+ * is sent. Otherwise a node could forget its vote, and vote twice in one term.
+ */
 export interface HardState {
   readonly term: Term
   readonly votedFor: NodeId | null
@@ -86,7 +110,10 @@ export interface HardState {
   readonly wallMark?: WallMark | undefined
 }
 
-/** Relates a node's own wall clock to cluster time. Never sent to peers: wall clocks differ. */
+/**
+ * Records how a node's own wall clock relates to cluster time, so that the node can estimate cluster time after a
+ * restart. It is never sent to peers, because their wall clocks differ.
+ */
 export interface WallMark {
   /** Cluster time minus the wall clock, in milliseconds. */
   readonly offsetMs: number
@@ -95,8 +122,8 @@ export interface WallMark {
 }
 
 /**
- * The last entry that a snapshot covers, and the state of the log at that point. Index 0 is the founding
- * state.
+ * Describes the last entry that a snapshot covers, and the membership at that entry. Index 0 stands for the "founding
+ * state", which is the state of a new cluster before its first entry.
  */
 export interface SnapshotMeta {
   readonly index: Index
@@ -109,44 +136,53 @@ export interface SnapshotMeta {
 /** The settings of one node's core. All are positive; `leaseMs + driftMs <= electionTimeoutMs`. */
 export interface RaftConfig {
   readonly id: NodeId
-  /** Minimum time without a leader before a node campaigns; randomized each time in [1x, 2x). */
+  /**
+   * The least time without a leader before a node starts an election. Each actual wait is random: at least this long,
+   * and less than twice as long.
+   */
   readonly electionTimeoutMs: number
   /** Interval of a leader's heartbeats; well below `electionTimeoutMs`. */
   readonly heartbeatMs: number
-  /** The longest time between the heartbeats of a quiet leader (quiet.ts); well below `electionTimeoutMs`. Default: it is never quiet. */
-  readonly quietMs?: number | undefined
   /**
-   * How long the leader may answer reads without asking others after a confirmed round of heartbeats (6.4.1).
+   * The longest time between the heartbeats of an idle ("quiet") leader, which sends fewer of them (quiet.ts). Must be
+   * well below `electionTimeoutMs`. By default a leader is never quiet.
    */
+  readonly quietMs?: number | undefined
+  /** The length of a lease, counted from the sending of a round of heartbeats that a quorum has confirmed (6.4.1). */
   readonly leaseMs: number
   /**
-   * The longest `leaseMs` that this node may have used before it was started: it grants no votes for that
-   * long. Whole milliseconds, as is `leaseMs`; default: `leaseMs`.
+   * The longest `leaseMs` that this node may have used before it was started. The node grants no votes for that long
+   * after its start, because a lease that it confirmed earlier may still be running. Like `leaseMs`, this is in whole
+   * milliseconds. The default is `leaseMs`.
    */
   readonly promisedMs?: number | undefined
   /**
-   * Most by which two monotonic clocks may differ within one lease; voters wait for it in addition to the
-   * lease.
+   * The most by which the monotonic clocks of two nodes may drift apart during one lease. Voters wait this long in
+   * addition to the lease.
    */
   readonly driftMs: number
-  /** Most bytes of entries in one AppendEntries; an entry that is larger travels alone. */
+  /** The most bytes of entries in one AppendEntries message. A larger entry is sent alone. */
   readonly maxMessageBytes: number
-  /** Most bytes of entries in flight to one follower. */
+  /** The most bytes of entries that may have been sent to one follower without being acknowledged yet. */
   readonly inflightBytes: number
-  /** Most bytes of entries in one `Persist`; an entry that is larger is written alone. */
+  /** The most bytes of entries in one write to disk (a `Persist`). A larger entry is written alone. */
   readonly maxPersistBytes: number
-  /** Most bytes of entries in one `Ready.committed`; an entry that is larger comes alone. */
+  /** The most bytes of entries that one `Ready.committed` hands out to be applied. A larger entry comes alone. */
   readonly maxReadyBytes: number
   /**
    * Most bytes of uncommitted entries on a leader; 64 MiB by default. Beyond it proposals are refused, except
    * when nothing is waiting: then even a larger entry is accepted.
    */
   readonly maxUncommittedBytes?: number | undefined
-  /** Bytes of entries kept in the log below the newest snapshot, for followers that are a little behind. */
+  /**
+   * How many bytes of entries stay in the log although the newest snapshot covers them. A follower that is a little
+   * behind can then get these entries instead of the whole snapshot.
+   */
   readonly retainBytes: number
   /**
-   * Bytes of applied entries whose data stays in memory, for followers that are a little behind; may be 0. Older entries
-   * are requested in `Ready.entryReads`. Default: all stay until they are compacted.
+   * How many bytes of applied entries keep their data in memory, for followers that are a little behind. May be 0.
+   * Older entries are read back from disk, through `Ready.entryReads`. By default all entries stay in memory until they
+   * are compacted.
    */
   readonly cacheBytes?: number | undefined
   /** Seed of the randomized timeouts: any 32-bit number. */
@@ -158,13 +194,18 @@ export interface Recovered {
   readonly hardState: HardState
   /** The newest durable snapshot; the founding state (index 0) when there is none. */
   readonly snapshot: SnapshotMeta
-  /** Contiguous and ascending; may begin below the snapshot, at most one above it. */
+  /**
+   * The log, in ascending order and without gaps. Its first index is at most `snapshot.index + 1`, and may be lower.
+   */
   readonly entries: readonly Entry[]
   /**
-   * True when acknowledged entries may be missing at the end (a power failure under a relaxed fsync mode):
-   * the node then grants no vote and does not campaign until it has caught up with a leader.
+   * True if entries that this node has acknowledged may be missing from the end of its log. That can happen after a
+   * power failure under a relaxed fsync mode. The node then grants no vote and does not campaign until it has caught up
+   * with a leader.
    */
   readonly tailInDoubt?: boolean | undefined
-  /** Any earlier result of `commitRecord`; the later, the better. What does not fit the log is ignored. */
+  /**
+   * A result of `commitRecord` from an earlier run, preferably the latest. Parts that do not fit the log are ignored.
+   */
   readonly committed?: CommitRecord | undefined
 }
