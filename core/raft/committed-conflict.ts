@@ -1,7 +1,17 @@
 /**
- * A leader's log has every committed entry (3.6.3), and a term has one leader (3.4). If a leader's messages contradict
- * either, a member has lost what it had acknowledged, and no log can agree with both: this node cannot follow that
- * leader, and must not overwrite its own entries. See docs/decisions/0015-term-starts-identify-a-history.md.
+ * Detects a leader whose history contradicts this node's, so that the node stops instead of overwriting committed data.
+ *
+ * Raft guarantees that a leader has every committed entry, and that a term has only one leader (sections 3.6.3 and 3.4
+ * of the Raft thesis). Both can fail if a member loses what it had acknowledged, for example when it returns with an
+ * older copy of its disk. Two different entries can then have the same index and the same term.
+ *
+ * So leaders also send their "term starts". A term start describes the first entry of a term, including the leader's
+ * clock readings, which tell two leaders of one term apart. Two logs are equal up to an index if that index belongs to
+ * the same term start in both. For example, if both logs start term 3 at index 40 but with different clock readings,
+ * their entries from 40 on come from different leaders. A list of term starts may lack the oldest terms.
+ *
+ * "Compacted" entries have been dropped from the log because a snapshot covers them. The log's "base" is the last of
+ * them. See also term-starts.ts and docs/decisions/0015-term-starts-identify-a-history.md.
  */
 import { adoptTermStarts, termAt } from './log.ts'
 import type { AppendEntries, InstallSnapshot } from './message.ts'
@@ -27,8 +37,9 @@ export class CommittedConflict extends Error {
 const knownCommit = (raft: RaftState): Index => Math.max(raft.commitIndex, raft.recordedCommitIndex)
 
 /**
- * What the next run needs for these checks. Undefined while the term is not durable: that run could start in an earlier
- * term, whose leader may rightly lack what a later one has committed (Figure 3.7).
+ * Returns what this node must save to make these checks after a restart. Returns undefined while the current term is
+ * not on disk. The node could then restart in an earlier term, whose leader may rightly lack entries that a later
+ * leader has committed (Figure 3.7 of the thesis). That would look like a conflict.
  */
 export function commitRecord(raft: RaftState): CommitRecord | undefined {
   const { log } = raft
@@ -38,20 +49,25 @@ export function commitRecord(raft: RaftState): CommitRecord | undefined {
   return { entry: { index, term }, termStarts: startsThrough(log.termStarts, index) }
 }
 
-/** Checks an entry of the leader's log, given by index and term. Throws `CommittedConflict`. */
+/**
+ * Throws `CommittedConflict` if the leader's entry `theirs` has another term than the entry that this node knows as
+ * committed at that index.
+ */
 export function checkCommitted(raft: RaftState, leader: NodeId, theirs: EntryId): void {
   const { log } = raft
   const { index, term } = theirs
   if (index > knownCommit(raft)) return
   const ours = termAt(log, index)
-  // The term of a compacted entry is at most that of the base of the log.
+  // The term of a compacted entry is not in the log any more, but it cannot be above the term of the base.
   if (ours === 'compacted' ? term > log.base.term : term !== ours) throw new CommittedConflict(index, leader)
 }
 
 /**
- * Compares the history of a leader with this node's, before its message changes anything. If they conflict, a node that has
- * another leader in that term or a later one stays with it, and returns false: the sender is the one to stop. Any other node
- * throws `CommittedConflict`.
+ * Compares the sender's history with this node's, before the message changes anything. Returns true if it finds no
+ * conflict, or if the message has no term starts.
+ *
+ * On a conflict it normally throws `CommittedConflict`. But if this node already has another leader, in the message's
+ * term or a later one, it stays with that leader and returns false. The sender is then the node that should stop.
  */
 export function checkHistory(
   raft: RaftState,
@@ -62,6 +78,7 @@ export function checkHistory(
   if (theirs === undefined) return true
   const index = term < raft.term ? conflictWithStale(raft, message, theirs) : conflictWith(raft, theirs)
   if (index === undefined) {
+    // The histories agree, so the leader's list can supply old term starts that this node lacks.
     if (term >= raft.term && !knowsBase(raft)) adoptTermStarts(raft.log, theirs)
     return true
   }
@@ -70,8 +87,10 @@ export function checkHistory(
   throw new CommittedConflict(index, from)
 }
 
+/** Whether this node's term starts reach back to the base of its log. */
 const knowsBase = ({ log }: RaftState): boolean => (log.termStarts[0]?.index ?? Infinity) <= log.base.index
 
+/** Returns the index of a conflict with a leader of this term or a later one, or undefined if none is found. */
 function conflictWith(raft: RaftState, theirs: readonly TermStart[]): Index | undefined {
   const committed = knownCommit(raft)
   if (differsAt(raft, theirs, committed)) return firstDifference(raft.log.termStarts, theirs, committed)
@@ -79,8 +98,11 @@ function conflictWith(raft: RaftState, theirs: readonly TermStart[]): Index | un
 }
 
 /**
- * The leader of an earlier term may lack later commits, so only what both have committed is compared. Without this check,
- * a node of another history would depose a leader that has a quorum, and might replace it.
+ * Like `conflictWith`, but for a leader of an earlier term. That leader may rightly lack later commits, so only what
+ * both nodes have committed is compared.
+ *
+ * Without this check, a node with another history would answer with its higher term. That would depose a leader that
+ * has a quorum, and the node might then replace it.
  */
 function conflictWithStale(
   raft: RaftState,
@@ -94,17 +116,25 @@ function conflictWithStale(
     : undefined
 }
 
-/** Whether the leader provably has another entry at `index`, or none. Where a list does not reach back, terms decide. */
+/**
+ * Whether the leader's log provably has another entry at `index` than this log, or no entry. Compares the term starts
+ * if both lists reach back to `index`, and otherwise only the terms.
+ */
 function differsAt({ log }: RaftState, theirs: readonly TermStart[], index: Index): boolean {
   const own = startAt(log.termStarts, index)
   const other = startAt(theirs, index)
   if (own !== undefined && other !== undefined) return !isSameStart(own, other)
   const term = own?.term ?? termAt(log, index)
   if (typeof term !== 'number') return false
+  // If the leader's list begins after `index`, its entry at `index` is of an earlier term than the first in its list.
+  // So the entries differ if this node's entry has that first term or a later one.
   return other === undefined ? (theirs[0]?.term ?? Infinity) <= term : other.term !== term
 }
 
-/** The first index up to `through` at which one log starts a term and the other does not, as far as both lists reach. */
+/**
+ * Returns the first index at which one log has a term start that the other lacks, but at most `through`. Only the range
+ * that both lists cover is compared.
+ */
 function firstDifference(own: readonly TermStart[], theirs: readonly TermStart[], through: Index): Index {
   const from = Math.max(own[0]?.index ?? Infinity, theirs[0]?.index ?? Infinity)
   const onlyIn = (some: readonly TermStart[], others: readonly TermStart[]): Index =>
@@ -114,8 +144,11 @@ function firstDifference(own: readonly TermStart[], theirs: readonly TermStart[]
 }
 
 /**
- * The start of a term above `committed` that had another leader in the other log. Its entries would pass for the leader's.
- * They are not overwritten, because they may have been committed just before this node ended.
+ * Looks above `committed` for a term that both logs have, but with different starts, and returns the index of this
+ * node's start. That term had two leaders, and Raft would mistake this node's entries of the term for the leader's.
+ *
+ * This counts as a conflict although the entries are not known as committed. They must not be overwritten, because they
+ * may have been committed just before this node's previous run ended.
  */
 function reusedTerm(
   own: readonly TermStart[],

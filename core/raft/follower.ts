@@ -1,7 +1,17 @@
 /**
- * The follower's side of replication (3.5): appends the leader's entries, truncates conflicting ones, and
- * reports how far the log matches. A result never claims more than is durable. Heartbeats are answered at
- * once, entries when they are on disk.
+ * The follower's side of log replication: keeps this node's log equal to the leader's. Each AppendEntries message names
+ * the entry just before those that it carries. If the follower has that entry, it appends the new ones and removes any
+ * of its own that conflict with them. Otherwise it refuses, and the leader tries an earlier entry (3.5).
+ *
+ * The follower's answer is called a result. It reports how far the log matches the leader's, both in memory
+ * (`receivedIndex`) and on disk (`matchIndex`). Only `matchIndex` counts towards a commit. A heartbeat, which is a
+ * message with a `round` above 0, is answered at once. New entries are answered when they are on disk, and until then
+ * the follower "owes" a result.
+ *
+ * "Room" is free disk space. "Compacted" entries have been dropped from the log because a snapshot covers them, and the
+ * log's "base" is the last of them.
+ *
+ * Numbers such as 3.5 are sections of the Raft thesis, and marks such as H14 refer to docs/internals/hazards.md.
  */
 import { assert } from '../base/assert.ts'
 import { updateClock } from './clock.ts'
@@ -24,7 +34,7 @@ import { becomeFollower, type Follower } from './role.ts'
 import { armElectionTimer } from './timer.ts'
 import type { Entry, Index, NodeId } from './types.ts'
 
-/** A message from the leader of this term: a candidate gives up, and the election timer restarts (3.4). */
+/** Accepts the sender as the leader of this term. A candidate gives up, and the election timer restarts (3.4). */
 export function followLeader(
   raft: RaftState,
   from: NodeId,
@@ -56,15 +66,16 @@ export function onAppendEntries(raft: RaftState, from: NodeId, message: AppendEn
   }
   const taken = prevIndex + takeEntries(raft, from, message)
   role.receivedIndex = Math.max(role.receivedIndex, taken)
-  // Only up to where this log is known to match the leader's (H14).
+  // Adopt the leader's commit index, but only as far as this log is known to match the leader's. Entries beyond that
+  // may be left over from another leader (H14).
   raft.commitIndex = Math.max(raft.commitIndex, Math.min(message.commitIndex, role.receivedIndex))
-  // The log now has everything that the incoming snapshot covers.
+  // Stop receiving a snapshot if the log now has everything that the snapshot covers.
   if (raft.install !== null && raft.install.meta.index <= raft.commitIndex) dropInstall(raft)
   trustTail(raft, message.commitIndex)
   if (entries.length > 0) {
     const isDurable = raft.log.durableIndex >= taken
-    // To the leader, entries that did not fit on the disk look like lost ones: it sends them again after a
-    // heartbeat.
+    // Entries that did not fit on the disk are not reported. After the next heartbeat they look lost to the leader,
+    // which sends them again.
     const isWhole = taken === prevIndex + entries.length
     if ((isDurable && isWhole) || round > 0) sendResult(raft, role, round, null)
     role.owesResult ||= !isDurable
@@ -74,11 +85,15 @@ export function onAppendEntries(raft: RaftState, from: NodeId, message: AppendEn
 }
 
 /**
- * Appends missing entries, as far as the disk has space; truncates at the first actual conflict, and only
- * there (H15). Returns how many of the entries the log then has.
+ * Appends those of the message's entries that the log lacks, as far as the disk has room. Returns how many of the
+ * message's entries the log then has, counting compacted ones.
+ *
+ * The log is truncated only at an entry whose term differs from the leader's. Otherwise a late message could remove
+ * valid entries that arrived before it (H15).
  */
 function takeEntries(raft: RaftState, leader: NodeId, { prevIndex, entries }: AppendEntries): number {
   const { log } = raft
+  // Skip the entries that this node has compacted, and then those that it already has.
   let at = Math.max(0, log.base.index - prevIndex)
   const compacted = entries[Math.min(at, entries.length) - 1]
   if (compacted !== undefined) checkCommitted(raft, leader, compacted)
@@ -95,8 +110,8 @@ function takeEntries(raft: RaftState, leader: NodeId, { prevIndex, entries }: Ap
 }
 
 /**
- * Position of the first entry, from `at` on, that does not fit on the disk behind the entries still to be
- * written.
+ * Returns the position in `entries` of the first entry, from `at` on, that does not fit on the disk, or
+ * `entries.length` if all fit. Entries of the log that are not on disk yet take their share of the room first.
  */
 function endOfRoom({ log, room }: RaftState, entries: readonly Entry[], at: number): number {
   if (room.entryBytes === Infinity) return entries.length
@@ -107,9 +122,11 @@ function endOfRoom({ log, room }: RaftState, entries: readonly Entry[], at: numb
 }
 
 /**
- * On a full disk: drops entries that were received but never stored, as a crash would, so that they do not
- * block others. Only a follower may do this: a candidate gets votes for the log that it has announced
- * (3.6.1), and a leader never shortens its log.
+ * Drops received entries that turn out not to fit on the disk, so that they do not block other entries. They were never
+ * stored, so a crash would have lost them too. Entries that are known as committed stay.
+ *
+ * Only a follower may do this. A candidate gets its votes for the log that it has announced (3.6.1), and a leader never
+ * shortens its log.
  */
 export function dropEntriesWithoutRoom(raft: RaftState): void {
   const { log, role, room, persisting } = raft
@@ -126,9 +143,9 @@ export function dropEntriesWithoutRoom(raft: RaftState): void {
 }
 
 /**
- * Clears `tailInDoubt` when this node has durably caught up with a leader, and so has recovered everything
- * that a power failure may have taken. The leader must have committed an entry of its own term: before that
- * it does not know how much is committed.
+ * Clears `tailInDoubt`, the flag which says that a power failure may have taken acknowledged entries from the end of
+ * the log. It is cleared once this node has everything on disk that the leader has committed. The leader must have
+ * committed an entry of its own term, because before that it does not know how much is committed.
  */
 function trustTail(raft: RaftState, leaderCommit: Index): void {
   const { log, term } = raft
@@ -136,6 +153,7 @@ function trustTail(raft: RaftState, leaderCommit: Index): void {
   raft.tailInDoubt = log.durableIndex < leaderCommit || raft.commitIndex < leaderCommit
 }
 
+/** Builds a refusal. Its hint is the last entry of this log that might still match the leader's log. */
 function refusalOf(raft: RaftState, { prevIndex, prevTerm }: AppendEntries): Refusal {
   const hint = lastAtOrBefore(raft.log, prevIndex, prevTerm)
   return { prevIndex, hintIndex: hint.index, hintTerm: hint.term }
@@ -155,13 +173,13 @@ export function sendResult(raft: RaftState, role: Follower, round: number, refus
   })
 }
 
-/** Space for new commands that is left on the disk when the whole log has been written. */
+/** Returns how many bytes will be left on the disk for new commands once the whole log has been written. */
 export function roomBehind({ log, room }: RaftState): number {
   const bytes = room.commandBytes - bytesBetween(log, log.durableIndex, lastIndex(log))
   return Math.floor(Math.max(0, Math.min(ROOM_MAX_BYTES, bytes)))
 }
 
-/** More entries are durable: sends the result that the leader is waiting for. */
+/** Sends the result that the follower owes, if any. Called when more entries have reached the disk. */
 export function sendOwedResult(raft: RaftState, role: Follower): void {
   if (!role.owesResult || role.leader === null) return
   role.owesResult = role.receivedIndex > raft.log.durableIndex

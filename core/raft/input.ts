@@ -1,28 +1,36 @@
 /**
- * All inputs of the core, except proposals (`propose`, `proposeMembership`: functions, because the caller
- * needs the ids of the entries at once).
+ * Lists the events that the Raft core reacts to. The core does no I/O and has no timers. The code around it, the
+ * "driver", does that work and reports each event to `step` as an `Input`. Many inputs answer a request that the core
+ * made in a `Ready` (ready.ts). The "machine" is the state machine to which committed entries are applied.
  *
- * The driver passes messages and disk results before a tick: after a stall, the leader's heartbeats are then
+ * Proposals are not inputs. `propose` and `proposeMembership` are separate functions, because their caller needs the
+ * ids of the new entries at once.
+ *
+ * The driver must pass messages and disk results before a tick. After a stall, the leader's waiting heartbeats are then
  * processed before a timer concludes that there is no leader.
  */
 import type { Message } from './message.ts'
 import type { Entry, Index, NodeId, SnapshotMeta } from './types.ts'
 
 export type Input =
-  /** Time has passed. Due at `nextDeadline`, harmless at any other time. */
+  /** Time has passed. A tick is needed at `nextDeadline`, and is harmless at any other time. */
   | { readonly type: 'tick' }
   | { readonly type: 'message'; readonly from: NodeId; readonly message: Message }
-  /** The write `Ready.persist` with this sequence is completely durable. Once for each, in order. */
+  /** All of the write `Ready.persist` with this sequence number is durable. Passed once per write, in order. */
   | { readonly type: 'persisted'; readonly sequence: number }
   /** The write was refused for lack of space, and none of it is on disk. Replaces `persisted`. */
   | { readonly type: 'persistRefused'; readonly sequence: number }
   /** A write or fsync failed. The core sends nothing any more. */
   | { readonly type: 'storageFailed' }
-  /** A linearizable read; answered in `Ready.reads` or `Ready.refusedReads` under this id, exactly once. */
+  /**
+   * Asks for a linearizable read. It is answered exactly once, under this id, in `Ready.reads` or `Ready.refusedReads`.
+   */
   | { readonly type: 'read'; readonly id: number }
   /**
-   * A snapshot of this node's own machine is durable; `meta` came from `snapshotMeta`. Entries up to `dropThrough`, at
-   * most `meta.index`, are not retained for followers; those up to `keepAfter` only for followers that respond.
+   * A snapshot of this node's own machine is durable, so the log can drop old entries. `meta` came from `snapshotMeta`.
+   * The log normally keeps some of those entries for followers that are behind. Entries up to `dropThrough` (at most
+   * `meta.index`) are not kept for that purpose. Entries up to `keepAfter` are kept only if a responding follower needs
+   * them.
    */
   | {
       readonly type: 'snapshotTaken'
@@ -30,11 +38,14 @@ export type Input =
       readonly dropThrough?: number | undefined
       readonly keepAfter?: number | undefined
     }
-  /** The log's volume lacks space: entries up to the snapshot are retained only for followers that respond. */
+  /**
+   * The log's disk is short of space. Entries that the snapshot covers are then kept only if a responding follower
+   * needs them.
+   */
   | { readonly type: 'spaceNeeded' }
   /**
-   * Answers one `Ready.entryReads`, exactly once, with all of its entries or the first ones. Empty: they cannot be read.
-   * They are then requested again at once, until a snapshot covers them.
+   * Answers one request of `Ready.entryReads`, exactly once, with all of the requested entries or the first few. An
+   * empty list means that they cannot be read. The core then requests them again at once, until a snapshot covers them.
    */
   | {
       readonly type: 'entriesRead'
@@ -68,13 +79,14 @@ export type Input =
   /** The connection to this peer was reset and a new one refused: it is probably dead. */
   | { readonly type: 'peerLost'; readonly peer: NodeId }
   /**
-   * The peer has returned with less than it had acknowledged (a power failure under a relaxed fsync mode):
-   * the leader's record of its progress is void. Passed before anything is sent over the new connection.
+   * The peer has restarted with fewer entries than it had acknowledged, as can happen after a power failure under a
+   * relaxed fsync mode. A leader then forgets what it knew about the peer's log. The driver must pass this before it
+   * sends anything over the new connection.
    */
   | { readonly type: 'peerRegressed'; readonly peer: NodeId }
   /**
-   * Hand leadership to this voter (3.10); without `to`, to the responding voter with the most complete log.
-   * `Ready.transfersEnded` reports the result. A request for the successor of a pending transfer ends
-   * together with it; a request for another node replaces it.
+   * Asks the leader to hand its leadership to the voter `to` (section 3.10 of the Raft thesis). The default is the
+   * responding voter with the most complete log. `Ready.transfersEnded` reports the result. If a transfer to the same
+   * node is in progress, both requests end together. If one to another node is in progress, this request replaces it.
    */
   | { readonly type: 'transfer'; readonly to?: NodeId | undefined }

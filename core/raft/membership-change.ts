@@ -1,7 +1,16 @@
 /**
- * Membership changes (4.3): proposes the joint membership, completes the change when that is committed, and
- * releases nodes that are no longer members, the leader included. Memberships themselves are in
- * membership.ts.
+ * Carries out a change of the cluster's members on the leader.
+ *
+ * If the voters changed in one step, the old and the new voters could each elect a leader. So the change takes two log
+ * entries (4.3). The first is a "joint" membership, in which decisions need a majority of both the old and the new
+ * voters. When that is committed, the leader appends the final membership. A change that keeps the voters needs only
+ * the final entry.
+ *
+ * The leader then keeps sending to removed nodes for a while, so that they can learn of their removal. If it is no
+ * longer a voter itself, it hands over its leadership. membership.ts builds the memberships.
+ *
+ * A leader is "established" once an entry of its own term is committed. Numbers such as 4.3 are sections of the Raft
+ * thesis, and marks such as H54 refer to docs/internals/hazards.md.
  */
 import { effectiveMembership } from './log.ts'
 import { enterJoint, isJoint, isVoter, leaveJoint, memberIds, problemWith } from './membership.ts'
@@ -26,9 +35,12 @@ const refusal = (reason: ChangeRefusal, message: string): MembershipProposal => 
 })
 
 /**
- * Appends the first step of a change; the second follows automatically when the first is committed. Refused
- * until an entry of this term is committed (H54), while another change is in progress, when the membership is
- * not the expected one (H55), and when too few peers respond to carry it out (promotion.ts).
+ * Appends the first entry of a change. `completeMembershipChange` appends the second, if one is needed. The change is
+ * refused if:
+ * - this node does not lead, is handing over its leadership, or is not established yet (H54);
+ * - another change is in progress;
+ * - the change was derived from a membership that is no longer the latest (H55);
+ * - it is invalid (membership.ts), or the peers are not ready for it (promotion.ts).
  */
 export function proposeMembership(raft: RaftState, change: MembershipChange): MembershipProposal {
   const { role, log } = raft
@@ -47,16 +59,24 @@ export function proposeMembership(raft: RaftState, change: MembershipChange): Me
   return { ok: true, id: id! }
 }
 
-/** Once a turn: "once C_old,new has been committed, … it is now safe for the leader to create C_new" (4.3). */
+/**
+ * Appends the final membership once the joint membership is committed (4.3). Called by `takeReady` after each batch of
+ * inputs.
+ */
 export function completeMembershipChange(raft: RaftState, leader: Leader): void {
   const { index, membership } = effectiveMembership(raft.log)
   if (index > raft.commitIndex || !isEstablished(raft) || !isJoint(membership)) return
-  // Leave the entry to a successor that already campaigns: with a longer log, this node would refuse to vote for it.
+  // If this leader has already told a successor to campaign, leave the entry to the successor. Appending it here would
+  // make this log longer than the successor's, and this node would then refuse to vote for the successor.
   if (leader.transfer !== null && leader.transfer.sentAtMs !== -Infinity) return
   appendOwn(raft, leader, [{ kind: 'membership', membership: leaveJoint(membership) }])
 }
 
-/** With each heartbeat: drops removed nodes that know of their removal, or do not respond anyway. */
+/**
+ * Stops sending to removed nodes, once the final membership is committed. A node is dropped when it has been sent the
+ * commit index that covers its removal, or when it has not responded for an election timeout. Called with each
+ * heartbeat.
+ */
 export function releaseRemoved(raft: RaftState, leader: Leader): void {
   const { index, membership } = effectiveMembership(raft.log)
   if (index > raft.commitIndex || isJoint(membership)) return
@@ -70,8 +90,8 @@ export function releaseRemoved(raft: RaftState, leader: Leader): void {
 }
 
 /**
- * 4.2.2: a leader that is not in C_new leads until a quorum of C_new knows that C_new is committed (H57);
- * then it hands over.
+ * Hands over the leadership of a node that is no longer a voter (4.2.2). The node keeps leading until a quorum of the
+ * new voters has been told that the final membership is committed (H57).
  */
 function stepDownIfRemoved(raft: RaftState, leader: Leader): void {
   const { index, membership } = effectiveMembership(raft.log)

@@ -1,22 +1,33 @@
 /**
- * Memberships (chapter 4). A membership is an immutable value. The last one in the log is in effect,
- * committed or not; truncating the log rolls it back (H56). Every change of voters goes through a joint
- * membership, in which both the old and the new voters must agree (4.3), so any set of voters can follow any
- * other.
+ * Checks and builds memberships. A membership is an immutable list of the cluster's nodes: the "voters", which elect
+ * the leader and count towards a commit, and the "learners", which only receive the log. Memberships are stored as log
+ * entries (chapter 4). The last one in the log is in effect, even before it is committed, so truncating the log can
+ * bring back an earlier one (H56).
  *
- *     C_old --> enterJoint --> C_old,new committed --> leaveJoint --> C_new
+ * Every change of the voters goes through a "joint" membership, in which decisions need a majority of both the old and
+ * the new voters (4.3). That makes it safe for any set of voters to follow any other. For example, to replace c by d:
  *
- * membership-change.ts proposes changes, and decides when the leader completes them.
+ *     before               voters a, b, c
+ *     after `enterJoint`   voters a, b, d   outgoing a, b, c
+ *     after `leaveJoint`   voters a, b, d   removed c
+ *
+ * An id in `removed` is called a "tombstone", and must not be used again. membership-change.ts decides when the leader
+ * takes each step.
+ *
+ * Numbers such as 4.3 are sections of the Raft thesis, and marks such as H56 refer to docs/internals/hazards.md.
  */
 import type { Electorate } from './quorum.ts'
 import type { Index, MemberInfo, Membership, NodeId } from './types.ts'
 
-/** Voters and learners together: a membership is sent as a whole, in its entry and with each snapshot. */
+/**
+ * The most voters and learners together. It is limited because a membership is sent whole, in its entry and with each
+ * snapshot.
+ */
 const MEMBERS_MAX = 64
 /**
- * Only the latest tombstones are kept. A removed node whose tombstone was dropped may not be told of its
- * removal, which does no harm: its votes and acknowledgements are as valid as before, its log is older than
- * any that has its removal, and when it campaigns it is told after all (removal.ts).
+ * How many of the latest tombstones are kept. A removed node whose tombstone was dropped may not be told of its
+ * removal. That does no harm, because its votes and acknowledgements are as valid as before, and its log is older than
+ * any log that contains its removal. If it campaigns, it is told after all (removal.ts).
  */
 const TOMBSTONES_MAX = 256
 
@@ -33,20 +44,22 @@ export function isJoint(membership: Membership): boolean {
   return membership.outgoing.length > 0
 }
 
-/** Whether it may campaign and counts in quorums. */
+/** Whether the node may campaign and counts in quorums. In a joint membership, this includes the outgoing voters. */
 export function isVoter(membership: Electorate, id: NodeId): boolean {
   return membership.voters.includes(id) || membership.outgoing.includes(id)
 }
 
-/** The only voter: it needs no other vote to lead. */
+/** Whether the node is the only voter, and so needs no other vote to lead. */
 export function isSoleVoter({ voters, outgoing }: Electorate, id: NodeId): boolean {
   return isOnly(voters, id) && (outgoing.length === 0 || isOnly(outgoing, id))
 }
 
-/** Without a closure, which each read under a lease would allocate. */
+/**
+ * Avoids `every`, because this runs for each read that a leader answers on its own, and a closure would be allocated.
+ */
 const isOnly = (ids: readonly NodeId[], id: NodeId): boolean => ids.length === 1 && ids[0] === id
 
-/** No other node is a member, or ever was: no other leader can have had this node's support. */
+/** Whether no other node is a member, or ever was. If so, this node cannot have promised anything to another leader. */
 export function isSolitary(membership: Membership, id: NodeId): boolean {
   return isSoleVoter(membership, id) && memberIds(membership).length === 1 && membership.removed.length === 0
 }
@@ -71,7 +84,7 @@ export type ChangeRefusal =
   | 'tombstoned'
   /** It promotes a node that does not keep up with the log (H59): try again when `promotable` returns it. */
   | 'notCaughtUp'
-  /** It replaces an incarnation that still responds. */
+  /** It replaces a member that still responds by a new member of the same name. */
   | 'stillAnswers'
   /** Too few of its voters respond to form a quorum (H60). */
   | 'noQuorum'
@@ -107,8 +120,8 @@ export function problemWith(current: Membership, change: MembershipChange): Chan
 }
 
 /**
- * The first step: a joint membership if the voters change; directly the final one if only learners or
- * addresses do.
+ * Returns the first membership of a change. That is a joint membership if the voters change. If only learners or
+ * addresses change, it is already the final membership.
  */
 export function enterJoint(current: Membership, change: MembershipChange): Membership {
   const { voters, learners } = change

@@ -1,32 +1,43 @@
 /**
- * The messages between nodes: the RPCs of Figure 3.1, PreVote (9.6), InstallSnapshot (Figure 5.3) and
- * TimeoutNow (3.10), under their published names, and Removed, which notifies a node of its removal.
+ * Defines the messages that Raft nodes send to each other. Most have their names from the Raft thesis, to which numbers
+ * such as 3.10 refer: the RPCs of Figure 3.1, PreVote (9.6), InstallSnapshot (Figure 5.3) and TimeoutNow (3.10).
+ * Concord adds Removed, which tells a node of its removal. Marks such as H58 refer to docs/internals/hazards.md.
  *
- * `term` is the sender's current term, except in PreVote. A message does not contain its sender: the
- * transport knows it, and the input names it. Results are matched by exact term; duplicate or late ones are
- * harmless.
+ * All messages are plain data. They do not name their sender, because the transport knows it. `term` is the sender's
+ * current term, except in PreVote. Results are matched by their term, so duplicate or late results are harmless. Terms,
+ * indexes, rounds and offsets are integers from 0 to 2^53 - 1, and times are finite numbers of milliseconds.
  *
- * All are plain data. Terms, indexes, rounds and offsets are integers from 0 to 2^53 - 1, times are finite
- * numbers of milliseconds. All have a fixed size, except two, which also have up to 64 term starts.
- * AppendEntries: `maxMessageBytes` of entries, or a single larger entry.
- * InstallSnapshot: 64 KiB of data, and in the first message a membership of at most 64
- * members (128 while it is joint) and 256 tombstones. A sender has at most `inflightBytes` of entries (and
- * one message more) or 1 MiB of a snapshot in flight to one peer. Of all other messages there is one per
- * heartbeat, read round or response.
+ * Terms used here:
+ * - A "round" is one numbered set of heartbeats (or pre-votes) to the peers. Each result repeats the number.
+ * - A "lease" is a time in which the leader answers reads on its own, because the voters have promised not to elect
+ *   another node. "Drift" is the allowance for clocks that run at different speeds.
+ * - "Cluster time" is the clock that each leader continues from the previous one (clock.ts).
+ * - A "term start" describes the first entry of a term. It serves to compare histories (committed-conflict.ts).
+ * - A "tombstone" is the id of a removed node, kept in the membership.
+ *
+ * Only two messages vary in size, and both also carry up to 64 term starts:
+ * - AppendEntries has up to `maxMessageBytes` of entries, or a single larger entry. A sender has at most
+ *   `inflightBytes` of entries, plus one message, in flight to one peer.
+ * - InstallSnapshot has up to 64 KiB of data, and at most 1 MiB is in flight to one peer. The first chunk also has a
+ *   membership, with at most 64 members (128 while the voters change) and 256 tombstones.
+ *
+ * Of the other messages there is one per heartbeat, read round or response.
  */
 import type { Entry, EntryId, Index, NodeId, SnapshotMeta, Term, TermStart } from './types.ts'
 
-/** Why a node campaigns. This decides for how long a voter protects its leader from the candidate (4.2.3). */
+/**
+ * Why a node campaigns. A voter refuses candidates for a while after it has heard from a leader, and the reason decides
+ * for how long (4.2.3).
+ */
 export type CampaignReason =
-  /** Its election timeout has passed: voters that have heard from a leader within theirs refuse. */
+  /** The candidate's election timeout has passed. Voters refuse for one election timeout. */
   | 'timeout'
   /**
-   * Its connection to the leader was reset, and a new one refused: voters refuse only within lease and drift.
+   * The candidate's connection to the leader was reset, and a new one was refused. Voters may refuse for a shorter
+   * time, but at least for the lease plus the drift.
    */
   | 'leaderLost'
-  /**
-   * The leader asked it to (TimeoutNow), and has given up its lease: no voter refuses because of that leader.
-   */
+  /** The leader asked the node to campaign (TimeoutNow), and has given up its lease. Voters do not wait. */
   | 'transfer'
 
 /** Asks whether the receiver would vote for the sender. Changes nothing in the receiver (9.6). */
@@ -66,7 +77,10 @@ export interface RequestVoteResult {
   readonly clusterTime: number | null
   /** Term of the leader that the estimate comes from; 0 without one. */
   readonly clockTerm: Term
-  /** The voter has measured a restart by its wall clock, or lacks entries of the candidate (clock.ts). */
+  /**
+   * The estimate may be wrong, because the voter has only its wall clock to tell how long it was down, or because it
+   * lacks some of the candidate's entries (clock.ts).
+   */
   readonly isUncertain: boolean
 }
 
@@ -81,7 +95,8 @@ export interface AppendEntries {
   readonly entries: readonly Entry[]
   readonly commitIndex: Index
   /**
-   * The heartbeat round of this message, from 1 in each term; 0: it belongs to none, and confirms nothing.
+   * The heartbeat round of this message, counted from 1 in each term. 0 means that it belongs to no round, so its
+   * result does not confirm that the sender still leads.
    */
   readonly round: number
   /** The leader's cluster time when it sent this. */
@@ -96,7 +111,7 @@ export interface AppendEntries {
 export interface AppendEntriesResult {
   readonly type: 'appendEntriesResult'
   readonly term: Term
-  /** The round of the message that this answers; 0 confirms nothing. */
+  /** The round of the message that this answers, or 0 if it answers no heartbeat. */
   readonly round: number
   /** Up to here the follower's log equals the leader's and is durable; 0: no entry is known to be. */
   readonly matchIndex: Index
@@ -107,8 +122,8 @@ export interface AppendEntriesResult {
   /** The follower grants no votes for this long after it received this round; in ms of its own clock. */
   readonly promiseMs: number
   /**
-   * Free space on the follower's disk for new commands, behind everything that it has received; in bytes, up
-   * to `ROOM_MAX_BYTES`, which means that space is not a limit. 0: new commands may not fit.
+   * How many bytes the follower's disk will have left for new commands, once it has written all that it has received.
+   * The maximum, `ROOM_MAX_BYTES`, means that space is not a limit. 0 means that new commands may not fit.
    */
   readonly roomBytes: number
 }
@@ -116,7 +131,10 @@ export interface AppendEntriesResult {
 /** The largest free space that is reported. */
 export const ROOM_MAX_BYTES = 1024 * 1024 * 1024
 
-/** The follower lacks the entry (`prevIndex`, its term), and suggests where to look next (end of 3.5). */
+/**
+ * Says that the follower has no entry at `prevIndex` with the term `prevTerm` of the leader's message. The hint tells
+ * the leader where to try next (end of 3.5).
+ */
 export interface Refusal {
   readonly prevIndex: Index
   /** The follower's last entry at or before `prevIndex` whose term is not above `prevTerm`; 0 and 0: none. */
@@ -162,10 +180,9 @@ export interface TimeoutNow {
 }
 
 /**
- * The receiver was removed from the cluster, and its id is never used again. A node that knows this as
- * committed answers any message from a removed node with it (H58). It does not matter which node sends it, or
- * how far behind that node is: a committed tombstone is in every later membership, and ids are never used
- * again (H44).
+ * Tells the receiver that it was removed from the cluster. A node that knows the removal as committed sends this in
+ * answer to the removed node's messages (H58, removal.ts). The receiver can believe any sender, however far behind that
+ * sender is, because a committed removal is final and ids are never used again (H44).
  */
 export interface Removed {
   readonly type: 'removed'

@@ -1,6 +1,15 @@
 /**
- * Computes the next membership: turns a request of an operator or of the policy into the change that
- * `proposeMembership` takes. Nothing is checked here; the leader does that (membership-change.ts, promotion.ts).
+ * Turns a request such as "add this node" into the complete list of members that `proposeMembership` takes. Nothing is
+ * checked here. The leader checks the result in membership-change.ts and promotion.ts.
+ *
+ * The first half of the file has one function for each kind of request. The second half is the "policy", which decides
+ * what the leader should change without being asked: it replaces lost members, and promotes learners until there are
+ * enough voters.
+ *
+ * A "learner" receives the log but has no vote. A node's id consists of its name and its "incarnation", and a node that
+ * starts with an empty directory gets a new incarnation. So a node that has lost its disk joins again as a learner,
+ * while its old id is still a member. Such members of the same name are "namesakes". A member is "marked" if it has
+ * `staysLearner`, which keeps the policy from promoting it.
  */
 import { isJoint, type MembershipChange } from './membership.ts'
 import type { Index, MemberInfo, Membership, NodeId } from './types.ts'
@@ -17,7 +26,7 @@ export function addLearner(current: CurrentMembership, id: NodeId, info: MemberI
   return changeTo(current, voters, [...without(learners, [id]), id], { [id]: info })
 }
 
-/** Learners become voters, all in one joint change: for example, from one voter to three. */
+/** Makes learners voters, all in one change (for example from one voter to three), and removes their marks. */
 export function promote(current: CurrentMembership, ids: readonly NodeId[]): MembershipChange {
   const { voters, learners, members } = current.membership
   const news = ids.flatMap((id) =>
@@ -31,9 +40,7 @@ export function promote(current: CurrentMembership, ids: readonly NodeId[]): Mem
   )
 }
 
-/**
- * A voter becomes a learner: it remains a member without a vote, and only an operator can promote it again.
- */
+/** Makes a voter a learner, and marks it so that only an operator can promote it again. */
 export function demote(current: CurrentMembership, id: NodeId): MembershipChange {
   const { voters, learners, members } = current.membership
   const info = members[id]
@@ -49,8 +56,10 @@ export interface Exchange {
 }
 
 /**
- * One joint change without an operator's mark. Demoted voters go before the other learners, so that a namesake which has
- * joined since still counts as the later incarnation.
+ * Promotes, demotes and removes members in one change. Unlike `demote`, it does not mark the demoted voters.
+ *
+ * The demoted voters are put first in the list of learners, because the policy takes that list as the order of joining.
+ * A namesake that joined after a demoted voter then still counts as the later incarnation.
  */
 export function exchange(current: CurrentMembership, moves: Exchange): MembershipChange {
   const { voters, learners } = current.membership
@@ -63,15 +72,15 @@ export function exchange(current: CurrentMembership, moves: Exchange): Membershi
 
 const unmarked = ({ name, incarnation, address }: MemberInfo): MemberInfo => ({ name, incarnation, address })
 
-/** Permanent: its id gets a tombstone. */
+/** Removes a member for good. Its id cannot be used again. */
 export function remove(current: CurrentMembership, id: NodeId): MembershipChange {
   const { voters, learners } = current.membership
   return changeTo(current, without(voters, [id]), without(learners, [id]))
 }
 
 /**
- * A new incarnation, so far a learner, replaces a lost one in one joint change, and gets the role that the
- * lost one was to have.
+ * Replaces the member `lost` by the learner `by`, in one change. If `lost` was a voter, `by` becomes a voter. Otherwise
+ * `by` stays a learner, and inherits the mark of `lost` if there is one.
  */
 export function replace(current: CurrentMembership, lost: NodeId, by: NodeId): MembershipChange {
   const { voters, learners, members } = current.membership
@@ -95,6 +104,7 @@ export function readdress(current: CurrentMembership, id: NodeId, address: strin
 
 const without = (ids: readonly NodeId[], gone: readonly NodeId[]) => ids.filter((id) => !gone.includes(id))
 
+/** Builds a change to these voters and learners. `news` has the details of members that are new or have changed. */
 function changeTo(
   { index, membership }: CurrentMembership,
   voters: readonly NodeId[],
@@ -127,8 +137,9 @@ export function changeDue(current: CurrentMembership, policy: Policy): Membershi
 }
 
 /**
- * A later incarnation replaces a silent one of the same name. If the silent one is a voter, the later one
- * must have caught up.
+ * Looks for a learner with a namesake that does not respond, and returns the change that replaces the namesake by the
+ * learner. To replace a voter, the learner must have caught up with the log. To replace another learner, it must
+ * respond and must have joined later.
  */
 function replacementDue(
   current: CurrentMembership,
@@ -147,6 +158,7 @@ function replacementDue(
   return undefined
 }
 
+/** Whether `id` joined after `other`. New learners are added at the end of the list. */
 const isLater = (learners: readonly NodeId[], id: NodeId, other: NodeId) =>
   learners.indexOf(id) > learners.indexOf(other)
 
@@ -157,9 +169,11 @@ function namesakes({ voters, learners, members }: Membership, id: NodeId): NodeI
 }
 
 /**
- * Promotes as many learners as are needed and ready. An even number of voters survives no more failures than
- * one fewer, so it is skipped: the change from one voter to three is made at once, when both learners have
- * caught up.
+ * Promotes learners that have caught up, until there are `wanted` voters. Marked learners and learners with a namesake
+ * are left out.
+ *
+ * On the way to `wanted`, even numbers of voters are skipped, because two voters survive no more failures than one, and
+ * four no more than three. So a cluster goes from one voter to three in one change, when both learners have caught up.
  */
 function promotionDue(
   current: CurrentMembership,

@@ -1,6 +1,19 @@
 /**
- * Writes to the disk, and the actions that wait for them (3.8, 10.2.1). One write is in progress at a time;
- * what accumulates meanwhile forms the next one (group commit). Only this file learns what is durable.
+ * Decides what the node writes to disk next, and resumes the work that was waiting when a write ends (3.8, 10.2.1).
+ *
+ * The Raft core does no I/O. `takePersist` describes a write, and the code around the core (the "driver") performs it.
+ * The driver then reports one of three results: the write is durable, it was refused because the disk is full, or it
+ * failed. Only one write is in progress at a time. Whatever accumulates meanwhile forms the next write, so many entries
+ * can share one fsync.
+ *
+ * Besides new entries, a write can contain:
+ * - the "hard state", which is the term, the vote, and the "wall mark" (a clock offset, see clock.ts);
+ * - a truncation, which removes entries from the end of the log on disk;
+ * - a "reset", which drops the whole log on disk, so that it continues after a snapshot.
+ *
+ * An entry is "staged" once it has been handed to a write.
+ *
+ * Numbers such as 3.8 are sections of the Raft thesis, and marks such as H17 refer to docs/internals/hazards.md.
  */
 import { assert } from '../base/assert.ts'
 import { isWallMarkWrong } from './clock.ts'
@@ -14,13 +27,17 @@ import { advanceCommit } from './replication.ts'
 import { successorOf } from './role.ts'
 import type { HardState } from './types.ts'
 
+/** Whether a new write should begin now. */
 export function mustPersist(raft: RaftState): boolean {
   return raft.persisting === null && !raft.storageFailed && wanted(raft) !== 'nothing'
 }
 
 /**
- * After a refused write, term and vote are written first, and alone: they never wait behind entries that do
- * not fit. A refused write is tried again after a heartbeat.
+ * Decides what the next write should contain. Normally that is everything that has changed.
+ *
+ * After a refused write, a new term or vote is written first and alone, so that it does not wait behind entries that do
+ * not fit. That write begins at once, unless the refused write was itself limited to the hard state. Any other retry
+ * waits for one heartbeat interval.
  */
 function wanted(raft: RaftState): 'nothing' | 'hardState' | 'all' {
   const { log, refusal } = raft
@@ -36,8 +53,8 @@ function wanted(raft: RaftState): 'nothing' | 'hardState' | 'all' {
 }
 
 /**
- * The next write to disk. Its size is limited, so that encoding and checksumming it does not block the event
- * loop.
+ * Returns the next write, if one is due, and records it as in progress. Its size is limited, so that encoding and
+ * checksumming it does not block the event loop.
  */
 export function takePersist(raft: RaftState): Persist | undefined {
   if (!mustPersist(raft)) return undefined
@@ -66,8 +83,10 @@ function takeAll(raft: RaftState): Persist {
   raft.resetTo = null
   raft.persisting = { sequence, hardState, lastIndex: last.index, before }
   const mustSyncHardState = !isHardStateDurable(raft) || isWallMarkWrong(raft)
+  // A reset carries the hard state itself, so the batch does not repeat it.
   const hasNewHardState = meta === null && (mustSyncHardState || wallMark !== raft.durable.wallMark)
-  // The fsync mode applies only to entries of commands; everything else is synced in every mode.
+  // A relaxed fsync mode may put off the sync of commands. Other entries, truncations, resets, terms, votes and the
+  // correction of a wrong wall mark are synced in every mode.
   const isPlain = entries.every((entry) => entry.kind === 'commands')
   const mustSync = mustSyncHardState || meta !== null || truncateFrom !== null || !isPlain
   return {
@@ -83,8 +102,8 @@ function takeAll(raft: RaftState): Persist {
 }
 
 /**
- * The write was refused because the volume is full: none of it is on disk, and all of it is still to be
- * written.
+ * Handles a write that was refused because the disk is full. None of it is on disk, so its contents are put back to be
+ * written again.
  */
 export function onPersistRefused(raft: RaftState, sequence: number): void {
   const done = raft.persisting
@@ -106,7 +125,11 @@ export function onPersistRefused(raft: RaftState, sequence: number): void {
   }
 }
 
-/** The write is completely durable. It counts only for entries that the log still has (H17). */
+/**
+ * Handles a write that has become durable. Sends the messages that waited for the term and the vote. Then a candidate
+ * counts its own vote, a leader tries to commit, and a follower acknowledges the entries. Entries that were truncated
+ * during the write do not count as durable (H17).
+ */
 export function onPersisted(raft: RaftState, sequence: number): void {
   const done = raft.persisting
   assert(
@@ -125,8 +148,9 @@ export function onPersisted(raft: RaftState, sequence: number): void {
 }
 
 /**
- * A write or an fsync failed: the content of the disk is unknown. No vote, heartbeat or response leaves this
- * node any more (H11, H19). The driver learns which callers it can no longer answer.
+ * Handles a failed write or fsync, after which the content of the disk is unknown. The node becomes a follower, and
+ * sends no more votes, heartbeats or responses (H11, H19). All pending output is dropped, except that the driver is
+ * told which reads and leadership transfers have ended, so that it can answer their callers.
  */
 export function onStorageFailed(raft: RaftState): void {
   const { role } = raft

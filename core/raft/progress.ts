@@ -1,13 +1,20 @@
 /**
- * The leader's view of one follower (3.5, 10.2.1 for the pipeline, 5.1 for the snapshot). Each mode has its
- * own fields.
+ * Tracks how much of the log each follower has, so that the leader knows what to send next. The leader keeps one `Peer`
+ * per follower, and the peer's `progress` is in one of three modes:
+ * - probe: The leader searches for the last entry on which the two logs agree, with one message at a time (3.5). When a
+ *   response shows that entry, the mode changes to replicate.
+ * - replicate: The leader sends entries without waiting for responses (10.2.1). If entries are lost or refused, the
+ *   mode goes back to probe.
+ * - snapshot: The follower needs entries that the leader's log no longer has, so it is sent a snapshot (5.1).
+ *   Afterwards the mode is probe.
  *
- *     probe --- a response shows where the logs agree ---> replicate
- *     replicate --- something was lost or refused -------> probe
- *     probe, replicate --- the preceding entry is compacted --> snapshot --- installed --> probe
+ * The entries in flight are those between `matchIndex` and `nextIndex`. For example, with 10 and 14 they are 11 to 13.
+ * There is no separate counter, which could go wrong and stop replication (H22).
  *
- * Entries in flight are not counted, but derived from the pointers: they are those above matchIndex and below
- * nextIndex. A derived count cannot leak (H22).
+ * "Round" has two meanings here. A heartbeat round is a number that the leader sends with a heartbeat, and that the
+ * response repeats. A catch-up round (`Round`) measures whether a follower is fast enough to become a voter.
+ *
+ * Numbers such as 3.5 are sections of the Raft thesis, and marks such as H22 refer to docs/internals/hazards.md.
  */
 import { ROOM_MAX_BYTES } from './message.ts'
 import type { Index, NodeId, SnapshotMeta } from './types.ts'
@@ -17,7 +24,7 @@ export interface Probe {
   readonly kind: 'probe'
   /** The next entry to send; the probe asks about the entry before it. */
   nextIndex: Index
-  /** The probe in flight: the last entry sent with it, and the heartbeat round before it. */
+  /** The probe in flight, if any: its last entry, and the latest heartbeat round that had begun when it was sent. */
   sent: { readonly throughIndex: Index; readonly round: number } | null
 }
 
@@ -25,7 +32,10 @@ export interface Probe {
 export interface Replicate {
   readonly kind: 'replicate'
   nextIndex: Index
-  /** The entries sent before a heartbeat: if its response does not include them, they were lost. */
+  /**
+   * Detects lost entries. The entries up to `sentIndex` were sent before the heartbeat of `round`. If the follower
+   * answers that round or a later one without having them, the leader takes them as lost.
+   */
   mark: { readonly round: number; readonly sentIndex: Index } | null
 }
 
@@ -57,10 +67,11 @@ export interface Peer {
   /** When its last response in this term arrived. */
   heardAtMs: number
   /**
-   * The promise in its last response: see `AppendEntriesResult`; 0 before its first response in this term.
+   * For how long it promised in its last response to grant no votes (see `AppendEntriesResult`). 0 before its first
+   * response in this term.
    */
   promiseMs: number
-  /** Free space on its disk behind the entry `index`, from its last response; see `AppendEntriesResult`. */
+  /** The space that its disk will have left once it has written the entries up to `index`, from its last response. */
   room: { readonly bytes: number; readonly index: Index }
   /** The highest round of heartbeats it has answered. */
   ackedRound: number
@@ -71,7 +82,10 @@ export interface Peer {
   progress: Progress
 }
 
-/** Ends when the follower has everything that was committed when the round began; the first, everything in the log. */
+/**
+ * A catch-up round. It ends when the follower has the entries up to `throughIndex` on disk. For the first round that is
+ * the leader's whole log, and for later rounds it is what was committed when the round began.
+ */
 export interface Round {
   throughIndex: Index
   startedAtMs: number
@@ -130,8 +144,11 @@ export function acknowledge(peer: Peer, matchIndex: Index): boolean {
 }
 
 /**
- * Called for each response. When it ends a round, the next one covers the log up to `commitIndex`. So the follower is measured
- * against the quorum: on a loaded machine the voters, too, may need more than `quickMs` for an entry.
+ * Ends the catch-up round if the follower has reached its target, and starts the next round. Called for each response.
+ *
+ * The next target is `commitIndex`, not the end of the log, so that the follower is compared with the quorum. For the
+ * same reason, a round counts as quick if the follower has every committed entry, however long it took. On a loaded
+ * machine the voters, too, may need more than `quickMs` for an entry.
  */
 export function noteRound(
   { round, matchIndex }: Peer,
@@ -145,13 +162,17 @@ export function noteRound(
   round.startedAtMs = nowMs
 }
 
-/** The follower has everything through `receivedIndex`: ends a probe, or reveals that entries were lost. */
+/**
+ * Handles a response that is not a refusal. It says that the follower has everything through `receivedIndex`, and
+ * answers the heartbeat round `round`. That can end a probe, or reveal that entries were lost.
+ */
 export function accepted(peer: Peer, receivedIndex: Index, round: number): void {
   const { progress } = peer
   if (progress.kind === 'probe') {
     if (receivedIndex < progress.nextIndex - 1) return
-    // The entries sent with the probe will be acknowledged separately, or a later round shows that they were
-    // lost.
+    // The logs agree. Continue after the entries that were sent with the probe, because they may still be acknowledged.
+    // But if this response answers a later heartbeat, they should have arrived by now, so rely on `receivedIndex`
+    // alone.
     const sentIndex = progress.sent === null || round > progress.sent.round ? 0 : progress.sent.throughIndex
     becomeReplicate(peer, Math.max(receivedIndex, sentIndex) + 1)
   } else if (progress.kind === 'replicate' && progress.mark !== null && round >= progress.mark.round) {
@@ -161,8 +182,9 @@ export function accepted(peer: Peer, receivedIndex: Index, round: number): void 
 }
 
 /**
- * The follower lacks the entry `prevIndex`; the logs can agree up to `agreeIndex` at most. The response to an
- * outdated probe is ignored.
+ * Handles a refusal, which says that the follower lacks the leader's entry `prevIndex`. The logs agree at most up to
+ * `agreeIndex`, so a probe moves back to there. In the mode replicate, the leader starts to probe after
+ * `receivedIndex`. A refusal is ignored if it concerns an acknowledged entry or an earlier probe.
  */
 export function refused(peer: Peer, prevIndex: Index, agreeIndex: Index, receivedIndex: Index): void {
   const { progress } = peer

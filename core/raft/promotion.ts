@@ -1,11 +1,17 @@
 /**
- * Which learners may become voters, and whether the nodes that a change needs respond (4.2.1, H59, H60). The
- * leader decides this by the responses of its peers.
+ * Keeps a change of members from stalling the cluster. Commits could stop if a new voter were far behind (H59), or if
+ * too few of the new voters were running (H60). The leader judges both by the responses of its peers.
  *
- * 4.2.1: "the replication of entries to the new server is split into rounds … If the last round lasts less
- * than an election timeout, then the leader adds the new server to the cluster". A round ends with the last
- * entry that was committed when it began, because a new voter delays commits only by what it lags behind the
- * quorum. The next round follows at once, as long as there is a leader.
+ * A new node first joins as a "learner", which receives the log but has no vote. Its speed is measured in catch-up
+ * rounds (4.2.1), which progress.ts records. A round ends when the learner has all entries that were committed when the
+ * round began, and the next round begins at once. Uncommitted entries are left out, because a new voter delays commits
+ * only by as much as it lags behind the quorum. A learner has "caught up" if its last round took less than an election
+ * timeout, or left it with every committed entry.
+ *
+ * For example, a learner takes a minute to fetch a large log, during which more entries are committed. If it then
+ * fetches those within an election timeout, it may be promoted.
+ *
+ * Numbers such as 4.2.1 are sections of the Raft thesis, and marks such as H59 refer to docs/internals/hazards.md.
  */
 import { effectiveMembership } from './log.ts'
 import { isJoint, type ChangeProblem, type MembershipChange } from './membership.ts'
@@ -23,13 +29,18 @@ export function isAnswering(raft: RaftState, peer: Peer): boolean {
 }
 
 /**
- * The peer has not responded for an election timeout, counted from the beginning of the term at the earliest.
+ * Whether the peer has not responded for an election timeout. This is not the opposite of `isAnswering`. The time
+ * counts from when this leader began to track the peer, so just after an election a peer is neither answering nor
+ * silent.
  */
 function isSilent(raft: RaftState, peer: Peer | undefined): boolean {
   return peer === undefined || raft.time.monotonicMs - peer.heardAtMs >= raft.config.electionTimeoutMs
 }
 
-/** The durable part of the peer's log is less than an election timeout behind the committed one. */
+/**
+ * Whether the peer keeps up with the commits: its last catch-up round was quick, its current round is not overdue, and
+ * it responds.
+ */
 export function isCaughtUp(raft: RaftState, peer: Peer): boolean {
   const { throughIndex, startedAtMs, wasQuick } = peer.round
   const isLate =
@@ -38,8 +49,8 @@ export function isCaughtUp(raft: RaftState, peer: Peer): boolean {
 }
 
 /**
- * A leader that was demoted to a learner is measured by its own disk, which may be slower than those of the
- * quorum that commits its entries.
+ * Whether the node is fast enough to become a voter. The node can be the leader itself, if it was demoted to a learner.
+ * The leader must then have all committed entries on its own disk, which may be slower than the disks of the quorum.
  */
 function keepsUp(raft: RaftState, leader: Leader, id: NodeId): boolean {
   if (id === raft.config.id) return raft.log.durableIndex >= raft.commitIndex
@@ -57,7 +68,10 @@ export function promotable(raft: RaftState): NodeId[] {
   })
 }
 
-/** The change that the policy requires now: replaces lost incarnations, and fills up the number of voters. */
+/**
+ * Returns the change that the leader should make on its own now, if any. It replaces a lost member by a new one of the
+ * same name, or promotes learners until there are `voters` voters (see `changeDue` in next-membership.ts).
+ */
 export function membershipDue(raft: RaftState, voters: number): MembershipChange | undefined {
   const { role, log } = raft
   if (role.kind !== 'leader' || role.transfer !== null || !isEstablished(raft)) return undefined
@@ -90,6 +104,7 @@ export function problemWithPeers(
       message: `${slow} does not keep up with the log: a new voter must be a learner that is less than an election timeout behind`,
     }
   }
+  // A member is being replaced if it leaves while a node of the same name is promoted. It must be silent by then.
   const names = new Set(promoted.map((id) => change.members[id]!.name))
   const replaced = Object.keys(current.members).filter(
     (id) => !Object.hasOwn(change.members, id) && names.has(current.members[id]!.name),
@@ -98,6 +113,7 @@ export function problemWithPeers(
     if (isSilent(raft, peer)) continue
     return { reason: 'stillAnswers', message: `${id} cannot be replaced while it still responds` }
   }
+  // A majority of the new voters must respond. The leader counts as responding if it is one of them.
   const silent = peers(change.voters).filter(({ peer }) => !answers(peer))
   const alive = change.voters.length - silent.length
   if (alive >= majorityOf(change.voters.length)) return undefined

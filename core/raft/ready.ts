@@ -1,9 +1,16 @@
 /**
- * `Ready`: everything that the driver has to do, returned once per turn.
+ * Collects the output of the Raft core. The core does no I/O, so it returns a `Ready`: a list of what to send, write,
+ * read and apply. The code that does this work is the "driver". It works in "turns". In each turn it passes a batch of
+ * inputs to the core, and then calls `takeReady` until `hasReady` is false. It reports the results of the I/O as new
+ * inputs (input.ts).
  *
- * The core, not the driver, makes sure that writes precede the messages that depend on them (3.8, 10.2.1):
- * messages in `send` may leave at once, in that order. Messages that depend on the disk are held back until
- * `persisted`.
+ * The driver may send the messages of a `Ready` at once, in order, without waiting for its write. The core itself holds
+ * back any message that depends on a write, such as a vote, until the input `persisted` arrives (3.8, 10.2.1).
+ *
+ * The "machine" is the state machine to which committed entries are applied. The "hard state" is what must be on disk
+ * besides the log, above all the term and the vote. README.md has the driver's full contract.
+ *
+ * Numbers such as 3.8 are sections of the Raft thesis, and marks such as H21 refer to docs/internals/hazards.md.
  */
 import { completeMembershipChange } from './membership-change.ts'
 import { updateWallMark } from './clock.ts'
@@ -23,8 +30,8 @@ import { completeTransfer, type TransferEnd } from './transfer.ts'
 import type { Entry, HardState, Index, NodeId, SnapshotMeta, Term } from './types.ts'
 
 /**
- * One write. First `reset`, if present, then `batch`; the driver answers with `persisted` and this
- * `sequence`. At most one write is outstanding; what accumulates meanwhile forms the next one (group commit).
+ * One write to the log on disk. The driver performs `reset`, if present, and then `batch`. It answers with the input
+ * `persisted` and this `sequence`. At most one write is in progress, and what accumulates meanwhile forms the next one.
  */
 export interface Persist {
   readonly sequence: number
@@ -67,7 +74,10 @@ export interface SnapshotRead {
   readonly maxBytes: number
 }
 
-/** In order. `offset` 0 begins a new snapshot and drops an unfinished one; `done` commits it. */
+/**
+ * One step in storing a snapshot that is arriving from the leader. The driver performs the steps in order. A chunk with
+ * `offset` 0 begins a new snapshot, and drops any unfinished one. A chunk with `done` completes the snapshot.
+ */
 export type SnapshotWrite =
   | {
       readonly kind: 'chunk'
@@ -102,7 +112,7 @@ export interface Ready {
   readonly refusedReads: readonly RefusedRead[]
   /** Entries up to here are covered by a durable snapshot, and no longer needed in the log. */
   readonly compact?: Index | undefined
-  /** At most one is outstanding for each follower. */
+  /** Entries to read from disk so that they can be sent. At most one read is in progress for each follower. */
   readonly entryReads: readonly EntryRead[]
   readonly snapshotReads: readonly SnapshotRead[]
   readonly snapshotWrites: readonly SnapshotWrite[]
@@ -122,10 +132,11 @@ export function hasReady(raft: RaftState): boolean {
 }
 
 /**
- * Ends a turn: a leader sends what has accumulated in it, and everything that the driver has to do is
- * returned. Empty when nothing has happened.
+ * Ends a turn, and returns everything that the driver has to do. A leader sends its new entries only now, so that the
+ * entries of one turn travel together. The result is empty if nothing has happened.
  */
 export function takeReady(raft: RaftState): Ready {
+  // `touched` means that there was an input or a proposal since the last call.
   if (raft.touched && raft.role.kind === 'leader') {
     const leader = raft.role
     completeMembershipChange(raft, leader)
@@ -164,7 +175,10 @@ export function takeReady(raft: RaftState): Ready {
   }
 }
 
-/** Committed, and durable on this node: what is applied can be read again after a crash (H21). */
+/**
+ * Returns the index up to which entries may be applied. They must be committed, and also on this node's own disk, so
+ * that whatever was applied can be read again after a crash (H21).
+ */
 function applicableIndex(raft: RaftState): Index {
   return raft.storageFailed ? raft.appliedIndex : Math.min(raft.commitIndex, raft.log.durableIndex)
 }
@@ -177,6 +191,7 @@ function takeCommitted(raft: RaftState): readonly Entry[] {
   return entries
 }
 
+/** Returns the state of the leadership if it has changed since it was last reported. */
 function takeLeadership(raft: RaftState): Leadership | undefined {
   const reported = raft.reportedLeadership
   const role = raft.role.kind

@@ -1,19 +1,18 @@
 /**
- * Stops removed nodes from requesting votes (4.2.3, H58). A node that missed its removal would request votes
- * forever. A node that knows the removal as committed notifies it, and ignores its requests.
+ * Tells removed nodes of their removal. A node that missed its removal hears from no leader any more, and would ask for
+ * votes forever (4.2.3, H58). So a node that knows the removal as committed answers with a `removed` message, and
+ * ignores the requests for votes. The removed node then stops campaigning.
  *
- * The proof of a removal is a tombstone, not absence from the membership: a node that is behind does not know
- * the newest members, but ids are never used again (H44). So it does not matter which node reports the
- * removal, or how old its knowledge is, with one exception: for the part of the log that a node has committed
- * itself, it relies on that log, and ignores reports.
+ * The proof of a removal is a "tombstone", which is the node's id in the membership's list `removed`. It is not enough
+ * that a node is absent from the membership, because the node that checks may be behind and not know the newest
+ * members. A tombstone stays true however old it is, because ids are never used again (H44). Only the latest tombstones
+ * are kept, so `absenceOf` covers older removals.
  *
- * Only the latest tombstones are kept (membership.ts). For a candidate whose log lacks what the reporting
- * node has committed, absence is sufficient proof: a node campaigns only after a committed entry of its own
- * log has admitted it (a founder is a member from the start), so it must have been removed since.
+ * A removed node can safely stop at once. Its removal is committed, so a majority of the new voters has the new
+ * membership on disk. These voters can elect one of themselves without the removed node, and a node that lacks the
+ * membership cannot be elected. A removed leader is the exception: it steps down by itself (H57, membership-change.ts).
  *
- * The cluster no longer needs the removed node: a majority of the new voters have the membership on disk,
- * each of them can be elected by these alone, and no node without it can. The departing leader is different:
- * it steps down by itself (H57, membership-change.ts).
+ * Numbers such as 4.2.3 are sections of the Raft thesis, and marks such as H58 refer to docs/internals/hazards.md.
  */
 import { assert } from '../base/assert.ts'
 import { committedMembership, termAt } from './log.ts'
@@ -30,7 +29,10 @@ export interface Removal {
   readonly reportedBy: NodeId | null
 }
 
-/** Notifies a removed node of its removal. Returns true when its message must be ignored. */
+/**
+ * If the sender of a message was removed, tells it so. Returns true if the message must be ignored, which is the case
+ * for a removed node's requests for votes and pre-votes.
+ */
 export function rejectRemoved(raft: RaftState, from: NodeId, message: Message): boolean {
   const index = tombstoneOf(raft, from) ?? absenceOf(raft, from, message)
   if (index === undefined || isLeading(raft, message)) return false
@@ -38,7 +40,7 @@ export function rejectRemoved(raft: RaftState, from: NodeId, message: Message): 
   return message.type === 'preVote' || message.type === 'requestVote'
 }
 
-/** The index of the committed membership that has this id's tombstone. */
+/** Returns the index of the latest committed membership, if that membership has a tombstone for `id`. */
 function tombstoneOf(raft: RaftState, id: NodeId): Index | undefined {
   const { index, membership } = committedMembership(raft.log, raft.commitIndex)
   const isRemoved = !Object.hasOwn(membership.members, id) && membership.removed.includes(id)
@@ -46,14 +48,18 @@ function tombstoneOf(raft: RaftState, id: NodeId): Index | undefined {
 }
 
 /**
- * The index of the committed membership, if this candidate was removed although its tombstone has been
- * dropped.
+ * Recognizes a removed candidate whose tombstone has been dropped, and returns the index of the committed membership.
+ *
+ * A node campaigns only if it was a member from the cluster's start, or after a committed entry of its own log has
+ * admitted it. If its log lacks entries that this node has committed, this node is not the one that is behind. So if
+ * the candidate is absent from this node's committed membership, it must have been removed since.
  */
 function absenceOf(raft: RaftState, id: NodeId, message: Message): Index | undefined {
   if (message.type !== 'preVote' && message.type !== 'requestVote') return undefined
   const { index, membership } = committedMembership(raft.log, raft.commitIndex)
   if (Object.hasOwn(membership.members, id)) return undefined
-  // Uncommitted entries may make its log longer, but a log that ends in an earlier term lacks committed ones.
+  // The length of the candidate's log is not enough to go by, because uncommitted entries can make it longer. It also
+  // lacks committed entries if it ends in an earlier term than the last committed entry.
   const lacks = message.lastIndex < index || message.lastTerm < committedTerm(raft)
   return lacks ? index : undefined
 }
@@ -64,25 +70,35 @@ function committedTerm({ log, commitIndex }: RaftState): Term {
   return term
 }
 
-/** A leader that was removed is followed until it steps down. */
+/**
+ * Whether the message comes from a leader of this term or a later one. A removed leader is followed until it steps
+ * down.
+ */
 function isLeading(raft: RaftState, { type, term }: Message): boolean {
   const isLeaders = type === 'appendEntries' || type === 'installSnapshot' || type === 'timeoutNow'
   return isLeaders && term >= raft.term
 }
 
+/**
+ * Handles a report that this node was removed. A leader ignores the report. So does a node that has itself committed
+ * the entry at `index`, because it relies on its own log for that (see `noticeRemoval`).
+ */
 export function onRemoved(raft: RaftState, from: NodeId, { index }: Removed): void {
   if (raft.role.kind === 'leader' || index <= raft.commitIndex) return
   leave(raft, { index, reportedBy: from })
 }
 
-/** Once a turn: checks whether this node's own log has its removal. */
+/**
+ * Leaves the cluster if this node's own committed log has its tombstone. Called by `takeReady` after each batch of
+ * inputs.
+ */
 export function noticeRemoval(raft: RaftState): void {
   if (raft.removal !== null || raft.role.kind === 'leader') return
   const index = tombstoneOf(raft, raft.config.id)
   if (index !== undefined) leave(raft, { index, reportedBy: null })
 }
 
-/** The node does not campaign any more. Stopping it is up to the driver. */
+/** Records the removal, after which the node no longer campaigns. The caller of `takeReady` has to stop the node. */
 function leave(raft: RaftState, removal: Removal): void {
   if (raft.removal !== null) return
   raft.removal = removal

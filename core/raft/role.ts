@@ -1,6 +1,20 @@
 /**
- * The four roles (Figure 3.3, with the pre-candidate of 9.6). Each role has its own fields, so that its
- * votes, progress, reads and lease end with it.
+ * Defines the four roles of a Raft node, and the changes between them (Figure 3.3). A follower that hears from no
+ * leader becomes a pre-candidate, which asks whether it would win an election (9.6). If it would, it becomes a
+ * candidate and asks for real votes. If it wins those, it becomes the leader.
+ *
+ * Each role is an object with its own fields, and a change of role replaces the whole object. So votes, pending reads
+ * and the like cannot survive into a role in which they are no longer valid.
+ *
+ * Terms used here:
+ * - The "no-op" is the empty entry that a new leader appends first. The leader is "established" once that is committed.
+ * - A "round" is one numbered set of heartbeats. It is "confirmed" when a quorum has answered it.
+ * - A "lease" is a time after a confirmed round in which the leader may answer reads without asking the voters
+ *   (read.ts).
+ * - "Cluster time" is the clock that each leader continues from the previous one. Votes carry estimates of it, which
+ *   are either certain or uncertain (clock.ts).
+ *
+ * Numbers such as 9.6 are sections of the Raft thesis, and marks such as H06 refer to docs/internals/hazards.md.
  */
 import { assert } from '../base/assert.ts'
 import { lastIndex, effectiveMembership } from './log.ts'
@@ -37,8 +51,8 @@ export interface Candidate {
   /** Includes the node's own vote once that is durable (H01). */
   readonly answers: Map<NodeId, boolean>
   /**
-   * Lowest certain estimate of cluster time from voters with `clockTerm`, as its offset to this node's
-   * monotonic clock.
+   * The lowest of the certain estimates of cluster time whose term is `clockTerm`. It is kept as an offset to this
+   * node's monotonic clock.
    */
   clusterOffsetMs: number | null
   /** The latest term of a leader that a certain estimate comes from; 0: there is none. */
@@ -46,16 +60,16 @@ export interface Candidate {
   /** From all estimates, including uncertain ones: the lowest offset, and the latest term. */
   lowestOffsetMs: number | null
   lowestTerm: Term
-  /** Every voter has heard from a leader, in this run or an earlier one. */
+  /** Every vote granted so far came with an estimate, so each of those voters has heard from a leader at some time. */
   allHaveEstimate: boolean
 }
 
 export interface PendingRead {
   readonly id: number
-  /** commitIndex when it arrived; null while no entry of this term is committed (6.4 step 1). */
+  /** The commit index when the read arrived. Null while the leader is not established (6.4 step 1). */
   index: Index | null
   clusterTime: number
-  /** The round whose confirmation answers it; null until one begins. */
+  /** The round that must be confirmed before the read is answered. Null until that round begins. */
   round: number | null
 }
 
@@ -75,15 +89,17 @@ export interface Transfer {
 
 export interface Leader {
   readonly kind: 'leader'
-  /** Index of its no-op: nothing may be answered before it is committed. */
+  /** The index of this leader's no-op. No read may be answered before that entry is committed. */
   readonly noopIndex: Index
-  /** For its messages; set when the no-op is appended. */
+  /**
+   * The first entries of the latest terms, which the leader sends with its messages. Set when the no-op is appended.
+   */
   termStarts: readonly TermStart[]
   readonly peers: Map<NodeId, Peer>
   heartbeatDeadlineMs: number
   /**
-   * Does not step down for lack of a quorum before this time: after its election, or after a pause of this
-   * node.
+   * Until this time, the leader does not step down for lack of a quorum. This gives the peers time to respond after an
+   * election, or after this node was paused.
    */
   quorumGraceUntilMs: number
   /** Rounds of heartbeats begun in this term. */
@@ -111,8 +127,8 @@ export function leaderOf(raft: RaftState): NodeId | null {
 }
 
 /**
- * This node leads, and an entry of its own term is committed, and with it all earlier ones: it may answer
- * reads (6.4, H06).
+ * Whether this node leads and has committed an entry of its own term. All earlier entries are then committed too, so
+ * the leader may answer reads (6.4, H06).
  */
 export function isEstablished(raft: RaftState): boolean {
   return raft.role.kind === 'leader' && raft.commitIndex >= raft.role.noopIndex
@@ -124,7 +140,9 @@ export function successorOf({ transfer }: Leader): NodeId | null {
 }
 
 /**
- * Ends the current role. A leader's reads are refused; its proposals are settled by what is committed (H24).
+ * Makes this node a follower in `term`. If it was the leader, its pending reads are refused. Its pending proposals are
+ * not, because the next leader may still commit them. Whatever is committed at their indexes decides their result
+ * (H24).
  */
 export function becomeFollower(raft: RaftState, term: Term, leader: NodeId | null): void {
   const before = raft.role
@@ -146,7 +164,10 @@ export function becomePreCandidate(raft: RaftState, reason: CampaignReason): Pre
   return role
 }
 
-/** 3.4: starts a new term, and votes for itself; neither counts before it is durable. */
+/**
+ * Starts a new term, in which this node votes for itself (3.4). Neither the term nor the vote counts until it is on
+ * disk.
+ */
 export function becomeCandidate(raft: RaftState, reason: CampaignReason): Candidate {
   assert(raft.role.kind !== 'leader', 'a leader does not campaign')
   raiseTerm(raft, raft.term + 1)
@@ -193,7 +214,11 @@ export function becomeLeader(raft: RaftState): Leader {
   return role
 }
 
-/** Counts a lease that has expired while its leader still leads. Called before a lease is renewed or dropped. */
+/**
+ * Adds one to the statistic `leaseLapseCount` if the leader's lease has expired. Called before a lease is renewed or
+ * dropped. It does not count a lease that an idle leader let expire on purpose (quiet.ts), or the lease of a sole
+ * voter.
+ */
 export function countLapse(raft: RaftState, { leaseFrom, leaseMs, quiet }: Leader): void {
   if (leaseFrom === null || raft.time.monotonicMs - leaseFrom.monotonicMs < leaseMs) return
   if (leaseFrom.monotonicMs <= quiet.roundAtMs) return
