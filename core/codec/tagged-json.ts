@@ -1,12 +1,17 @@
 /**
- * Converts values to JSON and back. A value that JSON cannot express is an object with one field that begins with
- * `$`:
+ * Converts stored values to JSON and back, for example for HTTP and the command line. A stored value may contain types
+ * that JSON lacks, such as a date or a bigint. Each of these is written as a "form", which is an object whose only
+ * field has one of these names:
  *
  *   {"$date":"2026-01-31T12:00:00.000Z"}   {"$bigint":"123"}      {"$bytes":"aGVsbG8="}
  *   {"$map":[[key, value], …]}             {"$set":[…]}           {"$number":"NaN" | "Infinity" | "-Infinity" | "-0"}
  *   {"$undefined":true}                    a field whose value is undefined
  *
- * A stored object that looks like one of these gets an additional `$`, which reading removes.
+ * A user's own object may happen to look like a form. Its field is then escaped with an additional `$`, which reading
+ * removes. For example, the object `{ $date: 'soon' }` is written as `{"$$date":"soon"}`.
+ *
+ * `toJson` and `fromJson` convert between values and JSON data. `readJson` parses JSON text, and refuses a duplicate
+ * field or an integer that `JSON.parse` would silently round.
  */
 import { isDate, isMap, isSet, isUint8Array } from 'node:util/types'
 import { ConcordError } from '../errors.ts'
@@ -17,7 +22,7 @@ import { jsonHint } from './json-mistake.ts'
 import { duplicateIn, tooDeepIn } from './json-text.ts'
 import { Packed } from './stored.ts'
 
-/** Each form with the content that it expects. */
+/** The name of each form, with a description of its valid content for error messages. */
 const FORMS: ReadonlyMap<string, string> = new Map([
   ['$date', 'a date that exists, with a time and an offset, such as "2026-01-31T12:00:00Z"'],
   ['$bigint', 'an integer as text'],
@@ -62,21 +67,26 @@ function objectToJson(value: object): unknown {
   if (isUint8Array(value)) return { $bytes: Buffer.from(value).toString('base64') }
   if (isMap(value)) return { $map: [...value].map(([key, item]) => [toJson(key), toJson(item)]) }
   if (isSet(value)) return { $set: [...value].map(toJson) }
-  // Decoded only while it is written, so that the values of a page are not all on the heap at once.
+  // A `Packed` is a stored value that is still encoded. Put off decoding it until `JSON.stringify` calls `toJSON`, so
+  // that the values of a page of results are not all on the heap at once.
   if (value instanceof Packed) return { toJSON: () => toJson(openStored(value)) }
   const form = formIn(value)
   return form === undefined ? eachField(value, toJson) : { [`$${form}`]: toJson(Object.values(value)[0]) }
 }
 
-/** The name of the only field, if that is a form. */
+/** If the object has exactly one field, and that field is named like a form, returns the field's name. */
 function formIn(value: object): string | undefined {
   const keys = Object.keys(value)
   return keys.length === 1 && isForm(keys[0]!) ? keys[0] : undefined
 }
 
+/** Whether this is the name of a form, either plain (`$date`) or escaped any number of times (`$$date`, `$$$date`). */
 const isForm = (key: string): boolean => FORMS.has(key.replace(/^\$+/, '$'))
 
-/** Returns the same array if no item changes: most values need no conversion, and copying them would take most of the time. */
+/**
+ * Converts each item, like `map`, but returns the original array if no item changes. Most values need no conversion,
+ * and copying them would take most of the time.
+ */
 function eachItem(items: readonly unknown[], convert: (item: unknown) => unknown): readonly unknown[] {
   let changed: unknown[] | undefined
   for (let at = 0; at < items.length; at++) {
@@ -99,11 +109,15 @@ function eachField(value: object, convert: (item: unknown) => unknown): object {
       changed = keys.slice(0, at).map((before) => [before, given[before]])
     changed?.push([key, item])
   }
-  // fromEntries makes a field of a key named __proto__.
+  // `Object.fromEntries` treats the key `__proto__` as an ordinary field. An assignment would set the prototype.
   return changed === undefined ? value : Object.fromEntries(changed)
 }
 
-/** @throws `INVALID_VALUE` - as `readJson`, or an invalid form. */
+/**
+ * Parses JSON text, and converts its forms to values.
+ *
+ * @throws `INVALID_VALUE` - `readJson` refuses the text, or a form is invalid.
+ */
 export function parseJson(text: string): unknown {
   return fromJson(readJson(text))
 }
@@ -150,14 +164,21 @@ function parse(text: string): unknown {
   }
 }
 
-/** The message of the parser without the text that it quotes, which may be secret. */
+/** Returns the message of a `JSON.parse` error without the piece of input that it quotes, which may be secret. */
 const withoutText = ({ message }: Error): string =>
   message.replace(/, (\.{3})?".*$/s, '').replace(/^".*$/s, 'not a value')
 
-/** Up to 15 digits without an exponent are always exact, so most texts need no check of each number. */
+/**
+ * Matches a text that may contain a number which `exactNumbers` would refuse. A number of up to 15 digits without an
+ * exponent is safe, so most texts can be parsed without checking each number.
+ */
 const MAY_BE_INEXACT = /\d{16}|\d[eE]/
 
-/** An id with more digits than a number represents exactly must not silently become another id. */
+/**
+ * A reviver for `JSON.parse` that refuses an integer which parsing has rounded, and a number which has become infinite.
+ * Otherwise the id 9007199254740993 would silently become 9007199254740992. Fractions may be rounded. `context.source`
+ * is the number as it was written in the text.
+ */
 function exactNumbers(
   this: unknown,
   _key: string,
@@ -166,7 +187,7 @@ function exactNumbers(
 ): unknown {
   if (typeof value !== 'number' || Number.isSafeInteger(value)) return value
   const source = context?.source ?? ''
-  // If JSON.stringify writes the same digits, the number is exact; otherwise digits were lost.
+  // Accept a large integer if `JSON.stringify` gives its digits back unchanged. Otherwise digits were lost.
   const isInteger = /^-?\d+$/.test(source)
   if (Number.isFinite(value) && (!isInteger || JSON.stringify(value) === source)) return value
   throw new ConcordError(
@@ -190,6 +211,7 @@ export function fromJson(json: unknown): unknown {
 }
 
 function formFromJson(form: string, content: unknown): unknown {
+  // This is a user's object that `toJson` has escaped. Remove the additional `$`.
   if (form.startsWith('$$')) return Object.fromEntries([[form.slice(1), fromJson(content)]])
   const isText = typeof content === 'string'
   if (form === '$date') {
@@ -211,7 +233,10 @@ function formFromJson(form: string, content: unknown): unknown {
   )
 }
 
-/** Refuses duplicate keys: all their values but the last would be lost. */
+/**
+ * Returns `made`, the map or set that was built from `items`. Throws if it is smaller than `items`, which means that a
+ * key or item occurred twice. A map would silently keep only the last value of such a key.
+ */
 function whole<T extends { readonly size: number }>(form: string, made: T, items: readonly unknown[]): T {
   if (made.size === items.length) return made
   const what = form === '$map' ? 'key' : 'item'
@@ -220,4 +245,5 @@ function whole<T extends { readonly size: number }>(form: string, made: T, items
 
 const isPair = (item: unknown): item is [unknown, unknown] => Array.isArray(item) && item.length === 2
 
+/** `Buffer.from` skips invalid characters, so the test is whether the decoded bytes encode to the same text again. */
 const isBase64 = (text: string): boolean => Buffer.from(text, 'base64').toString('base64') === text

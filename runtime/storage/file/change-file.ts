@@ -1,6 +1,16 @@
 /**
- * A file of the change log: a header that identifies the owner, then blocks, each preceded by a head with its checksum.
- * Format: docs/internals/disk-format.md.
+ * Encodes and reads the parts of one file of the change log. The change log is the history of changes to keys, which
+ * watches read. change-store.ts manages its files.
+ *
+ *   header | head, bytes | head, bytes | …
+ *
+ * The header names the file's owner, which is the cluster and the incarnation (the id of the data directory) that wrote
+ * the file. Blocks follow. A block holds the changes of a range of revisions, and is stored as a head of fixed size and
+ * then the block's bytes. The head has one checksum for itself and one for the bytes, so a head can be read and trusted
+ * without reading the bytes.
+ *
+ * A crash can leave a file incomplete. The readers here therefore return undefined for a part that is incomplete or
+ * damaged, and the caller decides what to do. docs/internals/disk-format.md has the exact format.
  */
 import { join } from 'node:path'
 
@@ -20,7 +30,8 @@ export const HEAD_BYTES = 56
 export const encodeHeader = (owner: FileOwner): Buffer => encodeFileHeader(MAGIC, VERSION, owner)
 
 /**
- * The owner of the file and the offset of its first block; undefined if the header is incomplete or damaged.
+ * Returns the owner of the file, and in `bytes` the length of the header, which is where the first block begins.
+ * Returns undefined if the header is incomplete or damaged.
  *
  * @throws `UNSUPPORTED` - the file has a newer format.
  */
@@ -30,6 +41,8 @@ export async function readHeader(
 ): Promise<(FileOwner & { readonly bytes: number }) | undefined> {
   const fixed = await readAt(file, 0, FIXED_HEADER_BYTES)
   if (fixed === undefined || !fixed.subarray(0, 8).equals(MAGIC)) return undefined
+  // The fixed part has the version at offset 8, and the length of the owner at offset 12. The checksum is not verified
+  // yet, so limit the length: a damaged one must not cause a huge allocation.
   const bytes = FIXED_HEADER_BYTES + Math.min(MAX_OWNER_BYTES, fixed.readUInt32LE(12))
   const header = await readAt(file, 0, bytes)
   if (header === undefined || !isIntact(header)) return undefined
@@ -46,7 +59,8 @@ export async function readHeader(
 }
 
 /**
- * Reads the header of the newest file of the change log, which a newer version would have written last.
+ * Refuses a change log that a newer version of Concord has written in a newer format. Only the newest file is checked,
+ * because that is the file which such a version would have written last.
  *
  * @param dir the data directory.
  * @throws `UNSUPPORTED`
@@ -64,7 +78,10 @@ export async function checkChangeFormat(disk: Disk, dir: string): Promise<void> 
   }
 }
 
-/** The head that precedes the bytes of a block. */
+/**
+ * Encodes the head that precedes the bytes of a block. It has four 32-bit fields: the checksum of the rest of the head,
+ * the checksum of the bytes, their length, and a zero. Five doubles from `block` follow.
+ */
 export function encodeBlockHead(block: ChangeBlock, bytes: Uint8Array): Buffer {
   const head = Buffer.allocUnsafe(HEAD_BYTES)
   const { after, revision, index, term, clusterTime } = block
@@ -82,7 +99,7 @@ export interface BlockHead extends ChangeBlock {
   readonly crc: number
 }
 
-/** The head at an offset; undefined if there is none or it is damaged. */
+/** Reads the block head at `offset`. Returns undefined if the file ends too early, or the head is damaged. */
 export async function readBlockHead(file: DiskFile, offset: number): Promise<BlockHead | undefined> {
   const head = await readAt(file, offset, HEAD_BYTES)
   if (head === undefined || crc32(head.subarray(4)) !== head.readUInt32LE(0)) return undefined
@@ -98,7 +115,7 @@ export async function readBlockHead(file: DiskFile, offset: number): Promise<Blo
   }
 }
 
-/** The bytes after a head; undefined if they do not match their checksum. */
+/** Reads the bytes of the block whose head is at `offset`. Returns undefined if they are incomplete or damaged. */
 export async function readBlockBytes(
   file: DiskFile,
   offset: number,

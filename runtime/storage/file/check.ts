@@ -1,6 +1,11 @@
 /**
- * Reads a whole data directory without opening it, for `concord fsck` and `concord recover`. Changes nothing, and
- * continues after damage, so that one run reports all of it.
+ * Finds out what is in a data directory and what is damaged, for `concord fsck` and `concord recover`. Opening the
+ * directory as a node does would change files, and would stop at the first fatal error. This file changes nothing, and
+ * continues after an error, so that one run reports as much of the damage as possible.
+ *
+ * `readDirectory` reads the identity (the record of which node owns the directory), the snapshots and the Raft log. It
+ * also checks the format of the change log, which is the history that watches read. If the Raft log cannot be read as a
+ * whole, each of its files, called segments, is read separately to show how much of it is still usable.
  */
 import { join } from 'node:path'
 
@@ -24,19 +29,20 @@ import { listSegments, scanSegment } from './log/segment-reading.ts'
 import { openSnapshotFile, verifySnapshot } from './snapshots/snapshot-file.ts'
 
 export interface DirectoryContents {
-  /** Undefined if it is missing or damaged; the log is then not read. */
+  /** The identity. Undefined if it is missing or damaged, and the log is then not read. */
   readonly content: IdentityFile | undefined
   /** The undamaged snapshots, in the order of their indexes. */
   readonly snapshots: readonly ValidSnapshot[]
-  /** Undefined if it is damaged. */
+  /** The Raft log. Undefined if it or the identity could not be read. */
   readonly log: ReadLog | undefined
-  /** If the log is damaged: how far each segment is readable by itself, which is what a repair could still use. */
+  /**
+   * How far each segment is readable by itself, which is what a repair could still use. Empty unless the log is
+   * damaged.
+   */
   readonly readable: readonly ReadableSegment[]
   /** Incomplete files; a node deletes them when it starts. */
   readonly halfWritten: readonly string[]
-  /**
-   * Why a node would not start with these files, in the order in which they are read; `details` has file and offset.
-   */
+  /** The errors that were found, in the order of reading. For damage, `details` has the file and the offset. */
   readonly problems: readonly ConcordError[]
 }
 
@@ -54,6 +60,7 @@ export interface ReadableSegment {
   readonly problem: string
 }
 
+/** Runs one step of reading. If the step fails, records its error in `problems` and returns undefined. */
 type Attempt = <R>(read: () => Promise<R>) => Promise<R | undefined>
 
 /** Reads everything. Never rejects: errors are added to `problems`. */
@@ -64,7 +71,8 @@ export async function readDirectory(dir: string, disk: Disk = nodeDisk): Promise
       return await read()
     } catch (error) {
       const problem = await cannotOpen(dir, error)
-      // A damaged segment is found a second time when it is read by itself.
+      // Skip an error that is already listed. A damaged segment can be found twice: first as part of the whole log, and
+      // again when it is read by itself.
       if (problems.every(({ message }) => message !== problem.message)) problems.push(problem)
       return undefined
     }
@@ -118,7 +126,7 @@ export function logOf(
   return readLog(disk, logDir(dir), { clusterId, incarnation, hasLog, closedBy, snapshotIndex, ...options })
 }
 
-/** Reads each segment by itself: reading the whole log reported only the first damage. */
+/** Reads each segment by itself. This is needed because reading the whole log stops at the first damage. */
 async function readSegmentsSeparately(disk: Disk, dir: string, attempt: Attempt): Promise<ReadableSegment[]> {
   const found: ReadableSegment[] = []
   for (const name of (await attempt(() => disk.list(logDir(dir)))) ?? []) {

@@ -1,8 +1,13 @@
 /**
- * The file `committed`: the latest `CommitRecord` of a member. It is written beside the log, and no write waits for it.
- * Without it a node starts as well, and only knows less. Format: docs/internals/disk-format.md.
+ * Lets a member of a cluster remember across restarts which entries of its Raft log were committed. With that
+ * knowledge, the member can recognize a leader whose log contradicts those entries. The file `committed` holds the
+ * latest `CommitRecord`, which names one committed entry and the first entries of the latest terms.
  *
- * Two slots are overwritten in turn, so that a torn write leaves the record before it, and no write needs new space.
+ * The file is only an additional check. No write to the log waits for it, and a node also starts without it.
+ *
+ * The file has two slots of fixed size, which are overwritten in turn. If a crash tears the write of record 7, the
+ * other slot still has record 6. Overwriting also means that the file does not grow after its creation.
+ * docs/internals/disk-format.md has the exact format.
  */
 import { MalformedError, Reader } from '../../../core/codec/bytes.ts'
 import { readTermStarts, writeTermStarts } from '../../../core/codec/entry.ts'
@@ -17,7 +22,7 @@ const FORMAT = 1
 const SLOT_BYTES = 4096
 
 interface Slot {
-  /** Counts the writes, from 1; its lowest bit is the number of the slot. */
+  /** Counts the writes, from 1. Even numbers go to the first slot, and odd numbers to the second. */
   readonly sequence: number
   readonly record: CommitRecord
 }
@@ -27,6 +32,7 @@ export class CommitFile implements CommitStore {
   readonly #dir: string
   readonly #owner: () => FileOwner
   #sequence = 0
+  /** The record that `open` has found, which an earlier run of the node wrote. */
   recovered: CommitRecord | undefined
 
   constructor(disk: Disk, dir: string, owner: () => FileOwner) {
@@ -35,6 +41,7 @@ export class CommitFile implements CommitStore {
     this.#owner = owner
   }
 
+  /** Sets `recovered` from the newest valid slot. A missing file is treated like two empty slots. */
   async open(): Promise<void> {
     const bytes = Buffer.alloc(2 * SLOT_BYTES)
     try {
@@ -56,8 +63,9 @@ export class CommitFile implements CommitStore {
   }
 
   /**
-   * The log may have lost writes in a power failure, and so may those of the other members. If an operator accepts that
-   * loss, this node follows the new leader even if its own log is longer.
+   * Drops the committed entry from the recovered record, and keeps the starts of the terms. It is called when a power
+   * failure may have lost writes of the log. The other members may have lost the same writes. If an operator accepts
+   * that loss, this node has to follow the new leader, even if the leader's log is shorter than its own.
    */
   forgetEntry(): void {
     this.recovered &&= { ...this.recovered, entry: { index: 0, term: 0 } }
@@ -70,6 +78,7 @@ export class CommitFile implements CommitStore {
     const existing = await this.#disk.open(path, 'update').catch(unlessMissing)
     const file = existing ?? (await this.#disk.open(path, 'create'))
     try {
+      // Give a new file the space for both slots at once.
       if (existing === undefined) await writeAll(file, Buffer.alloc(2 * SLOT_BYTES), 0)
       await writeAll(file, slot, (sequence % 2) * SLOT_BYTES)
       await syncFile(file)
@@ -90,7 +99,10 @@ function encodeSlot({ sequence, record }: Slot, owner: FileOwner): Buffer {
   })
 }
 
-/** Undefined for a slot that is empty, torn, malformed, of another format, or of another incarnation. */
+/**
+ * Decodes a slot, which has the layout of a file header (file-header.ts). Returns undefined if the slot is empty, torn,
+ * malformed or of another format, or if it was written for another cluster or incarnation (the id of a data directory).
+ */
 function decodeSlot(bytes: Buffer, { clusterId, incarnation }: FileOwner): Slot | undefined {
   if (!bytes.subarray(0, MAGIC.length).equals(MAGIC) || bytes.readUInt32LE(8) !== FORMAT) return undefined
   const header = bytes.subarray(0, FIXED_HEADER_BYTES + bytes.readUInt32LE(12))

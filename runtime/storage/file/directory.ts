@@ -1,6 +1,14 @@
 /**
- * Opens a data directory: creates it with modes that exclude other users, checks whose data it has, and deletes files
- * that a crash left incomplete. Nothing in it is changed before the lock is held.
+ * Makes sure that a node starts on a directory that is safe to use and is its own. A wrong `storage.dir` could
+ * otherwise make the node write among another program's files, or use the data of another member.
+ *
+ * storage.ts calls these steps in order. It locks the directory after step 2, and no data is changed before that.
+ *
+ * 1. `prepareDirectory` creates the directory, and checks that other users cannot write to it.
+ * 2. `checkNotForeign` refuses the directory of another program.
+ * 3. `identify` reads or creates the identity, which is the record of which node owns the directory. The identity
+ *    includes the incarnation, a random id that tells this data from earlier data of a node with the same name.
+ * 4. `sweepDirectory` deletes the files that a crash left incomplete.
  */
 import fs from 'node:fs'
 import { basename, dirname, join } from 'node:path'
@@ -14,14 +22,22 @@ import { readIdentity, writeIdentity } from './identity-files.ts'
 import type { Identity, IdentityFile } from './identity.ts'
 import { isOwn, isTemporary, logDir, PLUGIN_DIRECTORIES, snapshotDir } from './layout.ts'
 
-/** Other users could replace the log in a directory that they may write to. */
+/** This mode bit is refused, because any user of the machine could then replace the log. */
 const OTHERS_MAY_WRITE = 0o002
-/** Kubernetes sets this mode for `fsGroup`, and platforms that choose the user give directories to group 0. */
+/**
+ * This mode bit causes at most a warning, because containers often have it. Kubernetes sets it for `fsGroup`, and
+ * platforms that choose the container's user grant access to directories through group 0.
+ */
 const GROUP_MAY_WRITE = 0o020
-/** `fsGroup` sets this, too: files get the group of the pod, which has no other users. */
+/**
+ * `fsGroup` sets this bit too. Files then get the group of the pod, which has no other users, so no warning is needed.
+ */
 const SET_GROUP_ID = 0o2000
 
-/** Creates the directory if it does not exist, and refuses one that every user of the machine may write to, if `chmod` can change that. */
+/**
+ * Creates the directory if it does not exist. Rejects with `INVALID_OPTION` if every user of the machine may write to
+ * it. A volume without file modes is accepted, because `chmod` could not help there. `modeWarning` reports that case.
+ */
 export async function prepareDirectory(disk: Disk, dir: string): Promise<void> {
   if (await disk.makeDir(dir)) await disk.syncDir(dirname(dir))
   if (process.platform === 'win32') return
@@ -37,7 +53,10 @@ export async function prepareDirectory(disk: Disk, dir: string): Promise<void> {
   )
 }
 
-/** False on a volume that gives all files one mode, such as a drive of Windows under WSL, a CIFS share or FAT. */
+/**
+ * Whether the volume supports file modes. Some volumes give all files the same mode, such as a drive of Windows under
+ * WSL, a CIFS share or FAT. The test creates a private directory, and checks whether others may write to it anyway.
+ */
 async function hasModes(dir: string): Promise<boolean> {
   const probe = await fs.promises.mkdtemp(join(dir, '.modes-'))
   try {
@@ -49,7 +68,7 @@ async function hasModes(dir: string): Promise<boolean> {
 
 const octal = (mode: number): string => (mode & 0o777).toString(8)
 
-/** The warning for a prepared directory that other users may write to; undefined for any other. */
+/** Returns a warning if other users may write to a directory that `prepareDirectory` has accepted. */
 export async function modeWarning(dir: string): Promise<string | undefined> {
   if (process.platform === 'win32') return undefined
   const { mode, gid } = await fs.promises.stat(dir)
@@ -72,15 +91,21 @@ export async function sweepDirectory(disk: Disk, dir: string): Promise<void> {
   }
 }
 
-/** Refuses the directory of another program before anything is written there. */
+/**
+ * Refuses the directory of another program, before the lock files are written there. A directory that already has one
+ * of a node's own files passes this check.
+ */
 export async function checkNotForeign(disk: Disk, dir: string): Promise<void> {
   const names = await disk.list(dir)
   if (names?.some(isOwn) === false) await checkNoForeignFiles(disk, dir)
 }
 
 /**
- * Reads the identity, or creates one, also in place of one that must rejoin. Rejects with `IDENTITY_MISMATCH` if the directory belongs to another member, and with
- * `DIVERGED` if the data was set aside.
+ * Returns the identity of the directory, and creates one if the directory is new. If the identity has `mustRejoin`, the
+ * old data is set aside (former-data.ts), and the node gets a new identity with a new incarnation.
+ *
+ * Rejects with `IDENTITY_MISMATCH` if the directory belongs to another member. Rejects with `DIVERGED` if the data is
+ * quarantined, which means that no node may start with it.
  */
 export async function identify(
   disk: Disk,
@@ -101,6 +126,8 @@ export async function identify(
     if (found.identity.name === name) {
       const { mustRejoin, hasEnded, clusterId, endedClusterId, clusterName } = found.identity
       if (mustRejoin !== true) return found
+      // A member that was removed may join only its former cluster again, which `formerClusterId` names. If the cluster
+      // has ended instead, that field is left out, so that the node may create or join another cluster.
       const past =
         hasEnded === true
           ? { endedClusterId: endedClusterId ?? clusterId }
@@ -145,7 +172,10 @@ async function checkNoForeignFiles(disk: Disk, dir: string): Promise<void> {
 /** Whether the plugin `backup` uses this name for its files. */
 const isBackup = (name: string): boolean => name.endsWith('.backup')
 
-/** The error for a backup in the place of the data: the node would start empty and ignore it. */
+/**
+ * The error for a backup file that lies where the data belongs. Without this error, the node would start empty and
+ * ignore the backup.
+ */
 function noData(dir: string, found: string): ConcordError {
   const name = basename(found)
   const place = join(dir, 'backups')
@@ -153,7 +183,10 @@ function noData(dir: string, found: string): ConcordError {
   return new ConcordError('INVALID_OPTION', text, { details: { field: 'storage.dir', found } })
 }
 
-/** A log or snapshots without an identity are existing data, not a new directory. */
+/**
+ * Refuses a directory that has no identity, but has files in `log/` or `snapshots/`. Those files are existing data
+ * whose identity is lost, so the directory must not be treated as new.
+ */
 async function checkNoOrphanedData(disk: Disk, dir: string): Promise<void> {
   for (const part of [logDir(dir), snapshotDir(dir)]) {
     const [name] = (await disk.list(part)) ?? []

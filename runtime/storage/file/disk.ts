@@ -1,8 +1,13 @@
 /**
- * The interface of the file storage to the disk, and its implementation with `node:fs`.
+ * Lets the storage code be tested against crashes and faulty disks. That code reads and writes its data through the two
+ * interfaces `Disk` and `DiskFile`. They are small on purpose, so that tests can replace them with a model that tears
+ * writes, forgets directory entries and lies about fsync.
  *
- * It is small on purpose, so that tests can replace it by a model that tears writes, forgets directory entries and lies
- * about fsync. Writes use callbacks, because a promise for each would cost measurable time.
+ * This file has the interfaces, their implementation with `node:fs` (`nodeDisk`), and helpers that classify disk
+ * errors. "Durable" and "on stable storage" both mean that data survives a power failure.
+ *
+ * Writes take callbacks, because a promise for each write would cost measurable time. `writeAll` and `syncFile` wrap
+ * them in promises for the other callers.
  */
 import fs from 'node:fs'
 import { promisify } from 'node:util'
@@ -15,13 +20,14 @@ export type Done<T = void> = (error: Error | null, value: T) => void
 
 export interface DiskFile {
   /**
-   * Writes `length` bytes of `buffer` at `position`, and reports how many were written: it may be fewer, without an
-   * error. In a file opened as `durable` they are then on stable storage. One write in flight per file.
+   * Writes `length` bytes of `buffer` at `position`, and reports how many were written. That may be fewer, without an
+   * error. If the file was opened as `durable`, the bytes are on stable storage when `done` is called. Do not start a
+   * write while another write to the same file is in flight.
    */
   write(buffer: Uint8Array, length: number, position: number, done: Done<number>): void
-  /** fdatasync: contents and length are on stable storage. */
+  /** Puts the contents and the length of the file on stable storage, as fdatasync does. */
   sync(done: Done): void
-  /** Fills `buffer` from `position`; fewer bytes only at the end of the file. */
+  /** Fills `buffer` from `position`. Returns the number of bytes read, which is lower only at the end of the file. */
   read(buffer: Uint8Array, position: number): Promise<number>
   size(): Promise<number>
   /** Sets the length of the file, without allocating space if it grows. */
@@ -29,7 +35,9 @@ export interface DiskFile {
   close(): Promise<void>
 }
 
-/** `create`: a new, empty file, which replaces an existing one. */
+/**
+ * `create` makes a new, empty file, which replaces an existing one. `update` opens an existing file for writing too.
+ */
 export type OpenMode = 'create' | 'update' | 'read'
 
 export interface FileState {
@@ -43,7 +51,10 @@ export interface Disk {
   open(path: string, mode: OpenMode, options?: { readonly durable?: boolean }): Promise<DiskFile>
   rename(from: string, to: string): Promise<void>
   unlink(path: string): Promise<void>
-  /** Names in a directory, sorted, without those of desktops; undefined if the directory does not exist. */
+  /**
+   * Returns the sorted names in a directory, or undefined if the directory does not exist. Leaves out the files that
+   * desktops and sync programs put into any folder, such as `.DS_Store`.
+   */
   list(dir: string): Promise<string[] | undefined>
   /** Creates a directory and its parents, with mode 0700. False if it already existed. */
   makeDir(dir: string): Promise<boolean>
@@ -53,7 +64,9 @@ export interface Disk {
   syncDir(dir: string): Promise<void>
   /** Undefined if nothing exists at the path. Absent on a disk that no other process can change. */
   readonly stat?: ((path: string) => Promise<FileState | undefined>) | undefined
-  /** True while a call waits for a file descriptor. Absent: such calls fail. */
+  /**
+   * True while a call waits for a free file descriptor (retrying-disk.ts). Absent on a disk where such a call fails.
+   */
   readonly isWaiting?: boolean
   /** Free and total size of the volume that contains `dir`, and the free space that only root may use. */
   space(
@@ -63,7 +76,10 @@ export interface Disk {
 
 export const FILE_MODE = 0o600
 
-/** On Linux, O_DSYNC does in one system call what write and fdatasync do in two; elsewhere it guarantees less. */
+/**
+ * Whether durable files are opened with O_DSYNC. On Linux, that flag does in one system call what write and fdatasync
+ * do in two. Elsewhere it guarantees less, so each durable write is followed by an fdatasync instead.
+ */
 export const HAS_DSYNC: boolean = process.platform === 'linux'
 /** Windows cannot fsync directories. */
 export const HAS_DIRECTORY_SYNC: boolean = process.platform !== 'win32'
@@ -201,6 +217,7 @@ export const nodeDisk: Disk = {
   async space(dir) {
     const counts = await fs.promises.statfs(dir)
     const space = volumeSpace(counts)
+    // `bfree` counts all free blocks, and `bavail` those that ordinary users may use. The rest is reserved for root.
     const reservedShare = Math.max(0, (counts.bfree - counts.bavail) / counts.blocks || 0)
     return { ...space, reservedBytes: Math.round(space.totalBytes * reservedShare) }
   },
@@ -215,7 +232,10 @@ export function unlessMissing(error: unknown): undefined {
   if (errorCode(error) !== 'ENOENT') throw error
 }
 
-/** No space: the only error that may go away by itself, if it concerns a file that nothing depends on yet. */
+/**
+ * Whether the volume is full, or the user's disk quota is used up. Space may become free again, so the node can survive
+ * this error if it concerns a file that nothing depends on yet.
+ */
 export function isDiskFull(error: unknown): boolean {
   const code = errorCode(error)
   return code === 'ENOSPC' || code === 'EDQUOT'
@@ -227,7 +247,10 @@ export function isOutOfDescriptors(error: unknown): boolean {
   return code === 'EMFILE' || code === 'ENFILE'
 }
 
-/** Writes all bytes or rejects: a short write means that the disk is full, even without an error (H36). */
+/**
+ * Writes all bytes, or rejects. A write that stores too few bytes without an error is reported as a full disk (H36 in
+ * docs/internals/hazards.md).
+ */
 export function writeAll(file: DiskFile, bytes: Uint8Array, position: number): Promise<void> {
   return new Promise((resolve, reject) => {
     file.write(bytes, bytes.length, position, (error, written) => {
@@ -250,7 +273,7 @@ export function syncFile(file: DiskFile): Promise<void> {
   })
 }
 
-/** The error for a full disk that has reported none itself. */
+/** Creates an `ENOSPC` error, for cases in which the disk is full but the system has reported no error. */
 export function diskFull(problem: string): Error {
   return Object.assign(new Error(problem), { code: 'ENOSPC' })
 }

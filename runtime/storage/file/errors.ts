@@ -1,4 +1,15 @@
-/** Errors of data directories: with file and offset, or with an explanation for the caller. */
+/**
+ * Turns problems with a data directory into errors that an operator can act on. A bare system error such as `EACCES`
+ * does not say what to do, so these errors name the file, and add advice where there is any.
+ *
+ * - `CORRUPTED`: the bytes of a file are damaged. The error names the offset.
+ * - `UNSUPPORTED`: the file is intact, but a newer version of Concord has written it in a newer format.
+ * - `STORAGE_FULL`: the volume had no space for a file that nothing depends on yet, so the node can continue.
+ * - `STORAGE_FAILED`: any other error of the disk or the operating system.
+ *
+ * A failure to open the directory often comes from a wrong `storage.dir` or a missing permission. `cannotOpen`
+ * therefore examines the path, to name the cause.
+ */
 import { lstat, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 
@@ -18,7 +29,7 @@ export interface Damage {
   readonly toIndex?: number | undefined
 }
 
-/** Contains file, offset and, for a log, the entries that may be lost. */
+/** Creates the error for a damaged file. It names the file, the offset and, for a log, the entries that may be lost. */
 export function corrupted(damage: Damage): ConcordError {
   const { file, offset, problem, fromIndex, toIndex } = damage
   const range =
@@ -37,15 +48,16 @@ export const newerFormat = (file: string, problem: string): ConcordError =>
   })
 
 /**
- * Converts an unexpected disk error: the message has the file, the system's message, and what to do. A `ConcordError` is
- * returned unchanged.
+ * Converts an unexpected disk error to `STORAGE_FAILED`. The message has the file, the system's message, and what to
+ * do. A `ConcordError` is returned unchanged.
  *
- * @param place the file, or the directory of the file that the error itself names.
+ * @param place the file that the action concerned, or its directory if `cause.path` names the file.
  */
 export function storageFailed(action: string, place: string, cause: unknown): ConcordError {
   if (ConcordError.is(cause)) return cause
   const why = cause instanceof Error ? cause.message : String(cause)
   const { path } = (cause ?? {}) as NodeJS.ErrnoException
+  // Name the error's own path, which is more exact than `place`, unless the system's message already contains it.
   const file = path === undefined || why.includes(path) ? place : path
   return new ConcordError('STORAGE_FAILED', `cannot ${action} ${file}: ${withAdvice(why, cause)}`, {
     cause,
@@ -73,7 +85,7 @@ const ADVICE: Readonly<Record<string, string>> = {
 }
 
 function withAdvice(why: string, cause: unknown): string {
-  // Deno's error for a missing permission names the flag that grants it.
+  // Add no advice to Deno's error for a missing permission, because it already names the flag that grants it.
   if (cause instanceof Error && cause.name === 'NotCapable') return why
   if (isBusyFile(cause)) return `${why}. ${BUSY}`
   const advice = ADVICE[errorCode(cause) ?? ''] ?? 'Check the system log before you start the node again'
@@ -86,7 +98,10 @@ export function inFile(path: string, error: unknown): unknown {
   return Object.assign(error, { path })
 }
 
-/** Like `storageFailed`, for files that nothing depends on yet: a full disk is then not fatal. */
+/**
+ * Like `storageFailed`, but reports a full disk as `STORAGE_FULL`. Use it for a file that nothing depends on yet, such
+ * as a new snapshot, because a full disk is then not fatal.
+ */
 export function storageRefused(action: string, file: string, cause: unknown): ConcordError {
   if (ConcordError.is(cause) || !isDiskFull(cause)) return storageFailed(action, file, cause)
   return new ConcordError('STORAGE_FULL', `cannot ${action} ${file}: no space left on the volume`, {
@@ -96,8 +111,9 @@ export function storageRefused(action: string, file: string, cause: unknown): Co
 }
 
 /**
- * The error for a caller that opens a directory: with an explanation, and `not-applied`, because no operation could be
- * requested yet.
+ * Converts any error from opening a data directory to a `ConcordError` that explains it. A `STORAGE_FAILED` gets the
+ * outcome `not-applied`, which tells the caller that no write has taken effect. That is certain here, because the
+ * caller could not request any operation yet.
  */
 export async function cannotOpen(dir: string, cause: unknown): Promise<ConcordError> {
   if (ConcordError.is(cause)) return notOpened(dir, cause)
@@ -109,6 +125,7 @@ export async function cannotOpen(dir: string, cause: unknown): Promise<ConcordEr
   })
 }
 
+/** Gives `STORAGE_FAILED` the outcome `not-applied`, and adds to `DIRECTORY_LOCKED` how processes can share a node. */
 function notOpened(dir: string, error: ConcordError): ConcordError {
   const { code, message, retryable, details, cause } = error
   if (code === 'STORAGE_FAILED') {
@@ -140,7 +157,10 @@ async function openFailureText(dir: string, cause: unknown): Promise<string> {
   return `cannot open storage.dir ${dir}: ${withAdvice(message ?? String(cause), cause)}`
 }
 
-/** The file at `path` or above it, where a directory is expected. */
+/**
+ * Finds a file that stands where `path` needs a directory. For example, if `/srv/data` is a file, it is the result for
+ * `/srv/data/log`.
+ */
 async function findFileInPath(path: string): Promise<string | undefined> {
   for (let at = path; dirname(at) !== at; at = dirname(at)) {
     const found = await stat(at).catch(() => undefined)
@@ -149,6 +169,7 @@ async function findFileInPath(path: string): Promise<string | undefined> {
   return undefined
 }
 
+/** Finds the nearest symbolic link at or above `path`, and returns it if its target cannot be found. */
 async function findDanglingLink(path: string): Promise<string | undefined> {
   for (let at = path; dirname(at) !== at; at = dirname(at)) {
     const found = await lstat(at).catch(() => undefined)
@@ -157,7 +178,10 @@ async function findDanglingLink(path: string): Promise<string | undefined> {
   return undefined
 }
 
-/** Decodes bytes whose checksum is correct; if they are malformed, and not just newer, that is damage, too. */
+/**
+ * Runs `decode` on bytes whose checksum is correct, and converts its errors. Bytes in a newer format cause
+ * `UNSUPPORTED`. Malformed bytes cause `CORRUPTED`, in spite of their checksum.
+ */
 export function decodeOrRefuse<T>(file: string, offset: number, decode: () => T): T {
   try {
     return decode()

@@ -1,15 +1,21 @@
 /**
- * The data of a member that was removed while it was away, and joins its cluster again as a new incarnation.
+ * Keeps a node's old data safe while the node starts again with an empty directory. The node then becomes a new
+ * incarnation: it keeps its name, but its identity (the record of who owns the directory) gets a new random id. The old
+ * data may be the last copy, so it is moved to `before-rejoin/`, which becomes a data directory of its own.
  *
- * The data is moved to `before-rejoin/`, which is then a data directory of its own, and deleted when the cluster has admitted
- * the new incarnation: until then it may be the last copy. Only files with the names of layout.ts are moved and deleted, and
- * deleted only while that folder has an identity of this node.
+ * This happens in two cases:
  *
- * The data of a cluster that has ended is moved there too, and stays until the node has been ready in the next cluster. An
- * incarnation that never got that far has served no call, so its files are deleted and do not replace that data.
+ * - The cluster removed the member while it was away. The old data stays until the cluster has admitted the new
+ *   incarnation.
+ * - The cluster has ended, after an orderly stop of all its instances. The old data stays at least until the node has
+ *   been ready in the next cluster. An incarnation that has to start again before it got that far has served no call.
+ *   So its files are deleted, and do not replace the data in `before-rejoin/`.
  *
- * Each step can be repeated after a crash. The identity that asks for the move is replaced last, and that of the folder is
- * deleted last.
+ * Only files with the names in layout.ts are moved or deleted. Files in `before-rejoin/` are deleted only while that
+ * folder has an identity with this node's name.
+ *
+ * Each step can be repeated after a crash. `setAside` replaces the identity that asks for the move last, so the next
+ * start resumes the move. `deleteFormerData` deletes the folder's identity last, so the next call resumes the deletion.
  */
 import { join } from 'node:path'
 
@@ -39,6 +45,7 @@ const FOLDERS: readonly (readonly [pathIn: (dir: string) => string, isData: (nam
   [changesDir, (name) => parseChangeFileName(name) !== undefined],
 ]
 
+/** Whether the file only holds disk space in reserve, for a later snapshot or a later part of the log. */
 const reservesSpace = (name: string): boolean => name === BALLAST || parseSpareName(name) !== undefined
 
 /** Moves the data of `old` aside, and gives the directory the identity `next`. */
@@ -50,10 +57,13 @@ export async function setAside(
 ): Promise<IdentityFile> {
   const former = formerDir(dir)
   const earlier = await ownerOf(disk, dir, next.name)
+  // The folder may already have data. If that data is of the same incarnation as `old`, this call resumes an
+  // interrupted move. Data of an earlier incarnation is deleted to make way, unless it is the data of the ended
+  // cluster. In that case it stays, and the files of `old` are deleted instead of moved.
   const hasEarlier = earlier !== undefined && earlier.incarnation !== old.identity.incarnation
   const keepsEarlier = hasEarlier && earlier.clusterId === old.identity.endedClusterId
   if (hasEarlier && !keepsEarlier) await deleteFormerData(disk, dir, next.name)
-  // First, because the volume may be full. They hold only zeros.
+  // Delete the files that reserve space before writing anything, because the volume may be full. They hold only zeros.
   for (const folder of [logDir(dir), snapshotDir(dir)]) {
     const names = (await disk.list(folder)) ?? []
     for (const name of names.filter(reservesSpace)) await disk.unlink(join(folder, name))
@@ -61,6 +71,7 @@ export async function setAside(
   await disk.unlink(commitPath(dir)).catch(unlessMissing)
   await disk.makeDir(former)
   await disk.syncDir(dir)
+  // The folder's identity must not ask for a move, or a node that is started on the folder would set the data aside.
   const identity = { ...old.identity, mustRejoin: undefined, hasEnded: undefined }
   if (!keepsEarlier) await writeIdentity(disk, former, { ...old, identity })
   for (const [pathIn, isData] of FOLDERS) {
@@ -96,7 +107,7 @@ export async function deleteFormerData(disk: Disk, dir: string, name: string): P
   await disk.removeDir?.(former)
 }
 
-/** The identity in the folder for former data, unless it is missing, damaged, or that of another node. */
+/** Returns the identity in `before-rejoin/`, or undefined if it is missing, damaged, or that of another node. */
 async function ownerOf(disk: Disk, dir: string, name: string): Promise<Identity | undefined> {
   const found = await readIdentity(disk, formerDir(dir)).catch((error: unknown) => {
     if (!ConcordError.is(error)) throw error

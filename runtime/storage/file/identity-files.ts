@@ -1,10 +1,17 @@
 /**
- * The identity of a node is stored in two files. Tools that watch a project restart its application when a `.json` file
- * changes, and every start of a node changes the identity. Changes are therefore written to `identity`. `identity.json`, the
- * only file that earlier versions know, changes only if such a version could do harm with the old one. COMPAT(data, b806cff)
+ * Reads and writes the identity (identity.ts), which records who owns a data directory and how the last run went. A run
+ * is one start of a node.
  *
- * `identity` contains the checksum of the `identity.json` that it belongs to. If an earlier version has run since, it has
- * written another `identity.json`, which then counts.
+ * Every start changes the identity. Tools such as nodemon restart an application whenever a `.json` file changes, so
+ * writing a `.json` file at every start would cause an endless loop. But earlier versions of Concord know only
+ * `identity.json`, and must still be able to start on the directory. So there are two files: COMPAT(data, b806cff)
+ *
+ * - `identity`, called `latest` here, is written at every change.
+ * - `identity.json`, called `base` here, is rewritten only if an earlier version could do harm with its old contents.
+ *
+ * The field `follows` in `identity` has the checksum of the `identity.json` that it belongs to. If the checksum
+ * matches, `identity` counts. Otherwise `identity.json` is the newer file, and counts instead. That happens when an
+ * earlier version has run since, or after a crash between the writes of the two files.
  */
 import { dirname } from 'node:path'
 
@@ -16,12 +23,17 @@ import { identityPath, latestIdentityPath, temporary } from './layout.ts'
 const MAX_BYTES = 16 * 1024 * 1024
 
 /**
- * Prefix of the run id in `identity.json`. Members refuse a node that starts from an old copy of its data, which they detect
- * by run ids. The prefix prevents an earlier version from continuing a run that has successors. COMPAT(data, b806cff)
+ * Is put in front of the run id in `identity.json`. That id goes out of date, because later runs normally write only
+ * `identity`. Members compare run ids to refuse a node that starts from an old copy of its data. Without the prefix, an
+ * earlier version would claim to continue a run that other runs have already followed, and so would look like such a
+ * copy. COMPAT(data, b806cff)
  */
 const MARK = '~'
 
-/** Undefined if there is none. Throws `CORRUPTED`. */
+/**
+ * Returns the current identity, or undefined if `identity.json` does not exist. Throws `CORRUPTED` for a damaged file,
+ * and `UNSUPPORTED` for a newer format.
+ */
 export async function readIdentity(disk: Disk, dir: string): Promise<IdentityFile | undefined> {
   const base = await readFile(disk, identityPath(dir))
   if (base === undefined) return undefined
@@ -42,6 +54,7 @@ export async function writeIdentity(disk: Disk, dir: string, content: IdentityFi
   let base = await readFile(disk, identityPath(dir))
   if (base === undefined || !suffices(decodeIdentity(base, identityPath(dir)), content)) {
     const { run } = content
+    // `closed` is stored as false, because later runs append to the log without rewriting this file.
     base = encodeIdentity({ ...content, run: run && { ...run, id: `${MARK}${run.id}`, closed: false } })
     await replaceFile(disk, identityPath(dir), base)
   }
@@ -49,8 +62,9 @@ export async function writeIdentity(disk: Disk, dir: string, content: IdentityFi
 }
 
 /**
- * Whether an earlier version that starts with the existing `identity.json` behaves correctly with regard to
- * `content`. COMPAT(data, b806cff)
+ * Whether `identity.json`, which contains `base`, can stay as it is when the identity changes to `content`. It can if
+ * an earlier version would still start safely with it. That needs the same `lasting` fields, a promised lease that is
+ * at least as long, and `MARK` in front of any run id. COMPAT(data, b806cff)
  */
 function suffices(base: IdentityFile, content: IdentityFile): boolean {
   const { promisedMs = 0 } = content.identity
@@ -62,8 +76,9 @@ function suffices(base: IdentityFile, content: IdentityFile): boolean {
 }
 
 /**
- * The fields that must be up to date. With an old boot id, a node only doubts its log unnecessarily; the other omitted fields
- * are informative, upper bounds, or unknown to such a version.
+ * Returns the fields that must be up to date in `identity.json`, in a fixed order so that they can be compared as JSON.
+ * The boot id is left out, because an old boot id only makes a node doubt its log unnecessarily. The other omitted
+ * fields are merely informative, are upper bounds, or are unknown to earlier versions.
  */
 const lasting = ({ identity, run, hasLog, dirtyRelaxed }: IdentityFile): unknown => {
   const {
@@ -97,6 +112,7 @@ async function readFile(disk: Disk, path: string): Promise<Buffer | undefined> {
   }
 }
 
+/** Replaces a file durably. It renames a temporary file, so a crash leaves either the old contents or the new ones. */
 async function replaceFile(disk: Disk, path: string, bytes: Buffer): Promise<void> {
   const temp = temporary(path)
   const file = await disk.open(temp, 'create')

@@ -1,8 +1,16 @@
 /**
- * The identity of a data directory: its owner, and the state of its last run. identity-files.ts stores it.
+ * Defines the identity, which tells a starting node whose data a directory holds, and how the last run ended. This file
+ * encodes and validates the identity, and identity-files.ts stores it. The identity is replaced as a whole, and has its
+ * own checksum.
  *
- * It is always replaced as a whole, with its own checksum. It contains the incarnation, by which votes are counted (H44), so
- * a damaged identity is refused and never recreated.
+ * - A run lasts from one start of a node until it stops.
+ * - The incarnation is a random id that is created with the identity. Raft counts votes by name and incarnation, so a
+ *   node that has lost its data cannot vote as its former self (H44 in docs/internals/hazards.md). Because votes depend
+ *   on it, a damaged identity is refused and never recreated.
+ * - A founding is an attempt of the first members to create a cluster together.
+ * - The relaxed fsync modes are `interval` and `never`, which acknowledge a write before it is on stable storage.
+ * - A closing mark is a record that is appended to the Raft log at a clean stop, or when the log has been synced and is
+ *   idle. A log that ends with a closing mark has lost no acknowledged write.
  */
 import { crc32 } from '../../../core/codec/crc32.ts'
 import type { ConcordError } from '../../../core/errors.ts'
@@ -27,11 +35,10 @@ export interface Identity {
   readonly incarnation: string
   /** Empty until the node has founded or joined a cluster; then the id of `founding`. */
   readonly clusterId: string
-  /** The founding that this node has accepted; once the cluster is founded, the cluster's own. */
+  /** The founding that this node has accepted. Once the cluster exists, this is the founding that created it. */
   readonly founding: Founding | null
-  /** See `IdentityStore`. */
+  /** `IdentityStore` and `IdentityChange` in engine/ports/identity.ts explain the fields from here to `history`. */
   readonly clusterName?: string | undefined
-  /** See `IdentityStore`. */
   readonly lossTerm?: number | undefined
   readonly lossRun?: string | undefined
   readonly formerClusterId?: string | undefined
@@ -45,18 +52,24 @@ export interface Identity {
   readonly createdAt: number
   /** Why no node may start with this data again; normally absent. */
   readonly quarantine?: string | undefined
-  /** With `quarantine`: the data is intact, but the cluster has another history. `concord recover` accepts it. */
+  /**
+   * True if the quarantined data is intact, and merely has another history than the cluster. `concord recover` accepts
+   * such data.
+   */
   readonly hasOtherHistory?: boolean | undefined
   /** The error that ended the last run that failed; absent if none has. */
   readonly failure?: Failure | undefined
-  /** The longest lease that the node may have promised, in ms; absent: none. */
+  /**
+   * The longest lease that the node may have promised to a leader, in ms. Absent if it has promised none. After a
+   * start, the node grants no vote for at least this long, because the lease may still be running.
+   */
   readonly promisedMs?: number | undefined
 }
 
 /** One start of a node on this directory. */
 export interface Run {
   readonly id: string
-  /** See runtime/system/boot.ts. */
+  /** Identifies the boot of the operating system during which the run began. See runtime/system/boot.ts. */
   readonly bootId: string
   readonly fsync: FsyncMode
   /** The log ends with this run's closing mark. */
@@ -68,17 +81,24 @@ export interface IdentityFile {
   readonly identity: Identity
   /** The last run that completed its recovery. */
   readonly run: Run | null
-  /** The log has been created: if it is missing from now on, the directory is damaged. */
+  /** True once the log has been created. From then on, a missing log means that the directory is damaged. */
   readonly hasLog: boolean
-  /** Acknowledged writes of this node may be lost; remains true until `settle`. */
+  /**
+   * True if this node may have lost acknowledged writes because of a relaxed fsync mode. It stays true across restarts,
+   * until the node calls `settle` (storage.ts).
+   */
   readonly dirtyRelaxed: boolean
   /** Only in the file `identity`: the checksum in the `identity.json` that it belongs to (identity-files.ts). */
   readonly follows?: string | undefined
 }
 
 /**
- * Whether acknowledged writes of a relaxed fsync mode may be lost: the machine was restarted, and the log does not end with
- * a mark after which nothing was acknowledged.
+ * Whether the node may have lost writes that it had acknowledged. That is so if an earlier start has already found this
+ * (`dirtyRelaxed`), or if all of the following hold:
+ *
+ * - The last run had a relaxed fsync mode, and did not stop cleanly.
+ * - The machine may have been restarted since. Writes that were not synced survive a crash of the process alone.
+ * - The log does not end with a closing mark, that is, `isMarked` is false.
  */
 export function mayHaveLost({ dirtyRelaxed, run }: IdentityFile, bootId: string, isMarked: boolean): boolean {
   if (dirtyRelaxed || run === null) return dirtyRelaxed
@@ -97,7 +117,7 @@ export const checksumIn = (bytes: Buffer): string =>
 
 const checksum = (body: string): string => crc32(body).toString(16).padStart(8, '0')
 
-/** Throws `CORRUPTED`, and `UNSUPPORTED` for a newer format. */
+/** Decodes and validates an identity. Throws `CORRUPTED` if it is damaged, and `UNSUPPORTED` for a newer format. */
 export function decodeIdentity(bytes: Buffer, path: string): IdentityFile {
   const damageAt = (offset: number, problem: string): ConcordError =>
     corrupted({ file: path, offset, problem })
@@ -134,6 +154,8 @@ type Check = (value: unknown) => boolean
 
 const isListOf = (value: unknown, check: Check): boolean => Array.isArray(value) && value.every(check)
 
+// Each of these tables has one check for each field of a stored type. Because of `Record<keyof …>`, the compiler
+// reports a new field that has no check.
 const NODE_DESCRIPTOR: Record<keyof NodeDescriptor, Check> = {
   name: isText,
   incarnation: isText,
@@ -194,6 +216,7 @@ const FILE: Record<keyof IdentityFile, Check> = {
   follows: (value) => value === undefined || isText(value),
 }
 
+/** Whether `value` is an object whose fields pass their checks. Fields without a check are ignored. */
 const holds = (value: unknown, checks: Readonly<Record<string, Check>>): boolean =>
   isNonArrayObject(value) && Object.entries(checks).every(([field, check]) => check(value[field]))
 

@@ -1,14 +1,23 @@
 /**
- * The lock that needs only files, for mounts through which neither locks nor sockets pass, as between a host and its virtual
- * machine.
+ * Keeps two processes from using one directory when they cannot see each other's kernel locks or sockets. That happens
+ * on some mounts, such as a folder that a host shares with its virtual machine. This lock therefore needs only files.
+ * lock.ts combines it with the other locks.
  *
- * The holder file names the holder. A contender that cannot prove it gone writes its own name into a challenge file, and a
- * living holder answers by deleting that. Without an answer the contender renames the challenge to the holder file. Only one
- * of the deletion and the rename can succeed. Both sides read past the caches of their mounts: see mount-cache.ts. A contender
- * also gives up if the log has changed during its challenge, since a holder that has missed it may still be writing.
+ * The holder is the process that uses the directory, and its claim is its right to do so. The holder file names the
+ * holder. A contender is a process that wants the directory. If a contender cannot prove that the holder is gone, it
+ * challenges the holder:
  *
- * A holder that was paused may have missed a challenge. So it trusts its claim only for a while after it has last looked for
- * one, and reads the holder file before it writes again.
+ * 1. The contender writes its own name into the challenge file.
+ * 2. A living holder looks for that file every second, and answers by deleting it. The contender then gives up.
+ * 3. After 5 s without an answer, the contender renames the challenge file to the holder file, and so becomes the
+ *    holder. The deletion and the rename cannot both succeed, because each removes the challenge file.
+ *
+ * A contender also gives up if the log has changed during its challenge, because a holder that has missed the challenge
+ * may still be writing. Both sides bypass the caches of their mounts when they read: see mount-cache.ts.
+ *
+ * A holder that was paused may have missed a challenge. So it trusts its claim for only 3 s after it last looked for
+ * one, which is too short for a new challenge to succeed. This time is the lease, and the claim is "fresh" while the
+ * lease lasts. Once the lease has run out, the holder reads the holder file before it writes again.
  */
 import fs from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -32,13 +41,17 @@ import {
 const ANSWER_EVERY_MS = 1000
 /** A holder trusts its claim for this long after it has looked. */
 const LEASE_MS = 3000
-/** A contender waits this long for an answer: the lease, and a margin for a slow mount. */
+/** A contender waits this long for an answer. It is the length of the lease, plus a margin for a slow mount. */
 const CHALLENGE_MS = 5000
 const POLL_MS = 50
 
-/** Other processes run in real time, whatever clock the node has. */
+/** The real clock. The node's own clock may be simulated, but other processes run in real time. */
 const { clock } = systemPorts
 
+/**
+ * The result of reading a holder file or challenge file. It is undefined if the file is missing, and null if the file
+ * names no process, for example because it is still being written.
+ */
 type Found = Holder | null | undefined
 
 export class FileClaim {
@@ -46,12 +59,15 @@ export class FileClaim {
   readonly #challengePath: string
   readonly #logDir: string | undefined
   readonly #own: OwnHolder
-  /** By both clocks: on some systems the monotonic one stands still while the machine sleeps. */
+  /** When the lease ends, by both clocks. On some systems the monotonic clock stands still while the machine sleeps. */
   #leaseEnd: LeaseEnd = { monotonicMs: -Infinity, wallMs: -Infinity }
   #state: 'contending' | 'held' | 'lost' | 'released' = 'contending'
-  /** The holder that is gone, whose file `take` deletes. */
+  /** The previous holder, if its file is still there although the directory counts as free. `take` deletes the file. */
   #predecessor: Found
-  /** Size and time of the holder file when it could not be that of a successor; undefined if it was missing. */
+  /**
+   * The size and modification time of the holder file when it was last seen during a lease, and so could not be another
+   * holder's file. Undefined if the file was missing then. `read` compares against it.
+   */
   #stamp: string | undefined
   #mayCacheListings: boolean | undefined
   #timer: Timer | undefined
@@ -65,13 +81,15 @@ export class FileClaim {
   }
 
   /**
-   * The first step, with the kernel's lock: challenges a holder that the locks of this machine may not exclude, for up to
-   * `CHALLENGE_MS`. False if the directory is in use.
+   * The first of two steps to get the directory. The caller has already tried the kernel's lock. Reads the holder file,
+   * and challenges its holder unless that holder is known to be gone or running. A challenge normally takes up to
+   * `CHALLENGE_MS`. Returns false if the directory is in use. Otherwise the caller goes on to `take`.
    */
   async outlastHolder(): Promise<boolean> {
     let holder = await readUncached(this.#holderPath)
     if (holder !== undefined && this.#isGone(holder)) {
-      // End the challenge of a contender elsewhere, or find that it has won.
+      // A contender on another machine or mount may be challenging the same dead holder. Delete its challenge, which
+      // makes it give up. It may have won already, so read the holder file again.
       await refreshFile(this.#challengePath)
       await remove(this.#challengePath)
       holder = await readUncached(this.#holderPath)
@@ -84,7 +102,8 @@ export class FileClaim {
   }
 
   /**
-   * The second step, with all locks of this machine. False if a process elsewhere has taken the directory meanwhile.
+   * The second step, which the caller takes once it has all locks of this machine. Creates the holder file, unless a
+   * won challenge has already done so. Returns false if a process elsewhere has taken the directory meanwhile.
    *
    * @param isCovered another lock excludes all other holders, so the first step was left out.
    */
@@ -97,7 +116,10 @@ export class FileClaim {
     return true
   }
 
-  /** No other process can have won a challenge. While this is false, call `renew` before a write. */
+  /**
+   * True while the lease lasts, so that no other process can have won a challenge. If it is false, call `renew` before
+   * a write.
+   */
   get isFresh(): boolean {
     const { monotonicMs, wallMs } = this.#leaseEnd
     return this.#state !== 'lost' && clock.monotonicMs() < monotonicMs && clock.wallMs() < wallMs
@@ -109,24 +131,29 @@ export class FileClaim {
   }
 
   async #renew(disk: Disk, findChallenge: () => Promise<boolean>): Promise<boolean> {
+    // Count the new lease from before the look, because a challenge may appear right after the look.
     const leaseEnd = newLeaseEnd()
     try {
       const isChallenged = await findChallenge()
       if (isChallenged && (await this.read(disk)) !== 'other')
         await disk.unlink(this.#challengePath).catch(unlessMissing)
+      // A contender may have won just before the deletion, or while the lease had run out. `read` notices that.
       if (isChallenged || !this.isFresh) await this.read(disk)
       this.#leaseEnd = leaseEnd
     } catch {
-      // An error of the disk proves no loss, and also fails the next write.
+      // An error of the disk does not prove that the claim is lost, so keep the claim without extending the lease. A
+      // disk that fails here also fails the next write.
     }
     return this.#state !== 'lost'
   }
 
   /**
-   * Whom the holder file names. The claim is lost for good once that is another process.
+   * Reads whom the holder file names. Once that is another process, the claim is lost for good.
    *
-   * This process may read no pid: the file is missing, empty on a full volume or another user's, or no descriptor is free. The claim
-   * is then lost if the file has changed while the lease had run out: a successor deletes it when it closes the directory.
+   * Sometimes no name can be read: the file is missing, is empty because the volume was full, or belongs to another
+   * user, or this process has no free descriptor. The claim then counts as lost if the file has changed while the lease
+   * had run out. Even a missing file can mean a loss, because another process may have taken the directory, and deleted
+   * the holder file when it closed the directory.
    */
   async read(disk: Disk = nodeDisk): Promise<'own' | 'other' | 'missing'> {
     if (!this.isFresh) await refreshFile(this.#holderPath, disk)
@@ -147,7 +174,12 @@ export class FileClaim {
     return (await this.read()) !== 'other'
   }
 
-  /** @param isInPlace false if the path leads to another directory by now, whose files then stay. */
+  /**
+   * Stops answering challenges, and deletes the holder file if it is still this claim's.
+   *
+   * @param isInPlace returns false if the path leads to another directory by now. That directory's files are left
+   * alone.
+   */
   async release(isInPlace: () => Promise<boolean>): Promise<void> {
     if (this.#state === 'held') this.#state = 'released'
     clock.cancel(this.#timer)
@@ -156,16 +188,23 @@ export class FileClaim {
       await remove(this.#holderPath)
   }
 
+  /**
+   * Challenges `holder`, and waits for the result. Returns true if this process has become the holder, or may become it
+   * through `take`.
+   */
   async #challenge(holder: Holder | null): Promise<boolean> {
     const result = await createHolderFile(this.#challengePath, this.#own)
-    // Without space for a challenge, the locks of this machine are all there is.
+    // The volume has no space for a challenge file. A node must be able to start on a full volume, so rely on the locks
+    // of this machine alone.
     if (result === 'no-space') {
-      // Give up if this is the second challenge: the first has met another contender, which may hold a lease.
+      // But give up if this is the second challenge (see `#replaceHolder`). The first challenge has met another
+      // contender, which may hold a lease.
       if (holder === this.#own) return false
       this.#predecessor = holder
       return true
     }
-    // A challenge that exists is that of another contender, which may have been killed. Its answer serves both.
+    // If a challenge file already exists, another contender has written it, and may have been killed since. Watch that
+    // challenge instead, because an answer to it shows just as well that the holder lives.
     const isOwnChallenge = result === 'created'
     let challenge = isOwnChallenge ? this.#own : await readUncached(this.#challengePath)
     const logStamp = await this.#readLogStamp()
@@ -177,28 +216,38 @@ export class FileClaim {
         await readUncached(this.#challengePath),
         await readUncached(this.#holderPath),
       ]
-      // A file that was still being written names a process by now.
+      // If the other contender's file named no process at first, it was still being written. Use what it names now.
       challenge ??= pending
+      // Stop waiting if the holder has left or is gone (the directory is free), or if a new holder has taken over.
       const hasEnded = current === undefined || this.#isGone(current)
       if (hasEnded || !isSame(current, holder)) {
         if (isOwnChallenge) await remove(this.#challengePath)
         if (hasEnded) this.#predecessor = current
         return hasEnded
       }
+      // The challenge was deleted, which counts as an answer, or a new challenge has taken its place.
       if (pending === undefined || (pending !== null && !isSame(pending, challenge))) return false
     }
+    // No answer has come. Take over, unless the log shows that the holder is still writing.
     if ((await this.#readLogStamp()) === logStamp) return this.#replaceHolder(isOwnChallenge)
     if (isOwnChallenge) await remove(this.#challengePath)
     return false
   }
 
-  /** Changes with every write to the log. The size alone does not: segments are allocated in advance. */
+  /**
+   * Returns a text that changes when the log is written. It includes the files' modification times, because the files
+   * of the log are allocated in advance, so that a write does not change their size.
+   */
   async #readLogStamp(): Promise<string> {
     const paths = this.#logDir === undefined ? [] : await refreshDirectory(this.#logDir)
     const files = await Promise.all(paths.map((path) => statFile(path)))
     return files.map((file, i) => `${paths[i]} ${file?.bytes} ${file?.modifiedNs}`).join()
   }
 
+  /**
+   * Takes over after an unanswered challenge, by renaming the challenge file to the holder file. If the challenge is
+   * another contender's, first replaces it with one that names this process. Returns whether this process has won.
+   */
   async #replaceHolder(isOwnChallenge: boolean): Promise<boolean> {
     const leaseEnd = newLeaseEnd()
     try {
@@ -209,8 +258,10 @@ export class FileClaim {
       await nodeDisk.rename(this.#challengePath, this.#holderPath)
     } catch (error) {
       unlessMissing(error)
-      // Another contender may have renamed this challenge in place of its own. That contender gives up if it then reads this
-      // process as the holder, but not if the file was still empty. So challenge a second time, which outlasts its lease.
+      // The challenge file has disappeared. Normally the holder has answered, or another contender has won. But if the
+      // holder file now names this process, another contender has renamed this process's challenge in place of its own.
+      // That contender gives up if it then reads this process's name. If the file was still empty when it read, it
+      // believes that it has won. So challenge a second time, which takes longer than that contender's lease.
       return isSame(await readUncached(this.#holderPath), this.#own) && this.#challenge(this.#own)
     }
     const holder = await readUncached(this.#holderPath)
@@ -238,7 +289,12 @@ export class FileClaim {
     })
   }
 
-  /** No write waits for this, so it may use the thread pool. Other mounts are spared the lookup, which waits while a file system is frozen. */
+  /**
+   * Looks for a challenge on behalf of the timer. No write waits for this, so it may use the thread pool.
+   *
+   * A FUSE mount may answer a directory listing from its cache, so there the file is also looked up by name. Other
+   * mounts are spared that additional lookup, because it waits while a file system is frozen.
+   */
   async #pollChallenge(): Promise<boolean> {
     const path = this.#challengePath
     this.#mayCacheListings ??= await mayCacheListings(dirname(path))
