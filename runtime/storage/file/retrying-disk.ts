@@ -1,14 +1,21 @@
 /**
- * A disk that waits while the process or the machine has reached its limit of open files. This is temporary: an application
- * may run out of descriptors in a burst of connections. Meanwhile `isWaiting` makes the node refuse new commands.
+ * Keeps a running node from failing because of two disk errors that usually pass. `RetryingDisk` wraps a `Disk`, and
+ * repeats a call that fails in one of these ways:
  *
- * It also waits for a file that another program keeps open on Windows, however long that takes.
+ * - The process or the machine has reached its limit of open files. For example, an application may run out of file
+ *   descriptors in a burst of connections. While a call waits for a descriptor, `isWaiting` is true, which makes the
+ *   node refuse new writes.
+ * - The file is busy, as it is on Windows while another program, such as a virus scanner, keeps it open.
+ *
+ * The number of attempts is not limited. Calls are repeated only between `begin` and `end`, which storage.ts calls
+ * after recovery and when it closes.
  */
 import { isBusyFile } from '../../../engine/helpers/busy-files.ts'
 import { Backoff } from '../../../core/base/time.ts'
 import type { Clock, Timer } from '../../../engine/ports.ts'
 import { type Disk, isOutOfDescriptors } from './disk.ts'
 
+/** The pause between two attempts grows from `FIRST_MS` to `LAST_MS`. */
 const FIRST_MS = 10
 const LAST_MS = 500
 
@@ -16,7 +23,7 @@ export class RetryingDisk implements Disk {
   readonly stat: Disk['stat']
   readonly #disk: Disk
   readonly #clock: Clock
-  /** The waiting calls: a function that ends each wait, with its timer. */
+  /** For each call that is pausing, the function that ends the pause, and the timer that will call that function. */
   readonly #waits = new Map<() => void, Timer>()
   /** How many of them wait for a file descriptor. */
   #withoutDescriptor = 0
@@ -34,13 +41,14 @@ export class RetryingDisk implements Disk {
   }
 
   /**
-   * Begins to wait. Before this call, and after `end`, errors are thrown at once, so that a starting node reports
-   * them.
+   * Turns the retries on. Until then, errors are thrown at once, so that a starting node reports them instead of
+   * waiting.
    */
   begin(): void {
     this.#isRetrying = true
   }
 
+  /** Turns the retries off. Each waiting call makes one last attempt at once, and rejects if that attempt fails. */
   end(): void {
     this.#isRetrying = false
     for (const [wake, timer] of this.#waits) {
@@ -52,6 +60,7 @@ export class RetryingDisk implements Disk {
   async #retried<R>(act: () => Promise<R>): Promise<R> {
     const backoff = new Backoff(FIRST_MS, LAST_MS)
     for (;;) {
+      // What this call adds to `#withoutDescriptor` during its pause: 1 if it lacks a descriptor, 0 for a busy file.
       let lacking = 0
       try {
         return await act()

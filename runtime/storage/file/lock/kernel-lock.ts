@@ -1,9 +1,13 @@
 /**
- * An exclusive lock on a file, which the kernel releases when the process ends for whatever reason. Node.js has no function
- * for it, but SQLite, which is part of Node.js, takes one on every platform: a transaction that is begun and never committed
- * holds the lock. Nothing is written to the file.
+ * Takes an exclusive lock on a file, which lock.ts uses to keep other processes out of a directory. The lock belongs to
+ * the operating system's kernel, which releases it when the process ends, even after a crash.
  *
- * On POSIX systems a process loses the lock when it closes any descriptor of the file, so only SQLite may open it.
+ * Node.js has no function for file locks. But it includes SQLite, which locks its database file on every platform. So
+ * this file opens the lock file as an empty database, begins an exclusive transaction, and never commits it. The lock
+ * is held until the database is closed. Nothing is written to the file.
+ *
+ * Only SQLite may open the lock file. On POSIX systems, a process loses the lock when it closes any descriptor of the
+ * file, so even a `readFile` would release the lock.
  */
 import fs from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -12,14 +16,15 @@ import { withoutWarnings } from '../../../system/without-warnings.ts'
 
 const FILE_MODE = 0o600
 /**
- * Two processes that request the lock at the same time may refuse each other, so SQLite retries for this long. It blocks the
- * thread meanwhile, but only if the lock is taken.
+ * How long SQLite tries again if the file is locked. Without these retries, two processes that request the lock at the
+ * same time could refuse each other. SQLite blocks the thread while it waits, but a free lock needs no wait.
  */
 const TIMEOUT_MS = 100
 
 const SQLITE_BUSY = 5
-/** SQLITE_READONLY and SQLITE_CANTOPEN: `notWritableError` finds the cause. */
+/** The codes SQLITE_READONLY and SQLITE_CANTOPEN. They do not tell the cause, so `notWritableError` looks for it. */
 const NOT_WRITABLE: readonly unknown[] = [8, 14]
+/** SQLite's message for each of the codes above, for `sqliteCodeOf`. */
 const SQLITE_TEXTS = [
   ['database is locked', SQLITE_BUSY],
   ['attempt to write a readonly database', 8],
@@ -31,10 +36,10 @@ export interface KernelLock {
 }
 
 /**
- * Undefined: another process or thread holds the lock. `unsupported`: the runtime or the file system has no such
- * locks.
+ * Locks the file, and creates it if necessary. Returns undefined if another process or thread holds the lock. Returns
+ * `unsupported` if the runtime has no SQLite, or the file system has no locks.
  *
- * @param mayBlock false: does not wait for `TIMEOUT_MS`.
+ * @param mayBlock whether to wait up to `TIMEOUT_MS` if the file is locked.
  */
 export function lockFile(path: string, mayBlock: boolean): KernelLock | 'unsupported' | undefined {
   const sqlite = loadSqlite()
@@ -47,6 +52,7 @@ export function lockFile(path: string, mayBlock: boolean): KernelLock | 'unsuppo
 const loadSqlite = (): typeof Sqlite | undefined =>
   withoutWarnings(() => process.getBuiltinModule('node:sqlite'))
 
+/** Returns the lock, or undefined if SQLite reports that the file is busy. */
 function attemptLock(
   { DatabaseSync }: typeof Sqlite,
   path: string,
@@ -56,7 +62,7 @@ function attemptLock(
   let database: Sqlite.DatabaseSync | undefined
   try {
     database = new DatabaseSync(path)
-    // The journal stays in memory: a killed process would leave a journal file behind.
+    // Keep SQLite's journal in memory, because a killed process would otherwise leave a journal file behind.
     database.exec(`PRAGMA busy_timeout = ${timeoutMs}; PRAGMA journal_mode = MEMORY; BEGIN EXCLUSIVE`)
     if (isNew) fs.chmodSync(path, FILE_MODE)
     return held(database)
@@ -68,12 +74,16 @@ function attemptLock(
   }
 }
 
-/** Deno passes on only the text that SQLite has for a code. */
+/** Returns SQLite's code for an error. Deno's errors lack `errcode`, so there the code is found from the message. */
 function sqliteCodeOf({ errcode, message }: Error & { readonly errcode?: number }): number | undefined {
   return errcode ?? SQLITE_TEXTS.find(([text]) => message.startsWith(text))?.[1]
 }
 
-/** SQLite does not report the cause; creating a directory next to the file yields the system's error. */
+/**
+ * Returns an error that says why SQLite could not open or write the file, because SQLite does not report the cause. It
+ * opens the parent directory and creates a temporary directory in it, to provoke the system's own error. If both steps
+ * succeed, it assumes that the permissions of the file itself are the cause.
+ */
 function notWritableError(path: string): unknown {
   try {
     fs.closeSync(fs.openSync(dirname(path), 'r'))
@@ -91,8 +101,8 @@ function held(database: Sqlite.DatabaseSync): KernelLock {
 }
 
 /**
- * SQLite also reports "busy" if the file system has no locks. Locking a new file, which no other process uses, distinguishes
- * the two cases.
+ * Tells whether the file system supports locks. SQLite reports "busy" both if another process holds the lock and if the
+ * file system has no locks. To tell the two apart, this tries to lock a new file, which no other process uses.
  */
 function hasLocks(sqlite: typeof Sqlite, path: string): boolean {
   const dir = fs.mkdtempSync(`${path}.`)

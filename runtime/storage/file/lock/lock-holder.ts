@@ -1,6 +1,14 @@
 /**
- * The file that identifies the process which has a directory open. Another process reads in it whether the locks of its own
- * machine would have excluded the holder, and whom to name in its error.
+ * Writes, reads and judges the holder file. That is a small JSON file in a locked directory, which describes the
+ * holder: the process that has the directory open.
+ *
+ * Another process that wants the directory reads the file for two reasons. If that process is refused, its error can
+ * name the holder. If it gets the kernel's lock, it must still decide whether the holder is gone, because locks do not
+ * pass through every mount. For example, a process in a virtual machine may get the lock of a shared directory while a
+ * process on the host is still using that directory.
+ *
+ * `judgeHolder` makes this decision. Where it cannot tell, file-claim.ts sends a challenge, which is a file that a
+ * living holder answers by deleting it. lock.ts explains how the locks work together.
  */
 import fs from 'node:fs'
 import os from 'node:os'
@@ -13,9 +21,10 @@ import { type Disk, FILE_MODE, errorCode, isDiskFull, nodeDisk } from '../disk.t
 
 const MAX_BYTES = 4096
 
+/** The contents of the holder file. */
 export interface Holder {
   readonly pid: number
-  /** Clock ticks from boot to the start of the process: distinguishes processes with the same pid. */
+  /** When the process started, in clock ticks since the boot. It tells apart processes that had the same pid. */
   readonly startTime: string
   /** Absent in files of earlier versions, like the fields below. COMPAT(data, b806cff) */
   readonly host?: string
@@ -23,11 +32,14 @@ export interface Holder {
   readonly pidNamespace?: string
   /** The process has also taken the kernel's lock on the directory. */
   readonly hasKernelLock?: boolean
-  /** Absent if the holder answers no challenges. */
+  /** Absent if the holder is of an earlier version, which answers no challenges. */
   readonly claim?: Claim
 }
 
-/** One use of a directory, and the mount through which its holder sees it. */
+/**
+ * Identifies one opening of a directory, by a random `id`. The other fields say where the holder runs, and under which
+ * device and inode it sees the directory. They show whether another process uses the same mount.
+ */
 export interface Claim {
   readonly id: string
   readonly platform: string
@@ -36,9 +48,14 @@ export interface Claim {
   readonly inode: string
 }
 
+/** The description of this process, in which no field is absent. */
 export type OwnHolder = Required<Holder>
 
-/** @param directoryId device and inode. */
+/**
+ * Describes this process as the holder of a directory, with a new claim.
+ *
+ * @param directoryId the device and inode of the directory, as `device:inode`.
+ */
 export function newHolder(directoryId: string, hasKernelLock: boolean): OwnHolder {
   const { clock, entropy } = systemPorts
   const [device = '', inode = ''] = directoryId.split(':')
@@ -52,7 +69,11 @@ export function newHolder(directoryId: string, hasKernelLock: boolean): OwnHolde
   }
 }
 
-/** A node must be able to start on a full volume: there the file stays empty, or the result is `no-space`. */
+/**
+ * Creates the file with the description of `holder`, unless the file exists. A full volume is not an error, because a
+ * node must be able to start on one. If the file could be created but not filled, it stays empty and the result is
+ * `created`. If it could not even be created, the result is `no-space`.
+ */
 export async function createHolderFile(
   path: string,
   holder: OwnHolder,
@@ -68,7 +89,10 @@ export async function createHolderFile(
   return 'created'
 }
 
-/** Undefined if the file does not exist. Null if it names no process: it is incomplete, or this user may not read it. */
+/**
+ * Reads a holder file. Returns undefined if the file does not exist. Returns null if it exists but names no process,
+ * because it is incomplete or this user may not read it.
+ */
 export async function readHolder(path: string, disk: Disk = nodeDisk): Promise<Holder | null | undefined> {
   try {
     const file = await disk.open(path, 'read')
@@ -89,14 +113,20 @@ export async function readHolder(path: string, disk: Disk = nodeDisk): Promise<H
 }
 
 /**
- * What the locks of this machine prove about the holder, once `own` has them. `gone`: it does not use this directory.
- * `unknown`: only a challenge can tell.
+ * Decides whether the process in the holder file still uses the directory. The verdict assumes that this process,
+ * `own`, gets the locks of its machine: the kernel's lock, and on Linux the sockets of socket-lock.ts. If a living
+ * holder would prevent that, the verdict can be `gone`, because the locks themselves then keep this process out.
+ *
+ * - `gone`: the holder does not use this directory.
+ * - `running`: the holder is of an earlier version, and a process with its pid is running.
+ * - `unknown`: only a challenge can tell.
  */
 export function judgeHolder(holder: Holder | null, own: OwnHolder): 'gone' | 'running' | 'unknown' {
   if (holder === null) return 'unknown'
   const { claim, pid, hasKernelLock } = holder
   const hasSockets = process.platform === 'linux'
-  // An earlier version answers no challenge. Without the kernel's lock or sockets, only its pid can show that it runs.
+  // A holder without a claim is of an earlier version and answers no challenge, so the verdict cannot be `unknown`. If
+  // there are no sockets and the holder took no kernel lock, only its pid can show that it still runs.
   // COMPAT(data, e996b295)
   if (claim === undefined)
     return hasSockets || hasKernelLock === true || pid === own.pid || !isRunning(pid) ? 'gone' : 'running'
@@ -104,15 +134,19 @@ export function judgeHolder(holder: Holder | null, own: OwnHolder): 'gone' | 'ru
     claim.platform === own.claim.platform &&
     claim.device === own.claim.device &&
     isSameBoot(claim.bootId, own.claim.bootId)
+  // The holder used another machine, boot or mount, so our locks may not have reached it.
   if (!isSameMount) return 'unknown'
+  // Another inode on the same device means that the holder file was copied here from another directory.
   const isCopy = claim.inode !== own.claim.inode
-  // On POSIX systems a process may have lost the kernel's lock, but SQLite still excludes its other threads.
+  // Both sides have taken the kernel's lock. On Windows, this proves that the holder has let go. On POSIX systems, a
+  // living holder may have lost the lock by accident (see kernel-lock.ts). There it is proof only if the holder has our
+  // own pid, because SQLite still excludes the other threads of a process that has lost the lock.
   const wasExcluded =
     hasKernelLock === true && own.hasKernelLock && (process.platform === 'win32' || pid === own.pid)
   return isCopy || hasSockets || wasExcluded || !isRunning(pid) ? 'gone' : 'unknown'
 }
 
-/** Whether the holder is this process: another of its threads may have the directory open. */
+/** Whether the holder is this process. That happens if another of its threads has the directory open. */
 export const isThisProcess = ({
   pid,
   startTime,
@@ -125,11 +159,12 @@ export function describeHolder(holder: Holder | null | undefined): string {
   return host === os.hostname() ? `process ${pid}` : `process ${pid} of ${host}`
 }
 
-/** Empty if the kernel does not report it. */
+/** Returns the start time of a process, from /proc. Returns an empty string if the system does not report it. */
 function startTimeOf(pid: number): string {
   try {
     const stat = fs.readFileSync(`/proc/${pid}/stat`, 'latin1')
-    // The name of the program, in parentheses, may contain anything.
+    // The start time is field 22. Field 2 is the program's name in parentheses, which may itself contain spaces and
+    // parentheses. So count from field 3, which follows the last ')'.
     return stat.slice(stat.lastIndexOf(')') + 2).split(' ')[19] ?? ''
   } catch {
     return ''

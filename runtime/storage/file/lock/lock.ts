@@ -1,7 +1,17 @@
 /**
- * Only one process may use a data directory (H43), on one machine or in containers that share the volume: the one that holds
- * the kernel's lock on a file in the directory. The kernel releases it when the process ends for whatever reason, so no stale
- * lock can remain. Where such locks do not pass a mount, file-claim.ts decides. The directories of plugins are locked in the same way.
+ * Keeps two processes from using one data directory, where they would overwrite each other's log (H43 in
+ * docs/internals/hazards.md). The directories of plugins are locked in the same way.
+ *
+ * No single kind of lock works everywhere, so `SystemLock` combines three:
+ *
+ * 1. The kernel's lock on a file in the directory (kernel-lock.ts). It works on one machine, also between containers
+ *    that share the volume. The kernel releases it when the process ends for any reason, so it cannot become stale.
+ * 2. On Linux, listening sockets (socket-lock.ts). They still protect the directory if the process loses the kernel's
+ *    lock by accident.
+ * 3. A claim (file-claim.ts), for mounts through which the first two do not pass, as between a host and its virtual
+ *    machine. The holder, which is the process that has the directory open, names itself in the holder file. A process
+ *    that cannot tell whether the holder still runs creates a challenge file. A living holder answers by deleting that
+ *    file. If no answer comes within five seconds, the other process can take over.
  */
 import fs from 'node:fs'
 import { join, resolve } from 'node:path'
@@ -27,8 +37,8 @@ export interface DirectoryLock {
 }
 
 /**
- * Directories that this thread uses, by device and inode, with their locks. The reference matters: a garbage-collected lock
- * is released.
+ * The locks that this thread holds or is taking, by `#key`. The map detects a second opening of a directory. It also
+ * keeps each lock referenced, because garbage collection would release the kernel's lock.
  */
 const held = new Map<string, SystemLock>()
 
@@ -36,15 +46,21 @@ const openFd = promisify(fs.open)
 const closeFd = promisify(fs.close)
 
 export interface LockOptions {
-  /** False on a running node: the thread is not blocked for a process that requests the lock at the same time. Default true. */
+  /**
+   * Whether the thread may block briefly for the kernel's lock, in case another process requests it at the same time. A
+   * running node passes false. Default true.
+   */
   readonly mayBlock?: boolean | undefined
   /** The directory lies in one that this process has locked, so no previous holder needs a challenge. Default false. */
   readonly isCovered?: boolean | undefined
 }
 
 /**
- * Rejects with `DIRECTORY_LOCKED`, naming the holder; the data in the directory has then not been changed. Takes five seconds if
- * a process of another machine, mount or boot has left the directory without closing it.
+ * Locks a directory. If it is in use, rejects with `DIRECTORY_LOCKED` and names the holder. The data in the directory
+ * has then not been changed.
+ *
+ * The call takes five seconds if a process of another machine, mount or boot has left the directory without closing it,
+ * because the challenge to that process has to run out.
  */
 export async function lockDirectory(
   dir: string,
@@ -56,15 +72,23 @@ export async function lockDirectory(
   return lock
 }
 
-/** The lock of a directory on this machine. It belongs to the directory, not to its path, which may later lead to another one. */
+/**
+ * The three locks of one directory. They belong to the directory itself and not to its path. If the directory is moved
+ * or deleted, the path may later lead to another directory, which `isInPlace` detects.
+ */
 export class SystemLock implements DirectoryLock {
   /** Device and inode of the directory. */
   readonly id: string
   readonly #dir: string
   readonly #files: LockFiles
+  /** Identifies this lock on the machine: `id`, and a suffix that tells apart different locks on one directory. */
   readonly #key: string
-  /** Keeps the inode in use: after a deletion, a new directory at the same path could otherwise get the same one. */
+  /**
+   * An open descriptor of the directory, which keeps its inode number in use. Otherwise, if the directory were deleted,
+   * a new directory at the same path could get the same number and be mistaken for it.
+   */
   #fd: number | undefined
+  /** The kernel's lock, with the device and inode of the locked file. Undefined if such locks are not supported. */
   #kernel: { readonly lock: KernelLock; readonly id: string | undefined } | undefined
   #socketLock: SocketLock | undefined
   #claim: FileClaim | undefined
@@ -85,20 +109,22 @@ export class SystemLock implements DirectoryLock {
     return join(this.#dir, this.#files.holder)
   }
 
+  /** Takes all three locks. If a step fails, releases what it has taken and rejects. */
   async take({ mayBlock = true, isCovered = false }: LockOptions): Promise<void> {
     if (held.has(this.#key)) throw alreadyOpenHere(this.#dir)
     held.set(this.#key, this)
     try {
-      // NTFS does not reuse the ids of files.
+      // Windows needs no descriptor, because NTFS does not reuse the ids of files.
       if (process.platform !== 'win32') this.#fd = await openFd(this.#dir, fs.constants.O_RDONLY)
       await this.#takeKernelLock(mayBlock)
       const claim = new FileClaim(this.#dir, this.#files, newHolder(this.id, this.#kernel !== undefined))
       this.#claim = claim
-      // Before the sockets: that of a holder behind another mount would look dead, and be replaced.
+      // Make sure that the previous holder is gone before taking the sockets. If the holder runs behind another mount,
+      // its socket looks dead from here, and `takeSocketLock` would replace it.
       if (!isCovered && !(await claim.outlastHolder())) throw await this.#inUse()
       this.#socketLock = await takeSocketLock(this.#key, this.#dir, this.#files, this.#fd)
       if (this.#socketLock === undefined || !(await claim.take(isCovered))) throw await this.#inUse()
-      // A mount may have cached names and sizes from the time of the previous holder.
+      // Refresh the mount's cache, which may have file names and sizes from the time of the previous holder.
       for (const part of this.#files.dataDirs) await refreshDirectory(join(this.#dir, part))
     } catch (error) {
       await this.release()
@@ -124,12 +150,12 @@ export class SystemLock implements DirectoryLock {
     if ((await this.#claim!.read()) === 'other') throw await this.#inUse()
   }
 
-  /** See `FileClaim.isFresh`. */
+  /** True while no other process can have won a challenge. While it is false, call `renew` before a write. */
   get isFresh(): boolean {
     return this.#claim!.isFresh
   }
 
-  /** See `FileClaim.renew`. */
+  /** Answers any challenge, and makes the claim fresh again. Returns false if another process has taken over. */
   renew(disk?: Disk): Promise<boolean> {
     return this.#claim!.renew(disk)
   }
@@ -148,13 +174,14 @@ export class SystemLock implements DirectoryLock {
     )
   }
 
+  /** Whether the file on which this process holds the kernel's lock was deleted or replaced. */
   async #lacksKernelFile(): Promise<boolean> {
     return this.#kernel !== undefined && (await statFile(this.#kernelPath))?.id !== this.#kernel.id
   }
 
   /**
-   * Creates and locks the missing files again; the directory must be in place. Rejects with `DIRECTORY_LOCKED` if another
-   * process has locked it in the meantime.
+   * Creates and locks the missing files again. The path must still lead to the locked directory (see `isInPlace`).
+   * Rejects with `DIRECTORY_LOCKED` if another process has locked the directory in the meantime.
    */
   async repair(): Promise<void> {
     if ((await this.#claim!.read()) === 'other') throw await this.#inUse()
@@ -178,9 +205,11 @@ export class SystemLock implements DirectoryLock {
     }
   }
 
+  /** Builds the `DIRECTORY_LOCKED` error, with the name of the holder if the holder file reveals it. */
   async #inUse(): Promise<ConcordError> {
     const holder = await readHolder(this.#holderPath)
-    // This lock has written the file itself, and was then refused by another of its parts.
+    // Name nobody if the file is missing or unreadable, or has our own claim. In the last case, this lock wrote the
+    // file and was then refused by the kernel's lock or a socket, so the file does not name the other process.
     if (holder == null || this.#claim?.isOwn(holder) === true) return inUseBy(this.#dir, undefined)
     return isThisProcess(holder) ? alreadyOpenHere(this.#dir) : inUseBy(this.#dir, holder)
   }

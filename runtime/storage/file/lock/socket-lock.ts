@@ -1,9 +1,17 @@
 /**
- * A second lock beside the kernel's, which a process loses when it reads the locked file, as a backup of its own directory does.
- * It is also the only lock of earlier versions, so that they and this one exclude each other. COMPAT(data, b806cff)
+ * A second lock on a directory, beside the kernel's lock on a file (kernel-lock.ts). It is needed because a process
+ * loses the kernel's lock when it opens and closes the locked file, for example while it backs up its own directory. It
+ * is also the only lock that earlier versions know, so it makes those versions and this one exclude each other.
+ * COMPAT(data, b806cff)
  *
- * On Linux: an abstract socket named after the directory's device and inode, and a socket in the directory, which is also
- * visible to processes in other network namespaces. Other systems have neither, and rely on file-claim.ts.
+ * Only one process can listen at a socket's address, so listening works as a lock. On Linux, there are two sockets:
+ *
+ * - An abstract socket, which has a name but no file, and vanishes with its process. The name contains the directory's
+ *   device and inode. Processes in other network namespaces, such as other containers, cannot see this socket.
+ * - A socket file in the directory, which those processes can see. The file remains if its process is killed, so the
+ *   next process has to check that nobody listens there, and replace it. The directories of plugins have no such file.
+ *
+ * Other systems get neither socket, and rely on file-claim.ts instead.
  */
 import fs from 'node:fs'
 import { createServer, type Server } from 'node:net'
@@ -28,6 +36,7 @@ export interface SocketLock {
   release(): Promise<void>
 }
 
+/** Stands in where no socket is used. It always counts as held. */
 const WITHOUT_SOCKET: SocketLock = {
   isHeld: async () => true,
   retake: async () => true,
@@ -35,7 +44,8 @@ const WITHOUT_SOCKET: SocketLock = {
 }
 
 /**
- * Returns undefined if the directory is in use. Rejects with `EACCES` if the socket in it belongs to another user.
+ * Takes the abstract socket, and then the socket file. Returns undefined if the directory is in use. Rejects with
+ * `EACCES` if the socket file belongs to another user.
  *
  * @param key identifies the directory on this machine.
  * @param fd a descriptor of the directory, which stays open until the lock is released.
@@ -49,7 +59,8 @@ export async function takeSocketLock(
   if (process.platform !== 'linux') return WITHOUT_SOCKET
   const abstract = await listen(`\0concord-kv/${key}`)
   if (abstract === undefined) return undefined
-  // Through a descriptor, because the path of a socket is limited to 107 bytes, and the directory may be moved.
+  // Reach the directory through its descriptor. That path fits into the 107 bytes that are allowed for a socket's path,
+  // and stays valid if the directory is moved.
   const local =
     files.socket === undefined ? WITHOUT_SOCKET : socketFile(`/proc/self/fd/${fd}/${files.socket}`)
   const release = async (): Promise<void> => {
@@ -63,7 +74,7 @@ export async function takeSocketLock(
   try {
     isTaken = await local.retake()
   } catch (error) {
-    // The path through the descriptor means nothing to the user.
+    // Put the real path into a permission error, because the path under /proc means nothing to the user.
     throw isForbidden(error) ? Object.assign(error as Error, { path: join(dir, files.socket!) }) : error
   } finally {
     if (!isTaken) await release()
@@ -71,15 +82,18 @@ export async function takeSocketLock(
   return isTaken ? { ...local, release } : undefined
 }
 
-/** The socket in the directory, which exists from the first `retake` on. */
+/** Returns the lock for the socket file at `path`. The lock is not taken yet: the first `retake` creates the socket. */
 function socketFile(path: string): SocketLock {
+  // Undefined while the socket is not taken. Null if no socket can be created here, which counts as held.
   let server: Server | null | undefined
+  // The device and inode of our socket file. If the path leads to another file, our socket has been replaced.
   let id: string | undefined
   const isHeld = async (): Promise<boolean> =>
     server === null || (id !== undefined && (await statFile(path))?.id === id)
   const release = async (): Promise<void> => {
     const old = server
     if (old === undefined) return
+    // Closing a server deletes the file at its path. If that file is no longer ours, it has to be kept.
     await ((await isHeld()) ? closeServer(old) : closeKeepingFile(path, () => closeServer(old)))
     server = id = undefined
   }
@@ -95,12 +109,16 @@ function socketFile(path: string): SocketLock {
 }
 
 /**
- * Replaces the socket of a process that has ended. The old socket is renamed first and checked again: another process may
- * have started to listen after the first check.
+ * Listens at `path`, after removing any socket file that an ended process has left there. The result is as for
+ * `listen`.
+ *
+ * The old file is not simply deleted, because another process may have put its own socket there since the first check.
+ * Instead the file is renamed and checked again. If a process listens on it after all, it is renamed back.
  */
 async function replaceSocket(path: string): Promise<Server | null | undefined> {
   if (await isListening(path, mayBeListening)) return undefined
-  // Node.js 22.18 reports a denied asynchronous rename twice, once as an unhandled rejection.
+  // Ask the permission model of Node.js before the rename. If the model denies an asynchronous rename, Node.js 22.18
+  // reports that twice, once as an unhandled rejection.
   if (process.permission !== undefined && !process.permission.has('fs.write', path))
     throw Object.assign(new Error(`no permission to write ${path}`), { code: 'ERR_ACCESS_DENIED' })
   const aside = temporary(path)
@@ -119,13 +137,15 @@ async function replaceSocket(path: string): Promise<Server | null | undefined> {
 }
 
 /**
- * Undefined: another process uses the path. Null: the system does not support such sockets. The server does not keep the
- * process alive.
+ * Listens at `path`, with a server that does not keep the process alive. Resolves with undefined if the path is in use,
+ * and rejects if no file descriptor is free. Any other error is taken to mean that the system does not support such
+ * sockets, and the result is then null.
  */
 function listen(path: string): Promise<Server | null | undefined> {
   return new Promise((resolve, reject) => {
     const server = createServer((socket) => socket.destroy())
-    // Not `once`: a failed `accept` also emits `error`, which ends the process if nothing listens.
+    // Use `on` and not `once`, because a failed `accept` can emit `error` later. Without a listener, that event would
+    // end the process.
     server.on('error', (error) => {
       if (isOutOfDescriptors(error)) reject(error)
       else resolve(errorCode(error) === 'EADDRINUSE' ? undefined : null)
@@ -142,8 +162,10 @@ function closeServer(server: Server | null): Promise<void> {
 }
 
 /**
- * After a process was killed, the kernel refuses the connection. A missing permission or descriptor says nothing about the
- * owner, and is thrown. Any other error leaves the socket to its owner.
+ * Decides from the error of a failed connection whether a process may still listen on the socket. No process does if
+ * the file is missing or the connection is refused, as it is after the owner was killed. If this process lacks a
+ * permission or a free descriptor, that says nothing about the owner, so the error is thrown. After any other error,
+ * the owner is assumed to be alive.
  */
 function mayBeListening(error: unknown): boolean {
   if (isOutOfDescriptors(error) || isForbidden(error)) throw error

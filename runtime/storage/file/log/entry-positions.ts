@@ -1,4 +1,14 @@
-/** The position of each entry of the log in its segment, by which entries are read back while the node runs. */
+/**
+ * Lets a running node read entries of its log back from disk, for example for a follower that is far behind.
+ *
+ * The log is stored in files called segments, where each entry is one record (see record.ts). Records differ in length,
+ * so the offset of an entry cannot be computed from its index. `EntryPositions` therefore keeps the offsets in memory.
+ *
+ * The offsets are grouped into runs. A run is a series of consecutive entries in one segment, which a single read can
+ * fetch. A new run begins with each segment, and after each truncation, which is when Raft drops the end of the log.
+ * The dropped records stay in the file. For example, if a segment has the entries 1 to 10, and Raft replaces those from
+ * 8 on, then one run has the entries 1 to 7. A second run begins with the new entry 8, after the old entry 10.
+ */
 import { Reader } from '../../../../core/codec/bytes.ts'
 import { crc32 } from '../../../../core/codec/crc32.ts'
 import { readEntry } from '../../../../core/codec/entry.ts'
@@ -11,20 +21,21 @@ import type { SegmentFile } from './segment-reading.ts'
 /** Consecutive entries in one segment, with no truncated ones between them. */
 interface Run {
   readonly path: string
+  /** The seed of the segment's checksums. */
   readonly salt: number
   readonly firstIndex: Index
   /** Offset of the record of each entry. */
   readonly starts: number[]
   /** An offset after the record of the last entry, and before any other entry. */
   end: number
-  /** Its end was truncated: the next entry begins a new run. */
+  /** The log was truncated at the end of this run, so the next entry begins a new run. */
   isCut: boolean
 }
 
 export class EntryPositions {
   #runs: Run[] = []
 
-  /** Entries are added in the order of the log. */
+  /** Notes where an entry's record lies. Entries must be added in the order of the log. */
   add({ path, header }: SegmentFile, index: Index, { start, end }: RecordSpan): void {
     const last = this.#runs.at(-1)
     if (last?.path === path && !last.isCut) {
@@ -41,6 +52,7 @@ export class EntryPositions {
     const last = this.#runs.at(-1)
     if (last === undefined) return
     const kept = Math.min(last.starts.length, from - last.firstIndex)
+    // If the run loses entries, it now ends where the first of them begins.
     last.end = last.starts[kept] ?? last.end
     last.starts.length = kept
     last.isCut = true
@@ -51,7 +63,11 @@ export class EntryPositions {
     this.#runs = this.#runs.filter(({ path }) => !paths.includes(path))
   }
 
-  /** Implements `LogStore.readEntries`. Opens the file itself, so that it does not depend on the writer's. */
+  /**
+   * Reads the entries from `from` through `through`, for `LogStore.readEntries`. It stops at the end of the run that
+   * contains `from`, so it may return fewer entries. It returns none if no run contains `from`. It opens the segment
+   * itself, so it does not depend on the file that the log's writer has open.
+   */
   async read(disk: Disk, from: Index, through: Index): Promise<readonly Entry[]> {
     const run = this.#runs.findLast(({ firstIndex }) => firstIndex <= from)
     if (run === undefined || from >= run.firstIndex + run.starts.length) return []
@@ -62,6 +78,7 @@ export class EntryPositions {
       const bytes = await readRange(disk, run.path, start, run.starts[after] ?? run.end)
       return starts.map((position, at) => entryAt(run, bytes.subarray(position - start), position, from + at))
     } catch (error) {
+      // If the run was forgotten during the read, its entries have left the log, and the error does not matter.
       if (!this.#runs.includes(run)) return []
       throw storageFailed('read', run.path, error)
     }
@@ -78,7 +95,10 @@ async function readRange(disk: Disk, path: string, start: number, end: number): 
   }
 }
 
-/** The entry whose record begins `bytes`. Throws `CORRUPTED`. */
+/**
+ * Verifies and decodes the record at the start of `bytes`, which were read from `position` in the segment. Throws
+ * `CORRUPTED` if the record is damaged.
+ */
 function entryAt({ path, salt }: Run, bytes: Buffer, position: number, index: Index): Entry {
   const header = bytes.length < RECORD_HEADER_BYTES ? undefined : readRecordHeader(bytes, 0, position, salt)
   const payload = bytes.subarray(RECORD_HEADER_BYTES, recordBytes(header?.payloadBytes ?? 0))

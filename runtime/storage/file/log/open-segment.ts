@@ -1,6 +1,14 @@
 /**
- * The segment to which the log is appended: created from a spare file, or reopened after a restart. It tracks how far it is
- * written and how far it is durable, and is sealed when the next one exists.
+ * Creates, reopens, syncs and seals the open segment, in ways that are safe if the node crashes at any step. The log is
+ * stored in files called segments, and the open segment is the newest one, to which log-store.ts appends.
+ *
+ * A new segment is made from a spare, which is a file of zeros that already has its full length (see space.ts). After a
+ * restart, the newest segment is reopened instead. When the log moves on to the next segment, the old segment gets a
+ * seal, which is a record that says that another segment follows.
+ *
+ * Data is durable once it is on stable storage. An `OpenSegment` tracks both how far it is written and how far it is
+ * durable. The chain is a running checksum over the segment's records. record.ts describes records and batches, and the
+ * numbers H33 and H34 refer to docs/internals/hazards.md.
  */
 import { join } from 'node:path'
 
@@ -27,12 +35,13 @@ export interface OpenSegment {
   chain: number
   /** Everything before this offset is on stable storage. */
   durable: number
-  /** Not all of its space is allocated. */
+  /** The file's space may not all be allocated, so a write can find the disk full. */
   readonly sparse: boolean
+  /** The highest index of an entry that was written to the segment, or `header.firstIndex - 1` if that is higher. */
   maxIndex: Index
 }
 
-/** The frame for the next record of the segment. */
+/** Returns what record.ts needs to know in order to encode the next batch of the segment. */
 export const frameOf = ({ header, end, durable, chain }: OpenSegment): Frame => ({
   salt: header.salt,
   start: end,
@@ -40,7 +49,7 @@ export const frameOf = ({ header, end, durable, chain }: OpenSegment): Frame => 
   chain,
 })
 
-/** Bytes left in the segment, without the space reserved for a mark. */
+/** Returns the bytes left for batches. This excludes the space that is reserved for a seal or a closing mark. */
 export const roomIn = ({ header, end }: OpenSegment): number => header.capacity - end - MARK_ROOM_BYTES
 
 /**
@@ -55,11 +64,19 @@ export async function syncSegment(segment: OpenSegment): Promise<void> {
   segment.durable = Math.max(segment.durable, end)
 }
 
-/** If the file is gone already, its id is one that no file has. */
+/**
+ * Returns the device and inode of the file at `path`, or undefined on a simulated disk. If the file is gone already,
+ * returns 'deleted', which matches no file, so that a later check of the file notices the loss.
+ */
 const idAt = async ({ stat }: Disk, path: string): Promise<string | undefined> =>
   stat && ((await stat(path))?.id ?? 'deleted')
 
-/** Turns a file of zeros into a segment: header and hard state are durable before the file gets its name. */
+/**
+ * Turns a spare into a segment. It writes the header and a first batch with the hard state (Raft's term and vote),
+ * makes both durable, and only then renames the file. So a crash cannot leave a half-made file with a segment's name.
+ *
+ * With the option `durable`, the file is opened so that each write is durable without a separate fsync.
+ */
 export async function createSegment(
   { disk, dir, durable }: { readonly disk: Disk; readonly dir: string; readonly durable: boolean },
   spare: Spare,
@@ -91,7 +108,13 @@ export async function createSegment(
   return { file, path, id, header, end, chain, durable: end, sparse: spare.sparse === true, maxIndex }
 }
 
-/** Opens the last segment of a log that was read, and durably overwrites its torn tail with zeros (H33). */
+/**
+ * Opens the last segment for appending, after recovery.ts has read the log.
+ *
+ * A crash may have left a part of a batch between `last.end` and `usedTo`. Those bytes are overwritten with zeros, and
+ * the zeros are made durable before anything is appended. Otherwise the next recovery could find the remains mixed with
+ * new batches (H33).
+ */
 export async function reopenSegment(
   disk: Disk,
   { file: { path, header }, maxIndex }: ReadLog['segments'][number],
@@ -103,6 +126,7 @@ export async function reopenSegment(
   let id: string | undefined
   try {
     id = await idAt(disk, path)
+    // The last run may have stopped because an fsync failed. So write again what is not known to be durable.
     if (!cleanStop) await rewrite(file, last.durable, end)
     for (let at = end; at < usedTo; at += ZEROS.length) {
       await writeAll(file, ZEROS.subarray(0, Math.min(ZEROS.length, usedTo - at)), at)
@@ -112,13 +136,14 @@ export async function reopenSegment(
     await file.close()
     throw inFile(path, error)
   }
-  // It may have been sparse; this is not recorded.
+  // Assume that the segment is sparse, because the file does not record whether it is.
   return { file, path, id, header, end, chain, durable: end, sparse: true, maxIndex }
 }
 
 /**
- * Writes the existing contents again. After a failed fsync, the page cache may hold data that is not on the disk but is marked
- * as clean: it looks durable after a restart of the node, and no fsync would write it (H34).
+ * Reads a range of the file and writes the same bytes back, so that the next fsync really stores them. After a failed
+ * fsync, the page cache may hold data that is marked as clean although it is not on the disk. A restarted node can read
+ * that data, but no fsync would write it (H34).
  */
 async function rewrite(file: DiskFile, from: number, to: number): Promise<void> {
   for (let at = from; at < to; at += ZEROS.length) {
@@ -129,7 +154,8 @@ async function rewrite(file: DiskFile, from: number, to: number): Promise<void> 
 }
 
 /**
- * Records that another segment follows. A full disk may prevent this: the loss of that segment is then not detected.
+ * Appends the seal, which says that another segment follows. Recovery can then tell if that next segment has been lost.
+ * If the disk is full, the seal is left out, and such a loss is not detected.
  */
 export async function sealSegment(segment: OpenSegment, writer: Writer): Promise<void> {
   writer.truncate(0)

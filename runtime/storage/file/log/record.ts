@@ -1,10 +1,18 @@
 /**
- * The records of a segment, and batches: records that are valid only together.
+ * Encodes and decodes the contents of the log's files, called segments, so that recovery can tell complete writes from
+ * interrupted or damaged ones. The exact bytes are described in docs/internals/disk-format.md.
  *
- * A record contains its own offset, and how much of its segment was durable when it was written. Its checksums are seeded with
- * the segment's salt. So bytes from elsewhere, such as a value with a copy of a log, are never taken for a record; and an
- * intact record after a damaged one shows whether the damaged one had been acknowledged. Format:
- * docs/internals/disk-format.md.
+ * A record has a header and a payload, such as one Raft entry or the hard state (Raft's term and vote). A batch is the
+ * records of one write, and ends with a commit record. The commit record has nothing to do with Raft's commit index. It
+ * states where the batch began, how many records came before it in the batch, and the chain, which is a running
+ * checksum over the segment's records. A batch counts only if all of this matches, so it is read whole or not at all.
+ *
+ * Each header contains the record's own offset, and its checksums are seeded with the salt, a random number of the
+ * segment. So bytes from elsewhere, such as a stored value that holds a copy of a log, are not mistaken for records.
+ *
+ * Each header also says how much of the segment was durable (on stable storage) when the record was written. Suppose
+ * that the record at offset 1000 is unreadable, and a later header says that 2000 bytes were durable. Then the record
+ * was once safe on disk and has been damaged since. It is not a write that a crash interrupted.
  */
 import { crc32 } from '../../../../core/codec/crc32.ts'
 import { MalformedError, NewerFormatError, Reader, type Writer } from '../../../../core/codec/bytes.ts'
@@ -17,12 +25,13 @@ export const RECORD_HEADER_BYTES = 24
 export const RECORD_ALIGNMENT = 8
 const RECORD_VERSION = 1
 
+/** The kinds of record, each with the number that stands for it in a header. */
 export const RECORD = { entry: 1, hardState: 2, truncate: 3, commit: 4, seal: 5, close: 6 } as const
 const LAST_KIND = RECORD.close
 
-/** The position of the next batch, and what its records state about the data before it. */
+/** What the writer must know about a segment in order to encode its next batch. */
 export interface Frame {
-  /** Seeds every checksum of the segment; random, so that no client can forge a record inside a value. */
+  /** The seed of the records' checksums. It is random, so that no client can forge a record inside a value. */
   readonly salt: number
   /** Offset of the batch in the segment: the end of the previous batch. */
   readonly start: number
@@ -38,6 +47,7 @@ export interface RecordHeader {
   /** Checksum of the payload and its padding. */
   readonly payloadCrc: number
   readonly payloadBytes: number
+  /** The segment was on stable storage up to this offset when the record was written. */
   readonly durable: number
 }
 
@@ -55,9 +65,9 @@ export const recordBytes = (payloadBytes: number): number => RECORD_HEADER_BYTES
 // ------------------------------------------------------------------------------------------------ writing
 
 /**
- * Appends one batch to an empty writer. Returns the chain after it.
+ * Encodes one batch into `writer`, which must be empty. Returns the chain after the batch.
  *
- * @param spans receives the span of each entry.
+ * @param spans receives the offsets of each entry's record in the segment.
  */
 export function writeBatch(
   writer: Writer,
@@ -77,32 +87,36 @@ export function writeBatch(
   })
 }
 
-/** Marks the segment as full; `sequence` is that of the next one, which is already durable. */
+/** Encodes a seal, which ends a segment. `sequence` is the number of the next segment, which is already durable. */
 export function writeSeal(writer: Writer, frame: Frame, sequence: number): number {
   return writeRecords(writer, frame, (record) => record(RECORD.seal, () => writer.varint(sequence)))
 }
 
-/** Marks the end of a run that was stopped cleanly. */
+/** Encodes a closing mark, which says that the node stopped cleanly. A run lasts from a start to the next stop. */
 export function writeClose(writer: Writer, frame: Frame, runId: string): number {
   return writeRecords(writer, frame, (record) => record(RECORD.close, () => writer.utf8(runId)))
 }
 
 /**
- * Marks an idle log: everything before is on stable storage, and no write is in progress. It is a closing mark without the id
- * of a run, so it does not count as the closing mark of one.
+ * Encodes an idle mark, which says that everything before it is on stable storage, and that no write is in progress. It
+ * is stored as a closing mark with `rest ` before the run's id. That text matches no run, so recovery does not take the
+ * mark for a clean stop.
  */
 export function writeIdleMark(writer: Writer, frame: Frame, runId: string): number {
   return writeClose(writer, frame, `rest ${runId}`)
 }
 
+/** Adds one record to a batch. The callback `payload` writes the payload to the writer. */
 type Put = (kind: number, payload: () => void) => void
 
+/** Encodes the records that `fill` adds, followed by the commit record. Returns the chain after the batch. */
 function writeRecords(writer: Writer, frame: Frame, fill: (record: Put) => void): number {
   const base = writer.length
   let chain = frame.chain
   let count = 0
   const record: Put = (kind, payload) => {
     const at = writer.length
+    // Leave room for the header. It is filled in afterwards, because it has the payload's length and checksum.
     writer.reserve(RECORD_HEADER_BYTES)
     writer.length = at + RECORD_HEADER_BYTES
     payload()
@@ -118,7 +132,10 @@ function writeRecords(writer: Writer, frame: Frame, fill: (record: Put) => void)
   return chain
 }
 
-/** Fills in the header of the record that begins at `at`, and pads it. Returns the chain after it. */
+/**
+ * Completes a record whose payload has just been written: pads the payload, and fills in the header. The record begins
+ * at `at` in the writer, and will lie at `position` in the segment. Returns the chain after the record.
+ */
 function closeRecord(
   writer: Writer,
   at: number,
@@ -147,7 +164,10 @@ function closeRecord(
   return nextChain(chain, headerCrc)
 }
 
-/** The header's checksum covers the payload's, so chaining it chains all. */
+/**
+ * Adds a record to the chain. The header's checksum is enough for this, because the header contains the checksum of the
+ * payload.
+ */
 function nextChain(chain: number, headerCrc: number): number {
   return (Math.imul(chain, 0x9e3779b1) + headerCrc) >>> 0
 }
@@ -155,8 +175,8 @@ function nextChain(chain: number, headerCrc: number): number {
 // ------------------------------------------------------------------------------------------------ reading
 
 /**
- * The header at `at` in `buffer`, which is at `position` in the segment. Undefined if the bytes are not a record that was
- * written at this position with this salt.
+ * Decodes the record header that begins at `at` in `buffer`. `position` is the offset of that same byte in the segment.
+ * Returns undefined unless the bytes are a header that was written at this position with this salt.
  */
 export function readRecordHeader(
   buffer: Buffer,
@@ -187,6 +207,7 @@ export interface BatchSink {
   setHardState(state: HardState): void
 }
 
+/** A decoded record that waits for the commit record of its batch. */
 type Pending =
   | { readonly kind: 'truncate'; readonly from: Index }
   | { readonly kind: 'entry'; readonly entry: Entry; readonly span: RecordSpan }
@@ -198,11 +219,15 @@ export type Mark =
   | { readonly kind: 'seal'; readonly sequence: number }
   | { readonly kind: 'close'; readonly runId: string }
 
-/** Collects the records of a segment, and passes a batch on when its commit marker has been read. */
+/**
+ * Takes the records of a segment one by one. It holds them back until their batch's commit record has been read and
+ * checked, and then passes them to the sink. So the sink sees nothing of an incomplete batch.
+ */
 export class BatchReader {
   readonly #salt: number
   readonly #sink: BatchSink
   #pending: Pending[] = []
+  /** The chain after the last record that was read. The public `chain` advances only with complete batches. */
   #chain = 0
   /** The offset up to which the segment was durable when the last complete batch was written. */
   durable: number
@@ -222,8 +247,9 @@ export class BatchReader {
   }
 
   /**
-   * Reads the record at `at` in `buffer`, which must contain all of it. False if the checksum of the payload or the commit
-   * marker is wrong. Throws a `MalformedError` if the record is intact but unknown to this version.
+   * Reads the record at `at` in `buffer`, which must contain all of it. `position` is the record's offset in the
+   * segment. Returns false if the payload's checksum is wrong, or if a commit record does not match its batch. Throws a
+   * `MalformedError` if the record is intact but unknown to this version.
    */
   take(header: RecordHeader, buffer: Buffer, at: number, position: number): boolean {
     const from = at + RECORD_HEADER_BYTES
@@ -254,6 +280,7 @@ export class BatchReader {
     return true
   }
 
+  /** Passes the records of a complete batch to the sink, and notes where the batch ends. */
   #commit(end: number, durable: number): void {
     this.mark = undefined
     for (const record of this.#pending) {
@@ -263,7 +290,8 @@ export class BatchReader {
       else this.mark = record.mark
     }
     this.#pending = []
-    // A seal does not count: the next segment was created before it was written, and records the end without it.
+    // Do not advance past a seal. The next segment's header states the end and the chain of this segment, and recovery
+    // compares them with ours. That header was written before the seal, so its values do not include the seal.
     if (this.mark?.kind === 'seal') return
     this.end = end
     this.durable = durable

@@ -1,9 +1,18 @@
 /**
- * Reads the log, segment by segment (segment-reading.ts), and checks it for damage.
+ * Reads the whole log, for example when a node starts, and decides whether it is intact. A node that started with a gap
+ * in its log would silently lose acknowledged writes. Nothing in this file writes.
  *
- * Only bytes that were never acknowledged may be removed: those after the last complete batch of the last segment, unless a
- * later record proves that they were already durable. Everything else is damage, and is refused with file and offset: a node
- * that starts with a gap in its log has silently lost acknowledged writes. Nothing in this file writes.
+ * The log is stored in numbered files called segments. A segment contains batches, each of which was one write (see
+ * record.ts). segment-reading.ts reads one segment, and this file checks that the segments fit together, and that they
+ * continue where the snapshot ends. A snapshot is the whole state at one entry, and "covers" the entries up to that
+ * one.
+ *
+ * A crash can interrupt a write, and leave a torn batch after the last complete batch of the last segment. The caller
+ * may remove those bytes, unless a later record proves that they had already been durable (on stable storage). Any
+ * other loss of a part of the log is damage. Damage is refused with `CORRUPTED`, which names the file and the offset.
+ *
+ * A run lasts from one start of the node to its stop. A clean stop ends the log with a record called the closing mark,
+ * and notes this in the directory's identity file. After such a stop, even a torn batch counts as damage.
  */
 import { assert } from '../../../../core/base/assert.ts'
 import { MalformedError } from '../../../../core/codec/bytes.ts'
@@ -24,8 +33,12 @@ import {
 } from './segment-reading.ts'
 
 /**
- * The newest contiguous segments. Segments before a gap, or before a segment without a predecessor, are leftovers of a
- * compaction or a reset that a crash interrupted, if `snapshotIndex` covers them.
+ * Splits the segments into the live ones, which form the log, and older leftovers. Leftovers remain if a crash
+ * interrupted the deletion of old segments, after a snapshot or after a reset of the log.
+ *
+ * It walks back from the newest segment, and stops at a segment whose header says that the log begins there, or at a
+ * gap in the numbers. For example, of the segments 3, 5 and 6, segment 3 is a leftover if the snapshot covers all
+ * entries before segment 5. If the snapshot does not, segment 4 is still needed, and this throws `CORRUPTED`.
  */
 function liveSegments(
   segments: readonly SegmentFile[],
@@ -84,33 +97,47 @@ export class LogImage implements BatchSink {
   }
 }
 
+/** What the identity file and the snapshot say about the log. `readLog` checks the log against it. */
 export interface Expected {
   readonly clusterId: string
+  /** The id that the data directory got when it was created. */
   readonly incarnation: string
+  /** The index of the last entry that the snapshot covers, or 0 without a snapshot. */
   readonly snapshotIndex: Index
-  /** The data of entries that the snapshot covers is checked and not kept: only its length is valid afterwards. */
+  /**
+   * Saves memory by not keeping the data of entries that the snapshot covers. That data is still checked. Afterwards
+   * its bytes may have been overwritten, and only its length is valid.
+   */
   readonly dropsCoveredData?: boolean | undefined
   /** A log was created in this directory before. */
   readonly hasLog: boolean
-  /** The run that closed the log cleanly, according to the identity: the log must then have no incomplete batch. */
+  /**
+   * The id of the last run, if the identity file says that this run closed the log cleanly. The log must then end with
+   * that run's closing mark. Otherwise null.
+   */
   readonly closedBy: string | null
 }
 
 export interface ReadLog {
   readonly image: LogImage
   readonly positions: EntryPositions
-  /** In order; new batches are appended to the last one. Empty if there is no log yet. */
+  /** The live segments, oldest first. New batches are appended to the last one. Empty if there is no log yet. */
   readonly segments: readonly {
     readonly file: SegmentFile
     readonly maxIndex: Index
     readonly bytes: number
   }[]
+  /** Old segments that are no longer part of the log, and that the caller may delete. */
   readonly leftovers: readonly SegmentFile[]
+  /** Where the complete batches of the last segment end. See `SegmentScan` for the fields. */
   readonly last: { readonly end: number; readonly chain: number; readonly durable: number }
   /** The bytes from `last.end` to `usedTo` belong to a batch that was never acknowledged. */
   readonly usedTo: number
   readonly cleanStop: boolean
-  /** The last complete batch is a closing mark of any run, or an idle mark: nothing was acknowledged after it. */
+  /**
+   * The last complete batch is a closing mark of any run, or an idle mark, which a pause in the writes leaves. Either
+   * proves that nothing was acknowledged after it.
+   */
   readonly isMarked: boolean
 }
 
@@ -156,6 +183,7 @@ export async function readLog(disk: Disk, dir: string, expected: Expected): Prom
   return { image, positions, segments, leftovers, last, usedTo, cleanStop, isMarked }
 }
 
+/** Returns a receiver for a segment's batches, which updates both the log in memory and the entries' offsets. */
 const sinkFor = (segment: SegmentFile, image: LogImage, positions: EntryPositions): BatchSink => ({
   truncate: (from) => {
     image.truncate(from)
@@ -168,7 +196,9 @@ const sinkFor = (segment: SegmentFile, image: LogImage, positions: EntryPosition
   setHardState: (state) => image.setHardState(state),
 })
 
+/** Throws `IDENTITY_MISMATCH` if the segment comes from another cluster or another data directory. */
 function checkOwner({ path, header }: SegmentFile, { clusterId, incarnation }: Expected): void {
+  // The cluster id is empty in a segment that was created before the node knew its cluster.
   const foreign = header.clusterId !== '' && header.clusterId !== clusterId
   if (!foreign && header.incarnation === incarnation) return
   const theirs = `${header.clusterId}/${header.incarnation}`
@@ -181,17 +211,23 @@ function checkOwner({ path, header }: SegmentFile, { clusterId, incarnation }: E
   )
 }
 
+/** Checks that a segment begins with `next`, the index that follows the entries of the previous segment. */
 function checkStart({ path, header }: SegmentFile, next: Index): void {
   if (header.firstIndex === next) return
   const problem = `the segment begins at entry ${header.firstIndex}, the one before it ended at ${next - 1}`
   throw corrupted({ file: path, offset: 0, problem })
 }
 
-/** Checks a segment against the next one: it was completely durable before that one was created. */
+/**
+ * Checks that a segment ends at the offset, and with the running checksum (`chain`), that the header of the following
+ * segment states. A crash cannot explain a difference, because the segment was completely durable before the following
+ * one was created.
+ */
 function checkLink({ path }: SegmentFile, scan: SegmentScan, following: SegmentFile, next: Index): void {
   const { previous, firstIndex } = following.header
   assert(previous !== undefined, 'a segment in the middle of a log has a predecessor')
-  // After the end that the next segment records there is at most a seal, which does not count.
+  // The segment may also have a seal, the record which says that another segment follows. Neither `scan` nor `previous`
+  // includes the seal.
   if (scan.end === previous.end && scan.chain === previous.chain) return
   const offset = Math.min(scan.stopAt, previous.end)
   throw corrupted({
@@ -206,7 +242,10 @@ function checkLink({ path }: SegmentFile, scan: SegmentScan, following: SegmentF
   })
 }
 
-/** Checks the end of the last segment. Returns the offset after the remains of an unacknowledged batch. */
+/**
+ * Checks that the end of the last segment can be explained without damage. Returns the offset at which the remains of a
+ * torn batch end, or `scan.end` if there are none.
+ */
 async function checkEnd(
   file: DiskFile,
   segment: SegmentFile,
@@ -218,7 +257,9 @@ async function checkEnd(
   const { mark, end, stopAt, problem } = scan
   const damage = (why: string, lastIndex?: Index): ConcordError =>
     corrupted({ file: path, offset: stopAt, problem: why, fromIndex: next, toIndex: lastIndex })
+  // A segment gets its name only when its first batch is durable, so that batch cannot be torn.
   if (end === SEGMENT_HEADER_BYTES) throw damage(problem)
+  // A seal is written only when the next segment is durable, so a sealed segment cannot be the last one.
   if (mark?.kind === 'seal') throw damage(`the next segment, ${mark.sequence}, is missing`)
   const tail = await inspectTail(file, segment, end)
   if (tail.durableProof !== undefined) {
@@ -235,7 +276,7 @@ async function checkEnd(
   return end
 }
 
-/** The log must continue where the snapshot ends (H49). */
+/** Checks that no entries are missing between the snapshot and the log (H49 in docs/internals/hazards.md). */
 function checkGap({ entries, next }: LogImage, first: SegmentFile | undefined, snapshotIndex: Index): void {
   const firstIndex = entries[0]?.index ?? next
   if (firstIndex <= snapshotIndex + 1) return
@@ -249,10 +290,12 @@ function checkGap({ entries, next }: LogImage, first: SegmentFile | undefined, s
 }
 
 /**
- * Like `readLog`, but if entries are missing because a snapshot is unreadable, the error names the snapshot.
+ * Like `readLog`, but blames an unreadable snapshot if the log is refused with `CORRUPTED`. A node that cannot read its
+ * newest snapshot falls back on an older one, and the log may not reach back that far. The error should then name the
+ * snapshot, which is the file that is really damaged.
  *
  * @param unreadable snapshots that exist but cannot be read.
- * @throws `CORRUPTED` - names the first unreadable snapshot if the log does not cover its contents.
+ * @throws `CORRUPTED` - names the first unreadable snapshot, if there is one, and includes the message about the log.
  */
 export async function readLogForRecovery(
   disk: Disk,
@@ -270,7 +313,11 @@ export async function readLogForRecovery(
   }
 }
 
-/** Whether the log is older than an installed snapshot: it ends before it, or has another term at its index. */
+/**
+ * Whether the snapshot has superseded the whole log. That is so if the log ends before the snapshot's last entry, or
+ * has an entry of another term at that index. It happens if a node stops after it has stored a snapshot from the
+ * leader, but before it has reset its log.
+ */
 export function isBehind(image: LogImage, snapshotIndex: Index, snapshotTerm: Term | undefined): boolean {
   if (image.next <= snapshotIndex) return true
   const first = image.entries[0]?.index ?? image.next

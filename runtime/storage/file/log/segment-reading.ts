@@ -1,6 +1,17 @@
 /**
- * Reads a single segment of the log: its header, its batches up to the first bytes that are not a record, and the tail after
- * them. recovery.ts decides what that means for the log. Nothing in this file writes.
+ * Reads one segment, which is one file of the log, and reports how far it is intact. recovery.ts then decides what that
+ * means for the log as a whole. Nothing in this file writes.
+ *
+ * A segment has a header, then batches of records (see record.ts), and then zeros up to its fixed length. It is read in
+ * three steps:
+ *
+ * 1. `listSegments` reads and checks the header.
+ * 2. `scanSegment` reads batches until it meets bytes that are not a valid record. Normally these are the zeros.
+ * 3. `inspectTail` examines the tail, which is everything after the last complete batch. Bytes other than zeros there
+ *    are either torn, which means that a crash interrupted their write, or were damaged after they had become durable.
+ *
+ * The chain is a running checksum over the records. A mark is a batch that says something about the segment itself: a
+ * seal says that another segment follows, and a closing mark says that the node stopped cleanly or was idle.
  */
 import { join } from 'node:path'
 
@@ -39,6 +50,7 @@ export interface SegmentScan {
   readonly chain: number
   /** The offset up to which the segment was durable when its last batch was written. */
   readonly durable: number
+  /** The last complete batch, if it is a mark. */
   readonly mark: Mark | undefined
   /** Offset of the first bytes that are not a valid record, and what is wrong with them. */
   readonly stopAt: number
@@ -48,13 +60,20 @@ export interface SegmentScan {
 export interface Tail {
   /** Offset after the last byte that is not zero; the start of the tail if there is none. */
   readonly usedTo: number
-  /** Offset of a record written when the bytes before it were already durable: they are damaged, not torn. */
+  /**
+   * The offset of a record whose header says that the segment was already durable beyond the start of the tail. If
+   * there is such a record, the tail is damaged and not merely torn.
+   */
   readonly durableProof: number | undefined
   /** Highest index of an entry in the tail, for the error message. */
   readonly lastIndex: Index | undefined
 }
 
-/** A part of a file in memory, which moves forward. Each part has its own buffer while entries keep views of it. */
+/**
+ * Holds one part of a file in memory, and moves forward through the file. Decoded entries point into the buffer instead
+ * of copying their data. So `load` may reuse the buffer only while `isKept` returns false, which means that nobody
+ * needs the data of the entries read so far.
+ */
 class Window {
   readonly #file: DiskFile
   readonly #end: number
@@ -72,6 +91,7 @@ class Window {
     return position >= this.start && position + bytes <= this.start + this.buffer.length
   }
 
+  /** Moves the window to `position`. Reads `bytes` or `READ_BYTES`, whichever is more, unless the file ends first. */
   async load(position: number, bytes: number): Promise<void> {
     const wanted = Math.min(Math.max(bytes, READ_BYTES), this.#end - position)
     const mayReuse = this.buffer.length === wanted && !this.#isKept()
@@ -83,10 +103,11 @@ class Window {
 }
 
 /**
- * Passes complete batches to the sink up to the first invalid record. Rejects only for damage that no crash can
- * cause.
+ * Passes the segment's complete batches to the sink, and stops at the first invalid record. An invalid record is not an
+ * error here, because a crash can leave one. But this rejects for damage that no crash can cause, such as a record that
+ * has correct checksums and cannot be decoded.
  *
- * @param keptFrom the sink does not use the data of entries before this index, which may be overwritten.
+ * @param keptFrom the first index whose data the sink needs. The data of earlier entries may be overwritten.
  */
 export async function scanSegment(
   file: DiskFile,
@@ -119,13 +140,16 @@ export async function scanSegment(
   return stop(position, 'the segment is full')
 }
 
-/** Checks the bytes from `from` to the end of the segment: zeros, remains of a batch, or proof of damage. */
+/**
+ * Examines the bytes from `from` to the end of the segment. Finds where the bytes other than zeros end, and looks for a
+ * record which proves that the segment was durable beyond `from`.
+ */
 export async function inspectTail(file: DiskFile, { header }: SegmentFile, from: number): Promise<Tail> {
   let usedTo = from
   let durableProof: number | undefined
   let lastIndex: Index | undefined
   const buffer = Buffer.allocUnsafeSlow(READ_BYTES)
-  // Pieces overlap by the size of a header, so that none is missed at their boundary.
+  // Read in pieces that overlap by the size of a record's header, so that a header on a boundary is not missed.
   for (let position = from; position < header.capacity; position += READ_BYTES - RECORD_HEADER_BYTES) {
     const wanted = Math.min(READ_BYTES, header.capacity - position)
     const piece = buffer.subarray(0, await file.read(buffer.subarray(0, wanted), position))
@@ -133,6 +157,7 @@ export async function inspectTail(file: DiskFile, { header }: SegmentFile, from:
     let last = piece.length - 1
     while (piece[last] === 0) last--
     usedTo = Math.max(usedTo, position + last + 1)
+    // After an invalid record, it is unknown where the next record begins. So try every offset at which one could.
     for (let at = 0; at + RECORD_HEADER_BYTES <= piece.length; at += RECORD_ALIGNMENT) {
       const record = readRecordHeader(piece, at, position + at, header.salt)
       if (record === undefined) continue
@@ -143,6 +168,7 @@ export async function inspectTail(file: DiskFile, { header }: SegmentFile, from:
   return { usedTo, durableProof, lastIndex }
 }
 
+/** Returns the index of the entry in the record at `at`, or undefined if the entry cannot be decoded. */
 function indexOfEntry(piece: Buffer, at: number): Index | undefined {
   try {
     return readEntry(new Reader(piece, at + RECORD_HEADER_BYTES)).index
@@ -152,7 +178,10 @@ function indexOfEntry(piece: Buffer, at: number): Index | undefined {
   }
 }
 
-/** The segments of a directory in order, or only the one with this name. Reads the headers and checks the lengths. */
+/**
+ * Returns the segments of a directory in order, or just the segment whose file name is `only`. Reads each header, and
+ * checks that it agrees with the file's name and length.
+ */
 export async function listSegments(disk: Disk, dir: string, only?: string): Promise<SegmentFile[]> {
   const segments: SegmentFile[] = []
   for (const name of only === undefined ? ((await disk.list(dir)) ?? []) : [only]) {

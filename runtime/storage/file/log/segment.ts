@@ -1,8 +1,13 @@
 /**
- * The header of a log segment.
+ * Encodes and decodes the header of a segment. The log is stored in numbered files called segments, and their headers
+ * let recovery check that the files belong to this node and fit together.
  *
- * A segment gets its name when its header and its first batch (the hard state) are durable, so a file with that name is always
- * valid. It has its full length from the beginning: the space after the last batch is filled with zeros.
+ * A segment has a header of 512 bytes, then batches of records (see record.ts), and then zeros. The file has its full
+ * length from the beginning, and new batches overwrite the zeros. The first batch holds the hard state, which is Raft's
+ * term and vote. The exact bytes are described in docs/internals/disk-format.md.
+ *
+ * The file gets a segment's name only when its header and first batch are on stable storage (see open-segment.ts). So
+ * an invalid header means damage, and cannot be the result of a crash.
  */
 import { crc32 } from '../../../../core/codec/crc32.ts'
 import { assert } from '../../../../core/base/assert.ts'
@@ -10,28 +15,41 @@ import { MalformedError, Reader, Writer, unknownFormat } from '../../../../core/
 import type { Index } from '../../../../core/raft/types.ts'
 
 export const SEGMENT_HEADER_BYTES = 512
-/** Reserved at the end of each segment for a seal or a closing mark: a record and its commit. */
+/**
+ * The space that is reserved at the end of each segment for one last small batch. That batch is either a seal, which
+ * says that another segment follows, or a closing mark, which says that the node stopped cleanly.
+ */
 export const MARK_ROOM_BYTES = 256
 /** Minimum size of a segment: the header, the hard state, a mark, and some entries. */
 export const MIN_SEGMENT_BYTES = 16 * 1024
-/** Offsets in a record have 32 bits. */
+/** Maximum size of a segment. The limit exists because a record stores offsets in 32 bits. */
 export const MAX_SEGMENT_BYTES = 2 ** 32 - 8
 
 const MAGIC = Buffer.from('CNCDLOG\n', 'latin1')
 const VERSION = 1
+/** The offset of the header's checksum. */
 const CRC_AT = 12
+/** The space for each of the two ids. One UTF-16 unit of a string takes at most 3 bytes in UTF-8. */
 const MAX_ID_BYTES = 200
 
 export interface SegmentHeader {
+  /** A random number that seeds the checksums of the segment's records. */
   readonly salt: number
+  /** The number of the segment, which is also in its file name. */
   readonly sequence: number
   /** Length of the file. */
   readonly capacity: number
   /** Index of the next entry when the segment was created. */
   readonly firstIndex: Index
-  /** The end of the previous segment, and the chain at that offset. Absent in the first segment of a log. */
+  /**
+   * The offset at which the previous segment's batches end, and that segment's running checksum (`chain`) at this
+   * offset. Recovery uses them to check that the previous segment is complete. Absent if the log began with this
+   * segment.
+   */
   readonly previous?: { readonly end: number; readonly chain: number } | undefined
+  /** Empty if the node did not know its cluster yet when it created the segment. */
   readonly clusterId: string
+  /** The id that the data directory got when it was created. */
   readonly incarnation: string
 }
 
@@ -41,6 +59,7 @@ export function encodeSegmentHeader(header: SegmentHeader): Buffer {
   const writer = new Writer(SEGMENT_HEADER_BYTES)
   writer.bytes(MAGIC)
   writer.u32le(VERSION)
+  // A placeholder for the checksum, which is filled in at the end.
   writer.u32le(0)
   writer.u32le(header.salt)
   writer.varint(header.sequence)
@@ -59,7 +78,7 @@ export function encodeSegmentHeader(header: SegmentHeader): Buffer {
   return bytes
 }
 
-/** Throws `MalformedError`. */
+/** Throws `MalformedError` if the bytes are not an intact header in a format that this version knows. */
 export function decodeSegmentHeader(bytes: Buffer): SegmentHeader {
   if (bytes.length < SEGMENT_HEADER_BYTES) throw new MalformedError('the header is cut short', bytes.length)
   if (!bytes.subarray(0, MAGIC.length).equals(MAGIC)) throw new MalformedError('not a log segment', 0)

@@ -1,8 +1,17 @@
 /**
- * The file of a snapshot: a header with the position in the log, blocks, and a footer.
+ * Defines the file format of a snapshot, and reads such files. A snapshot is the whole state of the store at one entry
+ * of the log. It can be large, so a reader must be able to verify a part of it without reading the rest.
  *
- * Every block ends with a checksum that also covers its number, so that a single block can be read and verified. The footer
- * chains all blocks to the header, and contains the size. Format: docs/internals/disk-format.md.
+ * The file has a header that names the entry, then blocks, and then a footer. The payload, which is the snapshot's own
+ * bytes, is cut into blocks of 64 KiB. Each block is followed by a trailer, which is a checksum of the block that is
+ * seeded with the block's number. So a single block can be verified, and a block in the wrong place is detected. A run
+ * is a group of consecutive blocks that are read or written in one call.
+ *
+ * A trailer cannot show that its block belongs to this snapshot and not to another. The chain does that. It is a
+ * running checksum that starts from the header's checksum and takes in every trailer. The footer stores the final chain
+ * and the size of the payload. Only a reader of the whole file can check the chain.
+ *
+ * snapshot-writer.ts writes the file. The exact bytes are described in docs/internals/disk-format.md.
  */
 import { crc32 } from '../../../../core/codec/crc32.ts'
 import { Reader } from '../../../../core/codec/bytes.ts'
@@ -40,10 +49,13 @@ export interface SnapshotFile {
 export const encodeHeader = (meta: SnapshotMeta, owner: FileOwner): Buffer =>
   encodeFileHeader(HEADER_MAGIC, VERSION, owner, (writer) => writeSnapshotMeta(writer, meta))
 
-/** The chain begins with the header's checksum, so that blocks of another snapshot do not match. */
+/** Returns the first value of the chain, which is the header's checksum. This ties the blocks to their header. */
 export const chainStart = checksumIn
 
-/** Writes the checksum of the block `run[from .. to)` after it. Returns the chain after the block. */
+/**
+ * Writes the trailer of block number `block`, whose payload is `run[from .. to)`, at `to`. Returns the chain after the
+ * block.
+ */
 export function sealBlock(run: Buffer, from: number, to: number, block: number, chain: number): number {
   run.writeUInt32LE(crc32(run.subarray(from, to), block), to)
   return crc32(run.subarray(to, to + TRAILER_BYTES), chain)
@@ -58,7 +70,10 @@ export function encodeFooter({ payloadBytes, chain }: { payloadBytes: number; ch
   return footer
 }
 
-/** Opens a file, and reads its header and footer. Rejects with `CORRUPTED` (file and offset), `UNSUPPORTED` or a disk error. */
+/**
+ * Opens a snapshot, and checks its header, its footer and its length, but not its blocks. The caller must close `file`.
+ * Rejects with `CORRUPTED`, which names the file and the offset, or with `UNSUPPORTED` or a disk error.
+ */
 export async function openSnapshotFile(disk: Disk, path: string): Promise<SnapshotFile> {
   const file = await disk.open(path, 'read')
   try {
@@ -98,6 +113,7 @@ export async function openSnapshotFile(disk: Disk, path: string): Promise<Snapsh
   }
 }
 
+/** Returns the verified bytes of the header. Its first part has a fixed size, and gives the length of the rest. */
 async function readHeader(file: DiskFile, path: string, size: number): Promise<Buffer> {
   const fixed = Buffer.alloc(FIXED_HEADER_BYTES)
   const read = await file.read(fixed, 0)
@@ -139,7 +155,10 @@ async function readFooter(
   return { payloadBytes, chain: footer.readUInt32LE(16) }
 }
 
-/** The payload of some blocks, whose checksums are verified. Rejects with `CORRUPTED`. */
+/**
+ * Returns the payload of `count` blocks from block `first` on, or of fewer if the file ends. Verifies their checksums,
+ * but not the chain. Rejects with `CORRUPTED`.
+ */
 export async function readBlocks(snapshot: SnapshotFile, first: number, count: number): Promise<Buffer> {
   const last = Math.min(snapshot.blocks, first + count)
   const { payload } = unseal(snapshot, first, last, await readRun(snapshot, first, last), 0)
@@ -147,8 +166,11 @@ export async function readBlocks(snapshot: SnapshotFile, first: number, count: n
 }
 
 /**
- * The whole payload, in runs. Each run is valid until the next one is requested: while the caller uses one of two buffers, the
- * next run is read into the other. Rejects with `CORRUPTED`, after the last run also if the chain does not match.
+ * Yields the whole payload, one run at a time. While the caller uses one run, the next run is read into a second
+ * buffer. The two buffers take turns, so a run is valid only until the caller requests the next one.
+ *
+ * Rejects with `CORRUPTED` if a block is damaged. It also does so after the last run if the chain does not match, so
+ * the caller must read to the end before it trusts the data.
  */
 export async function* readRuns(snapshot: SnapshotFile): AsyncGenerator<Buffer, void, undefined> {
   const { blocks, chain: ends, path } = snapshot
@@ -161,7 +183,7 @@ export async function* readRuns(snapshot: SnapshotFile): AsyncGenerator<Buffer, 
       const last = endOf(first)
       const raw = await reading
       reading = readRun(snapshot, last, endOf(last), other)
-      // Until it is awaited, its rejection must not count as unhandled.
+      // The read may fail before it is awaited. This handler keeps that from being an unhandled rejection.
       reading.catch(() => undefined)
       const { payload, chain: next } = unseal(snapshot, first, last, raw, chain)
       chain = next
@@ -169,7 +191,7 @@ export async function* readRuns(snapshot: SnapshotFile): AsyncGenerator<Buffer, 
       ;[run, other] = [other, run]
     }
   } finally {
-    // The file must not be closed during the read.
+    // Wait for the read that is in progress, because the caller may close the file as soon as this generator ends.
     await reading.catch(() => undefined)
   }
   if (chain === ends.to) return
@@ -181,7 +203,7 @@ export async function verifySnapshot(snapshot: SnapshotFile): Promise<void> {
   for await (const run of readRuns(snapshot)) void run
 }
 
-/** Blocks `[first .. last)` with their checksums, as stored in the file. */
+/** Reads the blocks `[first .. last)` with their trailers, as they are stored in the file. Does not verify them. */
 async function readRun(
   { file, path, headerBytes, payloadBytes }: SnapshotFile,
   first: number,
@@ -198,7 +220,10 @@ async function readRun(
   throw corrupted({ file: path, offset: start + read, problem: 'the file is cut short' })
 }
 
-/** Verifies the checksums of a run, and removes them in place. */
+/**
+ * Verifies each block in `raw` against its trailer, and moves the blocks together within `raw`, so that the trailers
+ * disappear. Returns the resulting payload, and the chain after these blocks.
+ */
 function unseal(
   { path, headerBytes, payloadBytes }: SnapshotFile,
   first: number,
@@ -206,6 +231,7 @@ function unseal(
   raw: Buffer,
   chain: number,
 ): { readonly payload: Buffer; readonly chain: number } {
+  // `filled` is the length of the payload so far, and `at` is the offset of the next block in `raw`.
   let filled = 0
   let at = 0
   let next = chain
