@@ -45,6 +45,8 @@ export interface ListenersOwner {
 export class Listeners {
   readonly #owner: ListenersOwner
   readonly #servers: HttpServer[] = []
+  /** The TCP connections of the HTTPS servers, which know a connection only after its TLS handshake. */
+  readonly #tcpSockets = new Set<Socket>()
   #handler: RequestListener | undefined
 
   constructor(owner: ListenersOwner) {
@@ -65,6 +67,11 @@ export class Listeners {
         ? createServer(options, this.#handler)
         : createTlsServer({ ...options, ...tls }, this.#handler)
     connections.watch(server, tls !== undefined)
+    if (tls !== undefined)
+      server.on('connection', (socket: Socket) => {
+        this.#tcpSockets.add(socket)
+        socket.once('close', () => this.#tcpSockets.delete(socket))
+      })
     server.on('upgrade', upgrade)
     server.on('clientError', (error, socket) => unreadable(error, socket as Socket))
     this.#servers.push(server)
@@ -115,6 +122,12 @@ export class Listeners {
       // Also stops the timer with which a server checks its connections.
       server.close()
     }
+  }
+
+  /** Like `close`, but also ends unfinished TLS handshakes, which would keep the process alive for two minutes. */
+  destroy(): void {
+    this.close()
+    for (const socket of this.#tcpSockets) socket.destroy()
   }
 }
 

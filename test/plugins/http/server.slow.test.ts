@@ -336,6 +336,20 @@ describe('TLS', () => {
     return { dir, ca, files }
   }
 
+  test('a closing node disconnects a client that has not finished its handshake', async (t) => {
+    const { cert, key } = (await filesOf(t)).files
+    const { db, url } = await api(t, { tls: { cert, key } })
+    const silent = connect(Number(new URL(url).port), '127.0.0.1').on('error', () => undefined)
+    t.after(() => silent.destroy())
+    await once(silent.resume(), 'connect')
+    // Connections are accepted in order, so the node has the silent one when it answers this one.
+    const request = secureGet(`${url}/livez`, { rejectUnauthorized: false, agent: false })
+    const [response] = (await once(request, 'response')) as [IncomingMessage]
+    response.resume()
+    await db.close()
+    await until('the connection is closed', () => silent.closed)
+  })
+
   test('works, and a renewed certificate is loaded while the node runs', async (t) => {
     const dir = await temporary(t)
     const ca = createAuthority('ca')
