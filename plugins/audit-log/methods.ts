@@ -208,6 +208,7 @@ export interface AuditMethods {
    * Adds an entry of your own to the audit log, for example to record that a user has logged in.
    *
    * @throws `INVALID_ARGUMENT` - a field is invalid or too long.
+   * @throws `NOT_READY` - the plugin's option `failClosed` is on, and the log has no room for the entry.
    */
   log(entry: ManualEntry & CallOptions): Promise<void>
   /**

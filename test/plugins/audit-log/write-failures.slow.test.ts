@@ -48,6 +48,16 @@ async function blocked(t: TestContext, options: object = {}, config: Config = {}
   return { ...(await reopened(t, dir, { dir: log, plainKeys: true, ...options }, config)), log }
 }
 
+const LARGE_ENTRY = { operation: 'login', metadata: 'x'.repeat(16_000) }
+/** So many of them fill more than one batch. */
+const LARGE_ENTRIES = 100
+
+test('a loop that only awaits audit.log loses no entry', async (t) => {
+  const { db } = await reopened(t, await temporary(t), { queueBytes: 65_536 })
+  for (let count = 0; count < LARGE_ENTRIES; count++) await db.audit.log(LARGE_ENTRY)
+  assert.equal((await entriesOf(db)).length, LARGE_ENTRIES)
+})
+
 describe('a log that cannot be written', () => {
   test('is reported to all members, delays no call, and catches up', async (t) => {
     const { db, log } = await blocked(t)
@@ -166,6 +176,17 @@ describe('a log that cannot be written', () => {
     await rm(log)
     assert.deepEqual(await db.audit.cleanup(), { removed: [] })
     await db.put('a', 1)
+  })
+
+  test('refuses an entry of the application with failClosed, instead of dropping it', async (t) => {
+    const { db, log } = await blocked(t, { failClosed: true, queueBytes: 65_536 })
+    const codes: unknown[] = []
+    for (let count = 0; count < LARGE_ENTRIES; count++)
+      codes.push(await db.audit.log(LARGE_ENTRY).catch((error: { code: string }) => error.code))
+    assert.deepEqual(new Set(codes), new Set([undefined, 'NOT_READY']))
+    await rm(log)
+    await until('the failure is over', async () => (await reportOf(db)).trouble === null)
+    assert.equal((await entriesOf(db)).length, codes.indexOf('NOT_READY'))
   })
 
   test('refuses restores, and still reports what one would change', async (t) => {
