@@ -9,7 +9,7 @@ import { packageRoot } from '../package-root.ts'
 import { readCertificates } from '../../transport/certificates.ts'
 import type { Cli } from '../cli.ts'
 import { CliError, COMMAND, EXIT } from '../failure.ts'
-import { loadConfig } from '../connection.ts'
+import { loadNodeConfig } from '../connection.ts'
 import { missingPackages, textOf } from '../missing-packages.ts'
 import { facts, inCell } from '../text.ts'
 
@@ -23,7 +23,7 @@ export async function validate(cli: Cli): Promise<void> {
   const check = async (mode: string | undefined): Promise<ResolvedConfig | undefined> => {
     let loaded: ResolvedConfig | undefined
     try {
-      loaded = await loadConfig(cli, mode)
+      loaded = await loadNodeConfig(cli, mode)
       return await checkFiles(loaded)
     } catch (error) {
       if (!ConcordError.is(error)) throw error
@@ -90,13 +90,13 @@ function pathsOf({ details }: ConcordError): string[] {
 }
 
 export async function print(cli: Cli): Promise<void> {
-  const config = plain(printable(await loadConfig(cli)))
+  const config = plain(printable(await loadNodeConfig(cli)))
   if (cli.output === 'table') cli.line(JSON.stringify(config, undefined, 2))
   else cli.json(config)
 }
 
 export async function explainOption(cli: Cli, path: string): Promise<void> {
-  const found = plain(explain(await loadConfig(cli), path))
+  const found = plain(explain(await loadNodeConfig(cli), path))
   const shown = (value: unknown): string => (value === undefined ? 'not set' : inCell(value))
   cli.show(found, () =>
     facts([

@@ -12,7 +12,7 @@ import { commandsOf } from '../../../engine/plugin-host/verbs/operation-verb.ts'
 import { builtins } from '../../../plugins/index.ts'
 import type { Store } from '../../../engine/api/store.ts'
 import { CliError, COMMAND } from '../failure.ts'
-import { loadConfig, withNode } from '../connection.ts'
+import { loadNodeConfig, withNode } from '../connection.ts'
 import { installCommand, installOwnCopyCommand } from '../install-command.ts'
 import { scaffold } from './scaffold.ts'
 import type { Column } from '../text.ts'
@@ -39,7 +39,7 @@ export async function list(cli: Cli): Promise<void> {
     'this verb lists the plugins of the config',
     `${COMMAND} status${cli.targetFlags}, which lists the plugins of the node`,
   )
-  const { known, use, definitions } = await loadConfig(cli)
+  const { known, use, definitions } = await loadNodeConfig(cli)
   const rows = known.map((name): Listed => {
     const definition = definitions[name]
     return {

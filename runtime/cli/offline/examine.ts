@@ -10,15 +10,15 @@ import { type Identity, mayHaveLost } from '../../storage/file/identity.ts'
 import { identityPath } from '../../storage/file/layout.ts'
 import type { ReadLog } from '../../storage/file/log/recovery.ts'
 import type { Cli } from '../cli.ts'
-import { loadConfig } from '../connection.ts'
+import { loadNodeConfig } from '../connection.ts'
 import { storageError } from './directory-command.ts'
 import { CliError } from '../failure.ts'
 import { type Loaded, loadState } from './stored-state.ts'
 
 /** The slices of the config's plugins; none when no config can be loaded. */
-export async function slicesAt(cli: Cli): Promise<readonly Slice[]> {
+export async function slicesAt(cli: Cli, dir: string): Promise<readonly Slice[]> {
   try {
-    const { definitions } = await loadConfig(cli)
+    const { definitions } = await loadNodeConfig(cli, cli.mode, dir)
     return slicesOf(Object.values(definitions))
   } catch (error) {
     cli.hint(

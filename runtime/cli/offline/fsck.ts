@@ -50,7 +50,7 @@ export const fsck = (
   { load }: { readonly load: boolean },
 ): Promise<number> =>
   onDirectory(cli, 'fsck', given, async (dir) => {
-    const report = await check(dir, load ? () => slicesAt(cli) : undefined)
+    const report = await check(dir, load ? () => slicesAt(cli, dir) : undefined)
     cli.show(report, () => describe(report))
     return report.ok ? EXIT.ok : exitCodeFor(report)
   })

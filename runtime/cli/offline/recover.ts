@@ -21,7 +21,7 @@ export const recover = (
 ): Promise<number> =>
   onDirectory(cli, 'recover', given, async (dir) => {
     const recovered =
-      (await resumeRecovery(dir, () => slicesAt(cli))) ?? (await recoverLocked(cli, dir, unasked))
+      (await resumeRecovery(dir, () => slicesAt(cli, dir))) ?? (await recoverLocked(cli, dir, unasked))
     cli.show(recovered, () => describe(recovered))
     cli.hint(AFTERWARDS)
     return EXIT.ok
@@ -34,7 +34,7 @@ const AFTERWARDS =
   'A member that starts on its old data is refused; two of them could go on as the old cluster.'
 
 async function recoverLocked(cli: Cli, dir: string, unasked: boolean): Promise<Recovered> {
-  const examined = await examine(dir, () => slicesAt(cli))
+  const examined = await examine(dir, () => slicesAt(cli, dir))
   const isIntact = examined.content?.identity.hasOtherHistory === true
   const problem = examined.problems.find(({ code }) => !(isIntact && code === 'DIVERGED'))
   if (problem !== undefined) throw problem

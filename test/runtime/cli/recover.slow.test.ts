@@ -7,7 +7,7 @@ import type { TestContext } from 'node:test'
 import { steps } from '../../../runtime/cli/offline/recover-directory.ts'
 import { decodeIdentity, encodeIdentity } from '../../../runtime/storage/file/identity.ts'
 import { identityPath } from '../../../runtime/storage/file/layout.ts'
-import { localCluster } from '../../support/local-cluster.ts'
+import { SECRET, localCluster } from '../../support/local-cluster.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 import { rejection } from '../../support/outcome.ts'
 import { commands, startNode } from '../../support/cli/command.ts'
@@ -79,6 +79,33 @@ test('a node without a cluster, a single node and a damaged directory are not re
   await unfounded.close()
   const early = await run(['recover', join(dir, 'n1'), '--yes'])
   assert.deepEqual([early.code, /belongs to no cluster yet/.test(early.stderr)], [2, true])
+})
+
+test('a config for several nodes gets the name of the node from the directory', async (t) => {
+  const { dir, members, startAll } = await localCluster(t, ['n1', 'n2'], { plugins: { query: true } })
+  const nodes = await startAll()
+  await nodes[1]!.indexes.create({ name: 'email', path: 'email' })
+  await Promise.all(nodes.map((node) => node.close()))
+  const cwd = await temporary(t)
+  const cluster = JSON.stringify({ name: 'test', members, secret: SECRET })
+  writeFileSync(
+    join(cwd, 'concord.config.mjs'),
+    `const zone = process.env.CONCORD_NODE_ID.toUpperCase()
+    export default { node: { zone }, cluster: ${cluster}, plugins: { query: true } }`,
+  )
+  const run = commands(t, cwd)
+  const data = join(dir, 'n2')
+  const output = async (...args: string[]): Promise<string> => {
+    const { code, stdout, stderr } = await run(args)
+    assert.equal(code, 0, stderr)
+    return stdout
+  }
+  assert.match(await output('config', 'print', '--data', data), /"node":\{"id":"n2","zone":"N2"\}/)
+  assert.match(await output('config', 'explain', 'node.id', '--data', data), /"value":"n2"/)
+  await output('config', 'validate', '--data', data)
+  await output('plugin', 'list', '--data', data)
+  assert.match(await output('fsck', data), /"needs":null/)
+  await output('recover', data, '--yes')
 })
 
 /** As after a loss of power under a relaxed fsync. */
