@@ -88,3 +88,10 @@ test('a node that has its name from the file starts again with --data', async (t
   await createStore(join(cwd, 'volume'), 'web1')
   await startNode(t, cwd, ['--data', 'volume'])
 })
+
+test('a file with only the name of the node counts as read under --data', async (t) => {
+  const cwd = withEnvFile(t, ['CONCORD_NODE_ID=web1'])
+  await createStore(join(cwd, 'volume'), 'web1')
+  const node = await startNode(t, cwd, ['--data', 'volume'])
+  assert.doesNotMatch(node.stderr(), /is not read/)
+})
