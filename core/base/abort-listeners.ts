@@ -1,15 +1,20 @@
 /**
- * Lets any number of calls share one listener of a signal. `addEventListener` searches all listeners that a signal has, so
- * 10,000 calls with the signal of an application would block the event loop for seconds.
+ * Keeps it cheap to pass one `AbortSignal` to many calls at once. `addEventListener` searches all listeners that a
+ * signal already has. If 10,000 calls each added a listener to the application's signal, they would block the event
+ * loop for seconds.
+ *
+ * So this file adds just one real listener to a signal, the shared listener. It keeps the listeners of the calls in a
+ * set, and the shared listener calls them when the signal aborts. The shared listener is added to the signal with the
+ * first of them, and is normally removed with the last.
  */
 
 type Listener = () => void
 
 /** The listeners of one signal. */
 class SharedListener {
-  /** It stays on its signal while there are no listeners. */
+  /** If true, `notify` stays on the signal even while there are no listeners. See `reusableAbort`. */
   isPermanent = false
-  /** Most signals have one listener at a time, and need no set. */
+  /** The oldest listener is kept outside the set. Most signals have one listener at a time, and so never need a set. */
   #first: Listener | undefined
   #others: Set<Listener> | undefined
 
@@ -22,14 +27,17 @@ class SharedListener {
     else if (this.#first !== listener) (this.#others ??= new Set()).add(listener)
   }
 
-  /** Returns whether it was a listener. */
+  /** Removes the listener. Returns false if it was not there. */
   delete(listener: Listener): boolean {
     if (this.#first !== listener) return this.#others?.delete(listener) === true
     this.#first = undefined
     return true
   }
 
-  /** Calls the listeners in their order, except those that an earlier one adds or removes. */
+  /**
+   * The shared listener. It calls the listeners in the order in which they were added. If one of them adds or removes
+   * another listener, that other listener is not called.
+   */
   readonly notify = (): void => {
     const others = [...(this.#others ?? [])]
     this.#first?.()
@@ -38,8 +46,10 @@ class SharedListener {
 }
 
 /**
- * Replaces the signal from `db.with` in calls that must go ahead after that signal has aborted, such as the release of
- * a lock. It keeps no listeners, because it would never call them, and they would keep their stores in memory.
+ * A signal that never aborts. `db.with` can set a signal for all calls, but some calls must go ahead even after that
+ * signal has aborted, such as the release of a lock. Those calls pass this signal instead.
+ *
+ * It ignores listeners. It would never call them, and holding them would keep the stores that they refer to in memory.
  */
 export const NEVER_ABORTS: AbortSignal = Object.assign(new AbortController().signal, {
   addEventListener: () => {},
@@ -49,16 +59,18 @@ export const NEVER_ABORTS: AbortSignal = Object.assign(new AbortController().sig
 const bySignal = new WeakMap<AbortSignal, SharedListener>()
 
 /**
- * Like `signal.addEventListener('abort', listener)`, in constant time however many listeners the signal has. The listener must
- * not throw. Remove it when its work ends: the signal may live as long as the application, and keeps all that it references.
+ * Like `signal.addEventListener('abort', listener)`, but takes constant time however many listeners the signal has. The
+ * listener must not throw. Remove the listener when its work ends, because the signal may live as long as the
+ * application, and keeps everything that the listener refers to in memory.
  *
- * @param signal undefined: nothing happens.
+ * @param signal if undefined, nothing happens.
  */
 export function addAbortListener(signal: AbortSignal | undefined, listener: Listener): void {
   if (signal == null || signal === NEVER_ABORTS) return
   let shared = bySignal.get(signal)
   if (shared === undefined) {
-    // The light signal of a running call dispatches no events, and has a list of its own.
+    // A signal without `dispatchEvent` is the cheap stand-in that a running call of a plugin's operation has
+    // (engine/plugin-host/operations/running-calls.ts). It keeps its own set of listeners, so use it directly.
     if (typeof signal.dispatchEvent !== 'function') return signal.addEventListener('abort', listener)
     bySignal.set(signal, (shared = new SharedListener()))
   }
@@ -66,7 +78,10 @@ export function addAbortListener(signal: AbortSignal | undefined, listener: List
   shared.add(listener)
 }
 
-/** Removes a listener of `addAbortListener`. Nothing happens if the signal is undefined, or does not have that listener. */
+/**
+ * Removes a listener that `addAbortListener` has added. Does nothing if the signal is undefined, or does not have that
+ * listener.
+ */
 export function removeAbortListener(signal: AbortSignal | undefined, listener: Listener): void {
   if (signal == null) return
   const shared = bySignal.get(signal)
@@ -76,8 +91,8 @@ export function removeAbortListener(signal: AbortSignal | undefined, listener: L
 }
 
 /**
- * For a signal that serves one call after another. Adding and removing a listener of an `AbortSignal` costs a client's put a
- * tenth of its time, so this one keeps its shared listener.
+ * Returns a controller whose signal is meant to serve one call after another. The shared listener stays on this signal
+ * between the calls. Adding and removing it for each call would cost a tenth of the time of a client's put.
  */
 export function reusableAbort(): AbortController {
   const abort = new AbortController()

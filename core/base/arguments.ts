@@ -1,4 +1,10 @@
-/** Errors for invalid input. Each names the field, what was found and what was expected. */
+/**
+ * Builds the errors for invalid arguments and options, so that they all have the same form. Each message names the
+ * field, what was found and what was expected. For example, `invalidArgument('limit', 'ten', 'a number')` has the
+ * message `limit: found "ten", expected a number`.
+ *
+ * A message may end with a hint, which is a sentence of advice from hints.ts, such as `Did you mean "ttl"?`.
+ */
 import { isDate } from 'node:util/types'
 import { ConcordError, type ErrorCode } from '../errors.ts'
 import { isThenable } from './guards.ts'
@@ -15,13 +21,18 @@ export interface InvalidArgumentOptions {
   readonly described?: boolean | undefined
   /** A sentence of advice with its leading space, as `numberHint` and `didYouMeanOption` return it. May be empty. */
   readonly hint?: string | undefined
-  /** Default `{ option: field }` for `INVALID_OPTION`, otherwise `{ field, expected }`. `null` for no details. */
+  /**
+   * The `details` of the error, or `null` for none. Default `{ option: field }` if the code is `INVALID_OPTION`,
+   * otherwise `{ field, expected }`.
+   */
   readonly details?: Readonly<Record<string, unknown>> | null | undefined
 }
 
 /**
- * Returns the error `field: found X, expected Y`, for the caller to throw. X is `describe(found)`, which shows short
- * strings: pass a description in place of a secret.
+ * Returns the error `field: found X, expected Y`, for the caller to throw.
+ *
+ * X is `describe(found)`, which shows a string of up to 40 characters in full. So if the value may be a secret, pass a
+ * description of it instead, and set `options.described`.
  */
 export function invalidArgument(
   field: string,
@@ -38,7 +49,10 @@ export function invalidArgument(
 
 /** Options of `checkFields`. */
 export interface CheckFieldsOptions extends Pick<InvalidArgumentOptions, 'code' | 'prefix'> {
-  /** The details of the error, from the name of the unknown field; `null` for none. Default `{ field: 'at.name' }`. */
+  /**
+   * Returns the `details` of the error, given the name of the unknown field. Pass `null` for no details. By default the
+   * details are the path of the field, such as `{ field: 'options.tll' }`.
+   */
   readonly details?: ((name: string) => Readonly<Record<string, unknown>>) | null | undefined
 }
 
@@ -79,6 +93,7 @@ export function describe(value: unknown): string {
   return typeof value === 'object' ? 'an object' : `a ${typeof value}`
 }
 
+/** The error codes to which `nameKeyIn` adds the key. */
 const INPUT_ERRORS = /^(?:INVALID_(?:VALUE|TTL|OPTION|ARGUMENT)|VALUE_TOO_LARGE)$/
 
 /**

@@ -1,23 +1,34 @@
-/** Advice in error messages: the word that was meant, how to write a number, a command to run. */
+/**
+ * Builds the advice at the end of error messages, so that a user learns how to correct a mistake. There are three
+ * kinds:
+ * - The name that was probably meant. For the option `expire`, the hint is ` Did you mean "ttl", in seconds?`.
+ * - How to write a number. For the text '5m' where seconds are expected, the hint is ` Write 300.`.
+ * - A shell command to run, quoted so that the user can paste it.
+ *
+ * A hint of the first two kinds begins with a space, and is empty if there is no advice. So a caller can append it to a
+ * message without a check.
+ */
 
 /** A longer text gets no hint: it is neither a misspelt name nor a number, and comparing it would be slow. */
 const MAX_HINTED_LENGTH = 256
 
-/** ` Did you mean "port"?` with its leading space, or nothing when no candidate is close. */
+/** Returns a hint such as ` Did you mean "port"?`, or an empty string if no candidate is close to `found`. */
 export function didYouMean(found: string, candidates: Iterable<string>): string {
   const closest = closestTo(found, candidates)
   return closest === undefined ? '' : ` Did you mean "${closest}"?`
 }
 
 /**
- * The candidate with the fewest typing errors, at most a third of the word's length; the first one if several are
- * equal.
+ * Returns the candidate that differs from `found` by the fewest typing errors, ignoring case. If several are equally
+ * close, returns the first. Returns undefined if none is close enough: a third of the length of `found` is allowed as
+ * errors, but at least one.
  */
 export function closestTo(found: string, candidates: Iterable<string>): string | undefined {
   if (found.length > MAX_HINTED_LENGTH) return undefined
   let best: string | undefined
   let fewest = Math.max(1, Math.floor(found.length / 3)) + 1
   for (const candidate of candidates) {
+    // Each character of difference in length is one error, so this candidate may be ruled out by its length alone.
     if (Math.abs(found.length - candidate.length) >= fewest) continue
     const distance = typingErrors(found.toLowerCase(), candidate.toLowerCase())
     if (distance >= fewest) continue
@@ -27,8 +38,13 @@ export function closestTo(found: string, candidates: Iterable<string>): string |
   return best
 }
 
-/** Insertions, deletions, replacements and swaps of neighbours (Damerau-Levenshtein, restricted). */
+/**
+ * Counts the typing errors that turn `a` into `b`. An error is an inserted, deleted or replaced character, or a swap of
+ * two neighbours. This is the restricted Damerau-Levenshtein distance.
+ */
 export function typingErrors(a: string, b: string): number {
+  // Fill a table row by row. Column `j` of row `i` has the errors between the first `i` characters of `a` and the first
+  // `j` characters of `b`. Only the two previous rows are needed to compute a row.
   let beforeLast: number[] = []
   let last = Array.from({ length: b.length + 1 }, (_, column) => column)
   for (let i = 1; i <= a.length; i++) {
@@ -46,7 +62,10 @@ export function typingErrors(a: string, b: string): number {
   return last[b.length]!
 }
 
-/** Names in Redis, etcd, Consul and the usual caches, without case, dashes and underscores. */
+/**
+ * For each of Concord's options, the names that it has in Redis, etcd, Consul and the usual caches. The names are
+ * separated by spaces, and are written in lower case without dashes and underscores, as `plain` returns them.
+ */
 const OTHER_NAMES: Readonly<Record<string, string>> = {
   ttl:
     'ex px exat pxat expire expires expireat expiresat expirein expiresin expiry expiration expirationttl ' +
@@ -64,7 +83,7 @@ const OTHER_NAMES: Readonly<Record<string, string>> = {
 
 const plain = (name: string): string => name.toLowerCase().replaceAll(/[-_]/g, '')
 
-/** The option of this API that `name` stands for elsewhere; undefined for any other name. */
+/** Returns Concord's option for a name from another store, such as `ifAbsent` for `NX`. Undefined for other names. */
 export function optionElsewhere(name: string): string | undefined {
   if (name.length > MAX_HINTED_LENGTH) return undefined
   const found = plain(name)
@@ -74,8 +93,8 @@ export function optionElsewhere(name: string): string | undefined {
 /**
  * Suggests the option that a caller probably meant, for the end of an error message.
  *
- * ` Did you mean "ttl", in seconds?` with its leading space: for a misspelt option, and for its name in another store.
- * Empty when none of the `known` options was meant.
+ * `name` may be a misspelt option, or the name of the option in another store. The result is a sentence with a leading
+ * space, such as ` Did you mean "ttl", in seconds?`. It is empty if none of the `known` options fits.
  */
 export function didYouMeanOption(name: string, known: Iterable<string>): string {
   if (name.length > MAX_HINTED_LENGTH) return ''
@@ -84,15 +103,19 @@ export function didYouMeanOption(name: string, known: Iterable<string>): string 
   const same = options.find((option) => plain(option) === plain(meant ?? name))
   const option = same ?? closestTo(name, options)
   if (option === undefined) return ''
-  // Most other names of a TTL are of milliseconds, or of a point in time.
+  // Mention the unit if the caller probably had another one in mind. Most other names for a TTL stand for milliseconds
+  // or for a point in time. A name that is the option plus `Ms` stands for milliseconds too.
   const isOtherUnit = (option === 'ttl' && same !== undefined) || name === `${option}Ms`
   return ` Did you mean ${JSON.stringify(option)}${isOtherUnit ? ', in seconds' : ''}?`
 }
 
-/** Seconds per unit of a duration; without a unit it is in seconds. */
+/** The number of seconds in each unit of a duration. */
 const UNITS: Readonly<Record<string, number>> = { ms: 0.001, s: 1, m: 60, h: 3600, d: 86_400 }
 
-/** The duration in seconds, or undefined unless the text is a positive duration such as `30`, `500ms` or `1.5h`. */
+/**
+ * Converts a duration such as `30`, `500ms` or `1.5h` to seconds. A number without a unit is in seconds. Returns
+ * undefined unless the text is a positive duration.
+ */
 export function secondsIn(text: string): number | undefined {
   const [, number, unit = 's'] = /^(\d+(?:\.\d+)?)(ms|s|m|h|d)?$/.exec(text) ?? []
   const found = number === undefined ? 0 : Number(number) * UNITS[unit]!
@@ -100,8 +123,11 @@ export function secondsIn(text: string): number | undefined {
 }
 
 /**
- * A sentence for the end of an error message that says how to write a text as the expected number. Empty unless the
- * text is a number or a duration in quotes.
+ * Returns a hint for a caller who has passed a string where a number is expected. For example, '10,000' gives ` Write
+ * 10000.`. The hint is empty unless `found` is a string that holds a number or a duration.
+ *
+ * @param unit the unit of the expected number, to which a duration such as '5m' is converted. If it is undefined, a
+ *   duration gets no hint.
  */
 export function numberHint(found: unknown, unit: 'seconds' | 'milliseconds' | undefined): string {
   if (typeof found !== 'string' || found.length > MAX_HINTED_LENGTH) return ''
@@ -115,21 +141,29 @@ export function numberHint(found: unknown, unit: 'seconds' | 'milliseconds' | un
 }
 
 /**
- * Quotes a word of a suggested command, unless a shell would read it as it is. On Windows it uses double quotes, the only ones
- * that both cmd.exe and PowerShell know. Within them cmd.exe still expands `%NAME%`. PowerShell would run `$(…)`, so what it
- * interprets is escaped for it: the word may be a key from outside, and cmd.exe then only gets a wrong word.
+ * Quotes one word of a suggested shell command. A word that needs no quotes is returned as it is.
+ *
+ * On Windows it uses double quotes, the only quotes that both cmd.exe and PowerShell know. No escaping is right for
+ * both shells. The word may be a key from an untrusted source, and PowerShell would run a `$(…)` in it. So the word is
+ * escaped for PowerShell. At worst, cmd.exe then gets a wrong word. It also still expands `%NAME%` within the quotes.
  */
 export function inShell(word: string): string {
   if (process.platform === 'win32') {
     if (/^[\w./+:-]+$/.test(word)) return word
-    // PowerShell also ends a text at a typographic quote. The `$` of a share such as `\\host\c$\data` means nothing to it.
+    // Put a backtick before each character that PowerShell interprets: a backtick, a `$`, and a typographic double
+    // quote, which would end the string. A `$` before a slash, a backslash or the end means nothing to PowerShell, so a
+    // share such as `\\host\c$\data` stays as it is.
     const inert = word.replace(/[`\u201c-\u201e]|\$(?![\\/]|$)/g, '`$&')
+    // Double each `"`. Also double the backslashes before a `"` or at the end, which would otherwise escape a quote.
     return `"${inert.replace(/(\\*)("|$)/g, '$1$1$2$2')}"`
   }
   return /^[\w./+:,-][\w./~+:,-]*$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
 }
 
-/** Suggests commands that run one after the other. Windows has no separator that all of its shells know. */
+/**
+ * Joins commands that the user should run one after the other. On Windows they are joined with words, because no
+ * separator works in all of its shells.
+ */
 export const inTurn = (...commands: readonly string[]): string =>
   commands.join(process.platform === 'win32' ? ', then: ' : ' && ')
 

@@ -1,14 +1,22 @@
 /**
- * Builds the batch that `applied` taps get for an entry. The changes of the machine hold stored values that all readers
- * share; here every read decodes a fresh copy, so that no plugin can modify the machine's state or another plugin's
- * view (H67).
+ * Shows plugins what an entry of the Raft log has changed, without letting them modify it (H67 in
+ * docs/internals/hazards.md). After the state machine has applied an entry, the functions that plugins have added to
+ * the hook `applied` get a "batch". It describes the entry, and lists its changes to the application's keys.
+ *
+ * The state machine's own change objects cannot be handed out, because they hold the stored values, which all readers
+ * share. So each change is wrapped in a frozen `ChangeView`, which decodes a fresh copy of a value each time it is
+ * read. A plugin that modifies its copy affects neither the state machine nor another plugin.
  */
 import { openStored, storedBytes } from '../codec/index.ts'
 import type { AppliedBatch, Change } from '../api/hook-events.ts'
 import { type Change as StoredChange, USERS } from '../machine/index.ts'
 import type { Entry } from '../raft/types.ts'
 
-/** Built only when `hooks.applied.isUsed()`. `revision` is the store's after the entry. */
+/**
+ * Builds the batch for one entry. It is called only if the hook has functions (`hooks.applied.isUsed()`).
+ *
+ * @param revision the revision of the store after the entry.
+ */
 export function appliedBatch(
   entry: Pick<Entry, 'index' | 'term' | 'clusterTime' | 'wallTime'>,
   changes: readonly StoredChange[],
@@ -24,7 +32,8 @@ export function appliedBatch(
     clusterTime,
     wallTime,
     replay,
-    // Built when a tap first reads it: many taps only count entries, or look at their revision.
+    // The list is built when it is first read, because many hook functions only count entries or look at the revision.
+    // It has only the changes in `USERS`, the space of the application's keys, and none from the plugins' own spaces.
     get changes() {
       seen ??= Object.freeze(
         changes.filter(({ space }) => space === USERS).map((change) => new ChangeView(change)),

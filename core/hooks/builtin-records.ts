@@ -1,7 +1,14 @@
 /**
- * The records that plugins keep among the users' keys, such as the tickets of locks. `write` and `read` taps do not see
- * them. They are recognized by key and value, not by the caller: clients of any version write them with an ordinary `put`, exports
- * and backups bring them back, and users may have keys of their own below the same prefix.
+ * Hides the records of plugins from the functions on the hooks `write` and `read`, which are meant for the
+ * application's values. A record is a value that a plugin keeps among the application's keys, such as a ticket in the
+ * queue of a lock. The plugin declares a `RecordKind`, which has a key prefix and a test for the value.
+ *
+ * For example, with the prefix 'jobs/', the key 'jobs/mail/7' holds a record if `matches(value, '7')` is true. With any
+ * other value, it is an ordinary key of the application.
+ *
+ * The prefix alone is not enough, because the application may have keys of its own under the same prefix. Nor can a
+ * record be recognized by who writes it: clients of any version write records with an ordinary `put`, and imports and
+ * restores write them back.
  */
 import type { ReadRequest, Write } from '../api/hook-events.ts'
 import type { Key } from '../api/types.ts'
@@ -26,7 +33,10 @@ export interface DeclaredRecords extends RecordKind {
   readonly plugin: string
 }
 
-/** The plugin whose record this is; undefined for a key of the application. `value` is called only below a declared prefix. */
+/**
+ * Returns the name of the plugin whose record this is, or undefined for a key of the application. `value` is a function
+ * so that the value is decoded only if the key has a declared prefix.
+ */
 export function pluginOfRecord(
   kinds: readonly DeclaredRecords[],
   key: Key,
@@ -36,6 +46,7 @@ export function pluginOfRecord(
   return kind !== undefined && isRecord(kind, key, value()) ? kind.plugin : undefined
 }
 
+/** Holds the declared kinds of records, and tells which reads and writes are hidden from the hooks. */
 export class BuiltinRecords {
   #kinds: readonly DeclaredRecords[] = []
   #storedValue: (key: Key) => unknown = () => undefined
@@ -50,18 +61,28 @@ export class BuiltinRecords {
     return this.#kinds
   }
 
+  /**
+   * Whether the hook `read` is skipped for this value. It is skipped for a record. If the read has the option of
+   * only-records.ts, it is skipped for every key under a declared prefix.
+   */
   hidesRead(value: unknown, { key, options }: ReadRequest): boolean {
     const kind = this.#kindAt(key)
     return kind !== undefined && (READS_ONLY_RECORDS in options || isRecord(kind, key, value))
   }
 
-  /** An arrow function, so that it can be passed to `some` and `map`. */
+  /**
+   * Whether the hook `write` is skipped for this write, because it writes a record. A `put` is judged by its new value.
+   * A write without a value, such as a `touch`, is judged by the stored value. An `increment` is never hidden.
+   *
+   * This is an arrow function, so that it can be passed to `some` and `map`.
+   */
   readonly hidesWrite = (write: Write): boolean => {
     const kind = this.#kindAt(write.key)
     if (kind === undefined || write.op === 'increment') return false
     if (write.op === 'put') return isRecord(kind, write.key, write.value)
     const stored = this.#storedValue(write.key)
-    // A record may be renewed or removed at a node that has not applied its creation yet.
+    // If the key is absent, judge by the form of the key alone. A record may be renewed or removed through a node that
+    // has not applied its creation yet.
     return stored === undefined ? hasId(kind, write.key) : isRecord(kind, write.key, stored)
   }
 
@@ -75,6 +96,7 @@ export class BuiltinRecords {
   }
 }
 
+/** Whether a key under the prefix has the form `prefix + 'NAME/ID'`, with a name that is not empty. */
 const hasId = ({ prefix }: RecordKind, key: Key): boolean => key.lastIndexOf('/') > prefix.length
 
 function isRecord(kind: RecordKind, key: Key, value: unknown): boolean {

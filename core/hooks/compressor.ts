@@ -1,6 +1,15 @@
 /**
- * Connects a compressing plugin to the store: the plugin selects a compressor for each call that writes, which gets the
- * encoded values that are large enough. Reads do not need the plugin, because core decompresses by itself.
+ * Lets a plugin compress values before they are stored. Reads do not need the plugin, because core decompresses values
+ * by itself.
+ *
+ * The plugin adds a function, called a tap, to the hook `compress`. For each call that writes, the tap may return a
+ * compressor. The store passes that compressor each encoded value of the call that has at least `leastBytes` bytes.
+ *
+ * This file wraps the tap and the compressor, and handles their errors differently. An error of the tap refuses the
+ * call. An error of the compressor is only reported, and the value is stored uncompressed.
+ *
+ * To "pack" a value means to compress it and put it into the form in which it is stored (`Packed`), which records the
+ * algorithm and the original size.
  */
 import { describe } from '../base/arguments.ts'
 import { discardPromise, isThenable } from '../base/guards.ts'
@@ -10,7 +19,7 @@ import { type Tap, type ObserverGuard, refusal, returnedPromise } from './taps.t
 
 /** A compressed value. */
 export interface CompressedBytes {
-  /** Every node can decompress all four. */
+  /** The algorithm that produced `data`. Every node can decompress all four algorithms. */
   readonly algorithm: Compression
   /** One complete stream of that algorithm, which decompresses to exactly the given bytes. */
   readonly data: Uint8Array
@@ -18,33 +27,43 @@ export interface CompressedBytes {
 
 /** How the values of one call are compressed. Numbers, bigints, booleans and null never are. */
 export interface ValueCompressor {
-  /** In bytes, encoded. Smaller values are stored uncompressed, and cost only this comparison. */
+  /**
+   * The least size, in bytes after encoding, of a value that is passed to `compress`. Smaller values are stored
+   * uncompressed, and cost only this comparison.
+   */
   readonly leastBytes: number
   /**
-   * Compresses an encoded value. If the result is undefined or not smaller, the value is stored uncompressed. May return
-   * a promise: the call, and later calls to the same keys, then wait for it. An error is reported, and the value is
-   * stored uncompressed.
+   * Compresses an encoded value. If the result is undefined or not smaller, the value is stored uncompressed. May
+   * return a promise: the call, and later calls to the same keys, then wait for it. An error is reported, and the value
+   * is stored uncompressed.
    *
-   * @param value encoded, at most `limits.valueBytes`; must not be modified.
-   * @param callBytes total size of the values of the call that are to be compressed; they follow each other without a pause.
+   * @param value the encoded value, of at most `limits.valueBytes` bytes. It must not be modified.
+   * @param callBytes the total size of the values that this call to the store wants compressed. `compress` is called
+   *   for these values one after another, without a pause.
    */
   compress(value: Uint8Array, callBytes: number): MaybeCompressed | Promise<MaybeCompressed>
 }
 
-/** The result of compressing a value; undefined: it is stored uncompressed. */
+/** The result of compressing a value. Undefined means that the value is stored uncompressed. */
 export type MaybeCompressed = CompressedBytes | undefined
 
-/** Synchronous. Returns undefined to store the values of the call uncompressed; an error refuses the call. */
+/**
+ * Chooses the compressor for a call, or returns undefined to store the call's values uncompressed. It must be
+ * synchronous. If it throws, the call is refused.
+ */
 export type CompressTap = (options: CallOptions) => ValueCompressor | undefined
 
 /** A compressor as the store uses it. */
 export interface PackingCompressor {
   readonly leastBytes: number
-  /** Undefined: the value is stored uncompressed. Never throws or rejects. */
+  /** Packs an encoded value. The result is undefined if the value is to stay uncompressed. Never throws or rejects. */
   pack(body: Uint8Array, callBytes: number): Packed | undefined | Promise<Packed | undefined>
 }
 
-/** Wraps the tap and validates the compressor that it returns, once as long as it returns the same one. */
+/**
+ * Wraps a plugin's tap, so that it returns a `PackingCompressor`. The latest compressor is remembered, so it is not
+ * validated and wrapped again while the tap keeps returning the same object.
+ */
 export function wrapCompress(
   tap: Tap,
   guard: ObserverGuard,
@@ -68,6 +87,7 @@ export function wrapCompress(
   }
 }
 
+/** Validates a plugin's compressor, and wraps it so that its errors go to `guard` instead of to the caller. */
 function packing(found: ValueCompressor, { plugin, hook }: Tap, guard: ObserverGuard): PackingCompressor {
   const { leastBytes, compress } = Object(found) as Partial<ValueCompressor>
   if (typeof leastBytes !== 'number' || !(leastBytes >= 0) || typeof compress !== 'function') {
@@ -92,6 +112,7 @@ function packing(found: ValueCompressor, { plugin, hook }: Tap, guard: ObserverG
   }
 }
 
+/** Returns the stored form of a compressor's result, or undefined if there is no result or it is not smaller. */
 function packed(body: Uint8Array, given: MaybeCompressed): Packed | undefined {
   if (given === undefined || given.data.length >= body.length) return undefined
   if (!isCompression(given.algorithm)) {

@@ -1,8 +1,14 @@
 /**
- * The log and the snapshots of a node without a disk: the same ports, whose data is lost with the process.
+ * The storage of a node that has no disk. It implements the same interfaces (engine/ports.ts) as the storage in files,
+ * so the engine can use either. All of its data is lost when the process ends.
  *
- * Such a node has a new incarnation at every start, because it has forgotten its votes. `append` does not store entries: Raft
- * keeps those that may still be requested.
+ * It has four parts:
+ * - The identity says who the node is and which cluster it belongs to. It includes the incarnation, an id that tells
+ *   this life of the node from earlier ones. A node without a disk has a new incarnation at every start, because it has
+ *   forgotten its Raft votes.
+ * - The Raft log stores no entries, because Raft itself keeps in memory those that may still be requested.
+ * - The snapshot store keeps the newest snapshot, which is a copy of the store's state.
+ * - The change store keeps the history of changes to keys, in blocks that each cover a range of revisions.
  */
 import { assert } from '../../core/base/assert.ts'
 import type {
@@ -53,6 +59,7 @@ export class MemoryIdentity implements IdentityStore {
 
 const UNLIMITED: LogRoom = { commandBytes: Infinity, entryBytes: Infinity }
 
+/** Stores nothing. It only checks that entries are appended in order, without a gap. */
 class MemoryLog implements LogStore {
   readonly failed = new Promise<never>(() => {})
   #next: Index = 1
@@ -84,13 +91,16 @@ class MemoryLog implements LogStore {
   async close(): Promise<void> {}
 }
 
-/** The chunks as they were written: joining those of a large state would block the event loop. */
+/**
+ * A snapshot in memory. Its chunks stay separate pieces, as they were written, because joining the chunks of a large
+ * state would block the event loop.
+ */
 interface Kept {
   readonly meta: SnapshotMeta
   readonly pieces: readonly Uint8Array[]
 }
 
-/** Keeps only the newest snapshot; a replaced one remains available to its readers. */
+/** Keeps only the newest snapshot. A reader that has an older snapshot open can still finish reading it. */
 class MemorySnapshots implements SnapshotStore {
   #latest: Kept | undefined
 
@@ -102,7 +112,7 @@ class MemorySnapshots implements SnapshotStore {
     let pieces: Uint8Array[] = []
     return {
       write: async (chunk) => {
-        // A copy, because the caller reuses its memory. `slice` of a Buffer does not copy.
+        // Copy the chunk, because the caller reuses its memory. `slice` would not do: on a Buffer it makes no copy.
         pieces.push(Uint8Array.from(chunk))
       },
       commit: async () => {
@@ -128,6 +138,8 @@ function readerOf({ meta, pieces }: Kept): SnapshotReader {
       yield* pieces
     },
     read: async (offset, maxBytes) => {
+      // Collect the part of each piece that lies in the requested range. `start` is the offset of the piece in the
+      // snapshot, and `from` and `to` are relative to the piece.
       const parts: Uint8Array[] = []
       let start = 0
       for (const piece of pieces) {
@@ -144,6 +156,7 @@ function readerOf({ meta, pieces }: Kept): SnapshotReader {
 
 class MemoryChanges implements ChangeStore {
   readonly isVolatile = true
+  /** The blocks, by the Raft index of their last entry. `after` is the revision just before the block begins. */
   readonly #blocks = new Map<Index, { readonly after: number; readonly bytes: Uint8Array }>()
 
   async recover(): Promise<readonly ChangeBlock[]> {

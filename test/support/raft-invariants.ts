@@ -1,7 +1,19 @@
 /**
- * Invariants of each state, and between one state and the next. Tests and the simulator check them after
- * every step. Invariants between nodes (one leader per term, one entry per index) are checked where all nodes
- * are visible.
+ * Catches a fault in Raft at the step that causes it, before it shows as lost data. `checkInvariants` inspects the
+ * private state of one node, and tests and the simulator call it after every step. It checks the state itself, and also
+ * compares it with the state at the previous check. For example, the commit index must not have fallen.
+ *
+ * Invariants between nodes (one leader per term, one entry per index) are not checked here, but where all nodes are
+ * visible.
+ *
+ * The checks use these positions in the log (see core/raft/log.ts):
+ * - base: the entry just before the first one in memory.
+ * - staged: the last entry that has been handed out to be written to disk.
+ * - durable: the last entry that survives a crash.
+ * - released: the last entry whose data has been dropped from memory.
+ *
+ * The message of an assertion states either the rule, as in 'applied <= commit', or its violation, as in 'the term
+ * fell'.
  */
 import { assert } from '../../core/base/assert.ts'
 import { isElectable } from '../../core/raft/election.ts'
@@ -11,13 +23,14 @@ import type { RaftState } from '../../core/raft/raft.ts'
 import type { Leader } from '../../core/raft/role.ts'
 import type { Index, NodeId, Term } from '../../core/raft/types.ts'
 
-/** The state of a node that is compared with the next check. */
+/** What one check remembers of a node. Pass it to the next check as `previous`. */
 export interface CheckedState {
   readonly term: Term
   readonly votedFor: NodeId | null
   readonly commitIndex: Index
   readonly appliedIndex: Index
   readonly lastIndex: Index
+  /** The current term if the node is the leader, otherwise 0. */
   readonly leaderTerm: Term
 }
 
@@ -39,7 +52,7 @@ export function checkInvariants(node: Raft, previous?: CheckedState): CheckedSta
   return now
 }
 
-/** The order of the pointers into the log: see docs/internals/raft.md. */
+/** Checks that the positions in the log are in the right order. See docs/internals/raft.md. */
 function checkPointers(raft: RaftState): void {
   const { log } = raft
   const last = lastIndex(log)
@@ -53,13 +66,17 @@ function checkPointers(raft: RaftState): void {
   assert(log.base.index <= log.stagedIndex, 'base <= staged')
   assert(log.base.index <= log.releasedIndex, 'base <= released')
   assert(log.releasedIndex <= Math.min(raft.appliedIndex, log.stagedIndex), 'released <= applied, staged')
-  // May be at or below the snapshot: that may become durable before the truncation that made room for its
-  // entry.
+  // `truncateFrom` is a truncation that the log on disk still needs. It is compared with the base, because it may be at
+  // or below the snapshot's index: a snapshot can become durable before the truncation that made room for the
+  // snapshot's last entry.
   assert(log.truncateFrom === null || log.truncateFrom > log.base.index, 'truncated below the log')
   assert(log.ends.length === log.entries.length, 'one size for each entry')
 }
 
-/** Both ends of the log, and the terms around them: the middle was checked when it was appended. */
+/**
+ * Checks the first and the last entry, their terms, and the memberships (lists of members) that the log contains. The
+ * entries in between were checked when they were appended.
+ */
 function checkEnds(raft: RaftState): void {
   const { log } = raft
   const first = log.entries[0]
@@ -77,6 +94,12 @@ function checkEnds(raft: RaftState): void {
   }
 }
 
+/**
+ * Checks the rules of the node's role, and those for three things that may be pending:
+ * - `held` has the messages that wait until the term and the vote are durable.
+ * - `install` is a snapshot that the node is receiving.
+ * - `successor` is the node to which this node was handing its leadership when it stepped down.
+ */
 function checkRole(raft: RaftState): void {
   const { role, config, log } = raft
   assert(
@@ -110,6 +133,10 @@ function checkRole(raft: RaftState): void {
   }
 }
 
+/**
+ * Checks what a leader records about the other members and about waiting reads. `noopIndex` is the entry that the
+ * leader appended when it was elected. A round is one numbered set of heartbeats.
+ */
 function checkLeader(raft: RaftState, role: Leader): void {
   const last = lastIndex(raft.log)
   assert(role.noopIndex <= last, 'a leader never shortens its log')
@@ -124,6 +151,7 @@ function checkLeader(raft: RaftState, role: Leader): void {
       assert(progress.nextIndex <= last + 1, `${peer.id}: next <= last + 1`)
     }
   }
+  // Reads are queued in the order of the rounds that they wait for. A read whose round has not begun comes last.
   const rounds = role.reads.map((read) => read.round ?? Infinity)
   assert(
     rounds.every((round, i) => i === 0 || round >= rounds[i - 1]!),
@@ -131,6 +159,7 @@ function checkLeader(raft: RaftState, role: Leader): void {
   )
 }
 
+/** Checks that `now` can have followed from `previous`. */
 function checkProgress(previous: CheckedState, now: CheckedState): void {
   assert(now.term >= previous.term, 'the term fell')
   assert(now.commitIndex >= previous.commitIndex, 'commitIndex fell')

@@ -1,9 +1,16 @@
 /**
- * Snapshots on disk. A snapshot is written under a temporary name, and gets its own when it is complete and durable. It is read
- * in blocks, whose checksums are verified before they are returned.
+ * Keeps a node's snapshots on disk, and ensures that an incomplete or damaged one is not used (H38 in
+ * docs/internals/hazards.md). A snapshot is a copy of the store's state after one entry of the Raft log. Its file is
+ * named after the index and term of that entry.
  *
- * The newest undamaged snapshot is used (H38). An unreadable one is skipped and recorded. That matters only if the log does not
- * reach back to the previous snapshot, which the recovery of the log checks.
+ * A snapshot is written under a temporary name, and is renamed when it is complete and durable. It is read in blocks,
+ * and the checksum of each block is verified before the block is returned. snapshot-file.ts has the format.
+ *
+ * `latest` opens the newest undamaged snapshot. It skips a damaged one and records the damage. For example, if the
+ * snapshot at index 900 is damaged, the node can start from one at index 500, provided that the log still has the
+ * entries from 501 on. The recovery of the log checks that condition, not this file.
+ *
+ * `prune` deletes the older snapshots. Sizes and deletions are reported to `Space`, which plans the use of the volume.
  */
 import { join } from 'node:path'
 
@@ -31,22 +38,24 @@ export interface SnapshotOptions {
   readonly disk: Disk
   readonly dir: string
   readonly space: Space
+  /** Returns the ids of the cluster and of the data directory, which go into the header of each file. */
   readonly owner: () => { readonly clusterId: string; readonly incarnation: string }
 }
 
+/** A snapshot file that has its final name. It was found by `open`, or written since. */
 interface Known {
   readonly id: EntryId
   readonly path: string
   /** Number of readers that have it open. */
   readers: number
-  /** All of its checksums were verified in this run. */
+  /** True if this process has written the file or verified all of its checksums. `latest` then skips that check. */
   verified: boolean
   damage: Damage | undefined
-  /** A new snapshot at the same index is taking its name. */
+  /** A new snapshot with the same index and term is being renamed over this file. */
   isReplaced?: boolean
-  /** `prune` has kept it only for its readers. */
+  /** There is a newer snapshot, and `prune` has kept this one only because it is still being read. */
   isObsolete?: boolean
-  /** Known once it has had a reader. */
+  /** The size of the data in the file. Undefined until the snapshot has had a reader. */
   bytes?: number
 }
 
@@ -57,10 +66,11 @@ export class FileSnapshots implements SnapshotStore {
   readonly #dir: string
   /** Newest first. */
   #known: Known[] = []
+  /** The first `STORAGE_FAILED` error of a write or a deletion. Every later `create` throws it. */
   #failure: ConcordError | undefined
   /** The paths of the snapshots that are being written. */
   readonly #temporaries = new Set<string>()
-  /** Renames, one after another: two may have the same target. */
+  /** The end of the queue of renames. They run one at a time, because two of them may have the same target. */
   #renaming: Promise<unknown> = Promise.resolve()
 
   constructor(options: SnapshotOptions) {
@@ -82,12 +92,15 @@ export class FileSnapshots implements SnapshotStore {
     this.#known.sort((a, b) => newestFirst(a.id, b.id))
   }
 
-  /** Snapshots that were skipped, for callers that need their contents. */
+  /** The damage of each snapshot that `latest` has skipped. The recovery of the log asks for this list. */
   get unreadable(): readonly Damage[] {
     return this.#known.flatMap(({ damage }) => (damage === undefined ? [] : [damage]))
   }
 
-  /** The snapshot from which a restart would begin. */
+  /**
+   * The snapshot from which a restart would begin. The watchdog checks that its file is not deleted or replaced. The
+   * list is empty while this class replaces the file itself, which the watchdog must not take for a loss.
+   */
   get dataFiles(): readonly DataFile[] {
     const newest = this.#known.find(({ damage }) => damage === undefined)
     return newest === undefined || newest.isReplaced === true ? [] : [newest]
@@ -106,12 +119,20 @@ export class FileSnapshots implements SnapshotStore {
     return undefined
   }
 
-  /** The volume may have no room for the next snapshot beside two others. A failure is reported by the next `create`. */
+  /**
+   * Called when a reader closes. If it was the last reader of an obsolete snapshot, deletes that snapshot now.
+   * Otherwise the next snapshot would have to be written beside two others, and the volume may have no room for that.
+   *
+   * If the deletion fails the storage, the next `create` reports the error.
+   */
   async #release(known: Known): Promise<void> {
     if (--known.readers === 0 && known.isObsolete === true) await this.prune().catch(() => undefined)
   }
 
-  /** Opens the file, and verifies all of it the first time; undefined if it is damaged. */
+  /**
+   * Opens the file, and verifies all of its checksums unless it is `verified` already. If the file is damaged, records
+   * the damage and returns undefined. Throws for any other error.
+   */
   async #openWhole(known: Known): Promise<SnapshotFile | undefined> {
     let file: SnapshotFile | undefined
     try {
@@ -129,6 +150,7 @@ export class FileSnapshots implements SnapshotStore {
     }
   }
 
+  /** Throws if the header names another cluster, or another index or term than the name of the file does. */
   #check({ id, path }: Known, { meta, owner }: SnapshotFile): void {
     const { clusterId } = this.#options.owner()
     if (owner.clusterId !== '' && owner.clusterId !== clusterId) {
@@ -154,6 +176,7 @@ export class FileSnapshots implements SnapshotStore {
         this.#add(meta, true)
         space.snapshotTaken(bytes)
       }
+      // The writer calls `whole` when the file is complete, or `drop` when the snapshot is aborted.
       const whole = (bytes: number): Promise<void> => {
         const renamed = this.#renaming.then(() => rename(bytes))
         this.#renaming = renamed.catch(() => undefined)
@@ -169,8 +192,11 @@ export class FileSnapshots implements SnapshotStore {
   }
 
   /**
-   * A node may take a snapshot while it receives one at the same index. The second gets the temporary name of a later term,
-   * because earlier versions delete only temporary files with names of this form. COMPAT(data, a02cb9ec)
+   * Returns a temporary path that no other snapshot is being written to, and marks it as taken.
+   *
+   * A node may take a snapshot while it receives one at the same index, so both may want the same path. The second one
+   * then gets the temporary name for the next term. A name of another form would not do, because earlier versions of
+   * Concord delete only temporary files with names of this form. COMPAT(data, a02cb9ec)
    */
   #reserveTemporary({ index, term }: EntryId): string {
     const temp = temporary(join(this.#dir, snapshotName({ index, term })))
@@ -179,13 +205,20 @@ export class FileSnapshots implements SnapshotStore {
     return temp
   }
 
-  /** A full disk is not fatal for the store, because nothing depends on an incomplete snapshot. */
+  /**
+   * Returns the error to throw for a failed write or deletion, and remembers it if it is fatal (`STORAGE_FAILED`). A
+   * full disk is not fatal, because nothing depends on an incomplete snapshot.
+   */
   #fail(action: string, path: string, error: unknown): ConcordError {
     const failure = storageRefused(action, path, error)
     if (failure.code === 'STORAGE_FAILED') this.#failure ??= failure
     return failure
   }
 
+  /**
+   * Deletes the snapshots that are older than the newest undamaged one. A snapshot that is being read stays until its
+   * last reader closes.
+   */
   async prune(): Promise<void> {
     const newest = this.#known.find(({ damage }) => damage === undefined)
     if (newest === undefined) return
@@ -236,6 +269,7 @@ class FileSnapshotReader implements SnapshotReader {
     assert(offset >= 0 && maxBytes > 0, 'a read has a valid offset and size')
     const end = Math.min(this.sizeBytes, offset + maxBytes)
     if (offset >= end) return Buffer.alloc(0)
+    // A checksum covers a whole block. So read all blocks that overlap the range, and then cut the range out.
     const first = Math.floor(offset / BLOCK_BYTES)
     const blocks = await readBlocks(this.#file, first, Math.ceil(end / BLOCK_BYTES) - first)
     return blocks.subarray(offset - first * BLOCK_BYTES, end - first * BLOCK_BYTES)

@@ -1,6 +1,13 @@
 /**
- * Writes a snapshot to its file. Data is laid out in runs of blocks, each followed by its checksum, exactly as in the file. So
- * nothing is copied again, and two run buffers suffice: one is filled while the other is written.
+ * Writes a snapshot (a copy of the store's state) to a temporary file, piece by piece, with little copying and a fixed
+ * amount of memory. snapshot-store.ts creates the file, and renames it when this class has completed it.
+ *
+ * The file consists of a header, blocks and a footer. The caller's bytes, called the payload, are cut into blocks of 64
+ * KiB. To "seal" a block means to put its checksum after it. A "run" is eight sealed blocks, which are written
+ * together. The last block and the last run may be shorter.
+ *
+ * `write` copies the payload into a buffer that holds one run, laid out exactly as in the file. So the buffer can be
+ * handed to the disk as it is. Two such buffers suffice: one is filled while the other is written.
  */
 import { assert } from '../../../../core/base/assert.ts'
 import type { ConcordError } from '../../../../core/errors.ts'
@@ -16,29 +23,40 @@ import {
 } from './snapshot-file.ts'
 import type { Space } from '../space.ts'
 
-/** The file is fsynced after this many bytes, so that an fsync of the log never waits long. */
+/**
+ * The file is fsynced each time this many bytes have been written. If much unsynced data piled up, an fsync of the Raft
+ * log could have to wait long for it.
+ */
 const SYNC_BYTES = 4 * 1024 * 1024
 
 export interface WriterContext {
   readonly file: DiskFile
+  /** Keeps track of the free space on the volume. */
   readonly space: Space
-  /** Durably renames the complete file. */
+  /** Durably gives the complete file its final name. */
   readonly whole: (payloadBytes: number) => Promise<void>
+  /** Deletes the temporary file. */
   readonly drop: () => Promise<void>
+  /** Returns the error to throw: `STORAGE_FULL` for a full disk, otherwise normally `STORAGE_FAILED`. */
   readonly fail: (action: string, error: unknown) => ConcordError
 }
 
 export class FileSnapshotWriter implements SnapshotWriter {
   readonly #context: WriterContext
   readonly #header: Buffer
+  /** The buffer that is being filled. */
   #run: Buffer = Buffer.allocUnsafeSlow(RUN_BYTES)
+  /** The buffer of the previous run, which may still be on its way to the disk. */
   #other: Buffer = Buffer.allocUnsafeSlow(RUN_BYTES)
+  /** Bytes in `#run`, including checksums. */
   #runBytes = 0
   /** Bytes in the block that is being filled. */
   #blockBytes = 0
+  /** The offset in the file at which the next write begins. */
   #position = 0
   #blocks = 0
   #payloadBytes = 0
+  /** A running checksum over the header's checksum and those of the sealed blocks. It goes into the footer. */
   #chain: number
   #unsynced = 0
   /** The write in progress; resolved if there is none. */
@@ -76,13 +94,17 @@ export class FileSnapshotWriter implements SnapshotWriter {
     this.#blockBytes = 0
   }
 
-  /** Begins to write the run, and waits only for the previous one. */
+  /**
+   * Begins to write the filled buffer, and swaps the two buffers. It first waits for the previous write, whose buffer
+   * is the next to be filled. It does not wait for the new write. The header is written ahead of the first run.
+   */
   async #flush(): Promise<void> {
     await this.#writing
     const run = this.#run.subarray(0, this.#runBytes)
     const isFirst = this.#position === 0
     this.#writing = isFirst ? this.#put(this.#header).then(() => this.#put(run)) : this.#put(run)
-    // The next await gets the error; until then it must not count as unhandled.
+    // An error of this write is thrown where `#writing` is next awaited. Until then, Node.js must not report it as an
+    // unhandled rejection.
     this.#writing.catch(() => undefined)
     const full = this.#run
     this.#run = this.#other
@@ -90,13 +112,15 @@ export class FileSnapshotWriter implements SnapshotWriter {
     this.#runBytes = 0
   }
 
+  /** Appends the bytes to the file, and fsyncs the file if that is due. */
   async #put(bytes: Uint8Array): Promise<void> {
     if (bytes.length === 0) return
     const { file, space } = this.#context
     try {
       await writeAll(file, bytes, this.#position)
     } catch (error) {
-      // The space reserved for a snapshot is used for this one. It can be released only once.
+      // If the disk is full, delete the ballast and try once more. The ballast is a file of zeros that holds space for
+      // this case (see space.ts). If no space can have become free, give up.
       if (!isDiskFull(error) || !(await space.releaseBallast())) throw error
       await writeAll(file, bytes, this.#position)
     }
@@ -136,7 +160,10 @@ export class FileSnapshotWriter implements SnapshotWriter {
     }
   }
 
-  /** A full disk only aborts this snapshot, which frees its space; all other errors are fatal for the store. */
+  /**
+   * Returns the error to throw for a failed step. After a full disk it also aborts this snapshot, which frees its
+   * space, and the store carries on. All other errors are fatal for the store.
+   */
   async #failed(action: string, error: unknown): Promise<ConcordError> {
     const failure = this.#context.fail(action, error)
     if (failure.code === 'STORAGE_FULL') await this.abort()

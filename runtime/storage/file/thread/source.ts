@@ -1,17 +1,31 @@
 /**
- * The program of a disk thread. It is a string, so that bundlers need no second entry point, and the thread starts without
- * reading a file: the loader of ES modules would wait for the thread pool. It waits for calls on a counter in shared
- * memory, which wakes it faster than its event loop would. A call without a message is a write whose arguments are in shared
- * memory, too: cloning a message would cost more than the rest of the call.
+ * The program of a disk thread. That is a worker thread which makes a node's urgent file system calls synchronously, so
+ * that they do not wait behind the application's work in the thread pool of Node.js. disk-thread.ts starts the thread
+ * and sends it one call at a time.
+ *
+ * The program is a string for two reasons. Bundlers need no second entry point for it. And the thread starts without
+ * reading a file, for which the loader of ES modules would have to wait for the thread pool.
+ *
+ * A call takes three steps:
+ * 1. The caller posts the message `[name, ...args]` to `ports[0]`. For a write it normally posts nothing, because
+ *    cloning a message would cost more than the rest of the call. It puts the data into `shared` and the arguments into
+ *    `writeArguments` instead. Both are shared memory.
+ * 2. The caller increments `sent`, a counter in shared memory. The thread sleeps on that counter, which wakes it faster
+ *    than its event loop would. If the thread finds no message, it makes the write from shared memory.
+ * 3. The thread posts a `Reply`. It alternates between the two `ports`, so that a series of replies cannot keep the
+ *    caller's timers and sockets from running (see the constructor in disk-thread.ts).
  */
 import type { FileStats } from '../disk.ts'
 
 /** The calls of a disk thread. Each is synchronous there. */
 export interface ThreadCalls {
   open(path: string, flags: number, mode: number): number
-  /** Writes the first `length` bytes of `bytes`; without `bytes`, those of the shared buffer. `sync`: 1 or 0. */
+  /**
+   * Writes the first `length` bytes of `bytes`, or of the shared buffer if `bytes` is absent. Returns the number of
+   * bytes written. If `sync` is 1, an fdatasync follows. It is 1 or 0 because `writeArguments` holds only numbers.
+   */
   write(fd: number, length: number, position: number, sync: number, bytes?: Uint8Array): number
-  /** Fewer bytes only at the end of the file. */
+  /** Reads `length` bytes. Returns fewer only if the file ends before that. */
   read(fd: number, length: number, position: number): Uint8Array
   sync(fd: number): void
   size(fd: number): number
@@ -22,11 +36,17 @@ export interface ThreadCalls {
   stat(path: string): FileStats
   readdir(dir: string): string[]
   syncDir(dir: string): void
-  /** Posts `expired` to the parent port, unless another call arrives within `ms`. */
+  /**
+   * Makes the thread post `expired` to its parent port if no other call arrives within `ms`. The parent then ends the
+   * thread, unless a node has taken it meanwhile.
+   */
   expireAfter(ms: number): void
 }
 
-/** The result of a call, or the fields of its error: a cloned `Error` would lose its `code`. */
+/**
+ * The answer to a call. A result that is a number is sent as it is, and any other result as `value`. An error is sent
+ * as a plain object of its fields, because a cloned `Error` would lose its `code`.
+ */
 export type Reply = number | { readonly value?: unknown; readonly error?: { message: string } }
 
 export const THREAD_SOURCE: string = `
