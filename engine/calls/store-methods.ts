@@ -207,9 +207,18 @@ export function addMethodsOfOffPlugins(off: OffPlugins | undefined): void {
   for (const [name, method] of Object.entries(off?.operations ?? {})) addPluginMethod(name, method)
 }
 
-/** Calls an operation of a plugin, whose method was added by `addPluginMethod`. */
-export function callPlugin(store: Store, name: string, given: unknown): unknown {
-  const method = ofPlugins.get(name)
+/**
+ * Calls an operation of a plugin.
+ *
+ * @param method by default, the one that `addPluginMethod` has added. Pass it if the store may belong to another copy of
+ *   this package, because each copy knows only the methods of its own stores.
+ */
+export function callPlugin(
+  store: Store,
+  name: string,
+  given: unknown,
+  method: PluginMethod | undefined = ofPlugins.get(name),
+): unknown {
   if (method !== undefined) return (store as unknown as Methods)[INVOKE_PLUGIN](name, method, given)
   const text = `no plugin that is on at this node has the operation ${quote(name)}`
   throw new ConcordError('PLUGIN_NOT_ENABLED', text, { details: { operation: name } })

@@ -7,7 +7,8 @@ export interface ViewRevision {
   revision: Revision | undefined
 }
 
-const NOTED_IN = Symbol('viewRevision')
+/** The symbol is registered, because a plugin may import another copy of this package. */
+const NOTED_IN = Symbol.for('concord.viewRevision')
 
 /** Extends the options of a read, so that the read writes the revision of its result into an object that you pass. */
 export function notingRevision<O extends object>(options: O, viewRevision: ViewRevision): O {

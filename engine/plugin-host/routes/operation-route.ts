@@ -111,7 +111,7 @@ export function operationRoute(plugin: string, name: string, operation: Operatio
     }),
     ...(requestId === true && { headers: OF_A_REQUEST }),
     responses: { ...route.responses, 200: { ...response(operation), ...route.responses?.[200] } },
-    handle: (call) => handle(name, operation, new Set(inQuery), guardInQuery !== false, call),
+    handle: (call) => handle({ plugin, name, operation }, new Set(inQuery), guardInQuery !== false, call),
   }
 }
 
@@ -157,8 +157,7 @@ function durationsOrNull(input: Fields, { properties }: JsonSchema, inBody: read
 
 /** @param inQuery the fields that are read from the query; other parameters never become input. */
 async function handle(
-  name: string,
-  operation: Registered['operation'],
+  { plugin, name, operation }: Pick<Registered, 'plugin' | 'name' | 'operation'>,
   inQuery: ReadonlySet<string>,
   hasGuardInQuery: boolean,
   call: RouteCall,
@@ -193,7 +192,7 @@ async function handle(
   const result =
     (given['wait'] === true
       ? callWaitingMethod(call.store, name, { ...given, signal: call.signal, timeoutMs: query['timeout_ms'] })
-      : undefined) ?? callPlugin(call.store, name, given)
+      : undefined) ?? callPlugin(call.store, name, given, { plugin, isStream: operation.stream === true })
   if (operation.stream !== true) {
     const data = await result
     return answer(data === undefined ? {} : { data: toJson(withoutUndefined(data)) })

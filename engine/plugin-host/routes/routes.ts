@@ -267,7 +267,8 @@ export interface RouteCall {
   accepts(types: readonly string[]): string | undefined
 }
 
-const ANSWER = Symbol('answer')
+/** The symbol is registered, because a plugin may import another copy of this package. */
+const ANSWER = Symbol.for('concord.answer')
 
 /**
  * A response for which the handler sets the status, the headers or the body itself. Create it with `answer`.
