@@ -68,6 +68,9 @@ import { RESTORED_SPACE } from './transient-spaces.ts'
 
 const PROPOSE_OPTIONS: ReadonlySet<string> = new Set([...OPTIONS.write, 'freesMemory', 'version'])
 
+/** Stands for the space itself where versions of the slice are expected. Those begin at 1. */
+const SPACE = 0
+
 const READ_OPTIONS: readonly string[] = [...OPTIONS.read]
 
 /** What a `PluginState` needs from the host, the part of Concord that loads and runs the plugins. */
@@ -116,6 +119,11 @@ export class PluginState implements PluginSpace {
   #hasWaited = false
   /** How many of the plugin's own writes are waiting for a microtask. See `#unlessMustWait`. */
   #deferredWrites = 0
+  /**
+   * Resolves when the plugin's own writes that are waiting have resumed. The key is the version of the slice that they
+   * wait for, or `SPACE`. See `#inOrder`.
+   */
+  #resumed: Map<number, Promise<void>> | undefined
   readonly local: PluginSpace['local']
 
   /**
@@ -337,7 +345,9 @@ export class PluginState implements PluginSpace {
       if (waiting !== undefined) await waiting
       // Await even if the slice is active already. A `put` awaits `#ensureSpace` at this point, and without the same
       // delay this command could overtake a `put` that was called earlier.
-      proposeTo(await (this.#activeSlice(version) ?? this.#registerSlice(version, call)))
+      proposeTo(
+        await this.#inOrder(version, this.#activeSlice(version) ?? this.#registerSlice(version, call)),
+      )
     })()
   }
 
@@ -398,8 +408,37 @@ export class PluginState implements PluginSpace {
     return this.#hasWaited ? undefined : space
   }
 
-  /** Resolves with the id of the plugin's space, and creates the space if it does not exist yet. */
-  async #ensureSpace(call: Call): Promise<number> {
+  /**
+   * Keeps the order of the plugin's own first writes. Each of them proposes to create the space or to register the
+   * slice, and waits for its own proposal. Once the first proposal is applied, a new write has nothing to wait for, and
+   * would overtake those that still wait.
+   *
+   * An operation's write waits for these writes too. But they never wait for it, because it may itself be waiting for
+   * an earlier call that needs one of them.
+   *
+   * @param needed the version of the slice that the write needs, or `SPACE`. A write waits only for writes that need
+   *   the same, because a registration needs every member, and must not hold up writes that need only a majority.
+   * @param space the id of the space, or the promise of this write's proposal.
+   */
+  #inOrder(needed: number, space: number | Promise<number>): number | Promise<number> {
+    const earlier = (this.#parent ?? this).#resumed?.get(needed)
+    const own = earlier === undefined ? space : Promise.all([space, earlier]).then(([id]) => id)
+    if (this.#parent !== undefined || typeof own === 'number') return own
+    const all = (this.#resumed ??= new Map())
+    const resumed = Promise.allSettled([own, earlier]).then((): void => {
+      if (all.get(needed) === resumed) all.delete(needed)
+    })
+    all.set(needed, resumed)
+    return own
+  }
+
+  /** Gives the id of the plugin's space, and creates the space if it does not exist yet. */
+  #ensureSpace(call: Call): number | Promise<number> {
+    const known = this.#parent === undefined ? this.#reads.keyspace()?.id : undefined
+    return this.#inOrder(SPACE, known ?? this.#findOrCreateSpace(call))
+  }
+
+  async #findOrCreateSpace(call: Call): Promise<number> {
     // Wait for the caller's earlier calls before looking for the space, because one of them may create it.
     const waiting = this.#authority?.steps?.waitToWrite()
     if (waiting !== undefined) await waiting

@@ -1,9 +1,10 @@
 /** A plugin's space treats expired keys, refused increments and wrong arguments as the store does. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import { type PluginSpace, definePlugin } from '../../../engine/plugin.ts'
 import { stopSystemClock } from '../../support/clock.ts'
-import { memoryNode } from '../../support/node.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 
 /** More than one page of a scan. */
 const MANY = 300
@@ -86,4 +87,32 @@ test('a scan refuses a range of the wrong type, and a local read the options tha
   }
   const get: (key: string, options: object) => unknown = space.local.get.bind(space.local)
   assert.throws(() => get('a', { consistency: 'strong' }), { code: 'INVALID_OPTION' })
+})
+
+test('the first writes of a plugin keep their order while its space or its slice is created', async (t) => {
+  const plugin = definePlugin({
+    name: 'ordered',
+    version: '1.0.0',
+    apiVersion: 1,
+    slice: { version: 1, apply: (space, key: string) => space.put(key, 1) },
+    setup: ({ space, slice }) => ({ space, slice }),
+  })
+  const config = { use: [plugin], plugins: { ['ordered' as string]: true } }
+  for (const kind of ['put', 'propose']) {
+    const db = await fileNode(t, await temporary(t), config)
+    await db.ready()
+    const { space, slice } = db.plugin(plugin)
+    const keys: string[] = []
+    const writes: Promise<unknown>[] = []
+    // One write in each turn of the event loop, so that some are made before the creation is applied, and some after.
+    while (space.local.get('0') === undefined) {
+      const key = String(keys.length)
+      keys.push(key)
+      writes.push(kind === 'put' ? space.put(key, 1) : slice.propose(key))
+      await setImmediate()
+    }
+    await Promise.all(writes)
+    const applied = keys.toSorted((a, b) => space.local.revision(a) - space.local.revision(b))
+    assert.deepEqual(applied, keys, kind)
+  }
 })
