@@ -263,5 +263,25 @@ export function guarded<E>(
   }
 }
 
+/**
+ * Calls a synchronous function of a plugin whose failure must not fail the caller. If it throws or returns a promise,
+ * this reports the failure and returns undefined.
+ */
+export function resultOrReport<R>(
+  plugin: string,
+  hook: string,
+  guard: ObserverGuard,
+  fn: () => R,
+): R | undefined {
+  try {
+    const result = fn()
+    if (discardPromise(result)) throw returnedPromise()
+    return result
+  } catch (error) {
+    guard.failed(plugin, hook, error)
+    return undefined
+  }
+}
+
 /** The error for a tap of a synchronous hook that has returned a promise. */
 export const returnedPromise = (): Error => new Error('it returned a promise, and this hook is synchronous')

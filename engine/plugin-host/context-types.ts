@@ -364,8 +364,8 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
   unsafe(text: string | (() => string | undefined)): void
   /**
    * Adds data of this plugin to `reports` in `db.status()`. Call it only during `setup`. `fn` must return
-   * plain data, and must not throw. If the data has a text in the field `trouble`, `concord doctor` shows
-   * that text as a warning.
+   * plain data. If it throws, the failure is reported and the data is empty. If the data has a text in the field
+   * `trouble`, `concord doctor` shows that text as a warning.
    */
   reports(fn: (reader: StatusReader) => object): void
   /**

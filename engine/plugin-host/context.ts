@@ -47,7 +47,7 @@ import { BatchedListener } from './batched-listener.ts'
 import type { LockedDirectories } from './locked-directories.ts'
 import type { MembershipControl } from '../api/membership-types.ts'
 import type { MetricRegistry } from './metrics/registry.ts'
-import { guarded, type ObserverGuard } from '../../core/hooks/taps.ts'
+import { guarded, type ObserverGuard, resultOrReport, returnedPromise } from '../../core/hooks/taps.ts'
 import { invalidArgument } from '../../core/base/arguments.ts'
 import { discardPromise } from '../../core/base/guards.ts'
 
@@ -208,12 +208,15 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
     lockDirectory: (dir: string) => plugin.directories.lock(dir),
     unsafe: (text: Parameters<Context['unsafe']>[0]) => {
       if (host.phase() !== 'setup') throw calledTooLate(name, 'unsafe', 'during setup')
-      host.unsafe.push(() => unsafeLineOf(name, text, host))
+      host.unsafe.push(() => {
+        const line = typeof text === 'function' ? resultOrReport(name, 'unsafe', host.guard, text) : text
+        return line === undefined ? undefined : `plugins.${name}: ${line}`
+      })
       if (typeof text !== 'function') log.warn(text)
     },
     reports: (fn: (reader: StatusReader) => object) => {
       if (host.phase() !== 'setup') throw calledTooLate(name, 'reports', 'during setup')
-      host.reports.set(name, (reader) => statusReportOf(name, fn(reader), host))
+      host.reports.set(name, (reader) => resultOrReport(name, 'reports', host.guard, () => fn(reader)) ?? {})
     },
     reportsToMembers: (fn: () => object) => {
       if (host.phase() !== 'setup') throw calledTooLate(name, 'reportsToMembers', 'during setup')
@@ -249,33 +252,6 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
   }) as Context<unknown, unknown>
 }
 
-const ASYNC_REPORT = 'it returned a promise, and a report must be synchronous'
-
-/** Returns a plugin's data for the node's status. A promise is reported as a failure, and replaced by `{}`. */
-function statusReportOf(plugin: string, report: object, { guard }: ContextHost): object {
-  if (!discardPromise(report)) return report
-  guard.failed(plugin, 'reports', new Error(ASYNC_REPORT))
-  return {}
-}
-
-/**
- * Returns a plugin's warning for `status().unsafe`. Returns undefined if there is none, or the plugin's function fails.
- */
-function unsafeLineOf(
-  plugin: string,
-  text: Parameters<Context['unsafe']>[0],
-  { guard }: ContextHost,
-): string | undefined {
-  try {
-    const line = typeof text === 'function' ? text() : text
-    if (discardPromise(line)) throw new Error(ASYNC_REPORT)
-    return line === undefined ? undefined : `plugins.${plugin}: ${line}`
-  } catch (error) {
-    guard.failed(plugin, 'unsafe', error)
-    return undefined
-  }
-}
-
 /**
  * Limits the JSON of a plugin's report to other members. Reports must be small, because members exchange them every few
  * seconds, and on PostgreSQL they also store them.
@@ -288,17 +264,14 @@ const MAX_REPORT_LENGTH = 8192
  * state that a member sends to the others. That state also carries the member's memory quota, which the others need.
  */
 function memberReportOf(plugin: string, fn: () => object, { guard }: ContextHost): object | undefined {
-  try {
+  return resultOrReport(plugin, 'reportsToMembers', guard, () => {
     const report = fn()
-    if (discardPromise(report)) throw new Error(ASYNC_REPORT)
+    if (discardPromise(report)) throw returnedPromise()
     const json = JSON.stringify(report) as string | undefined
     if (json?.[0] === '{' && json.length <= MAX_REPORT_LENGTH) return JSON.parse(json) as object
     const found = json?.[0] === '{' ? `${json.length} characters` : 'no object'
     throw new Error(`found ${found}, expected an object of at most ${MAX_REPORT_LENGTH} characters as JSON`)
-  } catch (error) {
-    guard.failed(plugin, 'reportsToMembers', error)
-    return undefined
-  }
+  })
 }
 
 function membershipOf(

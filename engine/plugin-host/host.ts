@@ -154,17 +154,18 @@ export class PluginHost {
       if (settings !== undefined) this.sliceSettings.set(plugin.definition.name, settings)
     }
     this.callOptions = ownersOfCallOptions(this.#sorted)
-    this.operations = operationsOf(
-      this.#sorted.map(({ definition }) => definition),
-      this.callOptions,
-      (name) => this.#installed.get(name)?.service,
-      (name, authority) => options.ports.stateFor(name, authority),
-    )
-    this.#knownOperations = knownOperations(this.operations)
     const failures = new Map<string, number>()
     this.failures = failures
     const { ports, log, telemetry } = options
     this.#guard = observerGuard(ports.clock, log, telemetry, failures)
+    this.operations = operationsOf(
+      this.#sorted.map(({ definition }) => definition),
+      this.callOptions,
+      (name) => this.#installed.get(name)?.service,
+      (name, authority) => ports.stateFor(name, authority),
+      this.#guard,
+    )
+    this.#knownOperations = knownOperations(this.operations)
     this.#hookSet = createHooks(this.#guard)
     this.metrics = new MetricRegistry(this.#guard, ports.node.isSimulated === true)
     this.#steps = new Steps(options.stepClock ?? ports.clock, options.stepTimeoutMs ?? STEP_TIMEOUT_MS)

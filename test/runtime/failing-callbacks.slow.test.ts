@@ -6,6 +6,7 @@ import { pino } from 'pino'
 import { definePlugin } from '../../engine/plugin.ts'
 import { sessionStore } from '../../runtime/adapters/fastify-session.ts'
 import { type Concord, type Config, type OwnedNode, open } from '../../runtime/index.ts'
+import { call, declared } from '../engine/plugin-host/surfaces.ts'
 import { atEnd, temporary } from '../support/node.ts'
 import { until } from '../support/until.ts'
 
@@ -113,6 +114,32 @@ test('a line of a plugin in unsafe comes and goes, and a function that fails los
   danger = undefined
   assert.deepEqual(await lines(), [])
   assert.match(failures.join(), /unsafe/)
+})
+
+test('a function of a plugin that only reports may fail, and the call still succeeds', async (t) => {
+  const throws = (): never => {
+    throw new Error('thrown by the plugin')
+  }
+  const hooks: string[] = []
+  const plugin = definePlugin({
+    name: 'late',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup(ctx) {
+      ctx.telemetry.on('plugin.failed', ({ hook }) => void hooks.push(hook))
+      // Results are examined only while this event has a listener.
+      ctx.telemetry.on('call.finished', () => undefined)
+      ctx.reports(throws)
+      ctx.metrics.subscribe(fail)
+      return ctx.metrics.counter({ name: 'calls', help: 'Calls.' })
+    },
+    operations: () => ({ judged: declared({ isRefusal: throws, isRenewed: fail, run: () => 'done' }) }),
+  })
+  const { db } = await opened(t, { use: [plugin], plugins: { late: true } } as Config)
+  assert.equal(await call(db, 'judged'), 'done')
+  assert.deepEqual((await db.status()).reports, { late: {} })
+  db.plugin(plugin).add(1)
+  assert.deepEqual(hooks, ['judged.isRefusal', 'judged.isRenewed', 'reports', 'metrics.subscribe'])
 })
 
 test('the error of a callback of a session store becomes a warning', async (t) => {

@@ -4,7 +4,7 @@
  */
 import { invalidArgument } from '../../../core/base/arguments.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { guarded, type ObserverGuard } from '../../../core/hooks/taps.ts'
+import { guarded, type ObserverGuard, resultOrReport } from '../../../core/hooks/taps.ts'
 import type { Log } from '../context-types.ts'
 import { checkDeclaration, occupiedNames } from './declaration.ts'
 import { type Series, SeriesTable } from './series.ts'
@@ -191,11 +191,8 @@ export class MetricRegistry {
 
   #listen({ name, signal }: MetricsOwner, onRecord: MetricListener): void {
     this.#listeners.push((metric, value, labels) => {
-      try {
-        if (!signal.aborted) onRecord(metric, value, labels)
-      } catch (error) {
-        this.#guard.failed(name, 'metrics.subscribe', error)
-      }
+      if (!signal.aborted)
+        resultOrReport(name, 'metrics.subscribe', this.#guard, () => onRecord(metric, value, labels))
     })
   }
 

@@ -25,6 +25,7 @@ import { TOKEN_HOLDER } from '../../private-interfaces/token-holder.ts'
 import { beginsAtCall } from '../../helpers/stream-rules.ts'
 import { describe } from '../../../core/base/arguments.ts'
 import { AbortError, ConcordError, messageOf } from '../../../core/errors.ts'
+import { type ObserverGuard, resultOrReport } from '../../../core/hooks/taps.ts'
 import { checkAccessList } from '../access-list.ts'
 import { AdmittedCall, type CheckedCall, newPause } from './admitted-call.ts'
 import type { Access } from '../../../core/api/hook-events.ts'
@@ -72,6 +73,8 @@ export interface Registered {
    * slice). Writes are made with the permissions of the operation's caller, for whom `authority` stands.
    */
   readonly stateFor: (authority: WriteAuthority) => CallerState
+  /** Reports the failures of the operation's functions that must not fail the call. */
+  readonly guard: ObserverGuard
 }
 
 /**
@@ -182,8 +185,8 @@ export class OperationCalls implements PluginCalls {
         // Report a revision only for a call that may write. The result of a read may be an application's value that
         // happens to have a field `revision`.
         (done: unknown) => {
-          if (registered?.operation.isRefusal?.(done as never) === true) record.isRefused = true
-          if (registered?.operation.isRenewed?.(done as never) === true) record.isRenewed = true
+          if (isMarked(registered!, 'isRefusal', done)) record.isRefused = true
+          if (isMarked(registered!, 'isRenewed', done)) record.isRenewed = true
           begun.ended({
             error: undefined,
             result: done,
@@ -451,6 +454,16 @@ async function admittedLater(checked: CheckedCall, admitting: Promise<Admitted>)
  */
 const recordOf = (name: string, one: Registered | undefined, store: CalledStore): CallRecord =>
   callRecord({ name, effect: one?.operation.effect ?? 'read' }, store.caller, store.within)
+
+/** Asks the operation whether its result has this mark. The call has succeeded, so a failure here is only reported. */
+function isMarked(
+  { plugin, name, operation, guard }: Registered,
+  mark: 'isRefusal' | 'isRenewed',
+  result: unknown,
+): boolean {
+  if (operation[mark] === undefined) return false
+  return resultOrReport(plugin, `${name}.${mark}`, guard, () => operation[mark]!(result as never)) === true
+}
 
 /** Applies the timeout of the operation if neither the call nor its store sets one. */
 export function withTimeOf(

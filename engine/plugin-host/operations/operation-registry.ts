@@ -1,5 +1,6 @@
 /** Collects the operations of all plugins of a node. Names must be unique, and must differ from the store's own. */
 import { ConcordError } from '../../../core/errors.ts'
+import type { ObserverGuard } from '../../../core/hooks/taps.ts'
 import type { KnownOperation } from '../context-types.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { BESIDE_INPUT, type Registered } from './operation-calls.ts'
@@ -19,6 +20,7 @@ export function operationsOf(
   callOptions: ReadonlyMap<string, string>,
   service: (plugin: string) => unknown,
   stateFor: (plugin: string, authority: WriteAuthority) => CallerState,
+  guard: ObserverGuard,
 ): ReadonlyMap<string, Registered> {
   const found = new Map<string, Registered>()
   const verbs = new Map(
@@ -51,6 +53,7 @@ export function operationsOf(
         operation,
         service: () => service(plugin),
         stateFor: (authority) => stateFor(plugin, authority),
+        guard,
       })
     }
   }
