@@ -42,6 +42,7 @@ import { type ServiceCall, reportedRoute, runAsOperation } from './operations/co
 import type { AnyDefinition } from './definition.ts'
 import type { Route, Routes } from './routes/routes.ts'
 import type { PluginIndexes } from './state/slice.ts'
+import type { Bag } from '../helpers/bag.ts'
 import type { Handler } from './steps.ts'
 import { BatchedListener } from './batched-listener.ts'
 import type { LockedDirectories } from './locked-directories.ts'
@@ -117,7 +118,7 @@ export interface Installed {
   /** The plugin has called `keepChanges`. */
   keepsChanges: boolean
   /** Functions that the host calls when the plugin has closed, to remove its telemetry and membership listeners. */
-  readonly unsubscribe: (() => void)[]
+  readonly unsubscribe: Bag<() => void>
   service: unknown
 }
 
@@ -274,6 +275,18 @@ function memberReportOf(plugin: string, fn: () => object, { guard }: ContextHost
   })
 }
 
+/**
+ * Makes the host call `off` when the plugin closes, and returns a function that calls it earlier. The host then forgets
+ * `off`, because a plugin that subscribes for each call would otherwise fill the memory.
+ */
+function untilClosed(unsubscribe: Installed['unsubscribe'], off: () => void): () => void {
+  const forget = unsubscribe.add(off)
+  return () => {
+    forget()
+    off()
+  }
+}
+
 function membershipOf(
   { definition: { name }, unsubscribe, onReady }: Installed,
   host: ContextHost,
@@ -297,8 +310,7 @@ function membershipOf(
       // just before the plugin's own `onReady` functions run.
       if (host.phase() === 'setup') onReady.unshift(attach)
       else attach()
-      unsubscribe.push(remove)
-      return remove
+      return untilClosed(unsubscribe, remove)
     },
   })
 }
@@ -343,14 +355,12 @@ function telemetryOf({ definition: { name }, unsubscribe }: Installed, host: Con
   const { telemetry, guard } = host
   return Object.freeze<PluginTelemetry>({
     event: (event) => telemetry.event(event),
-    on: (event, fn) => {
-      const off = telemetry.onTimed(event, guarded(name, `telemetry ${event}`, fn, guard))
-      unsubscribe.push(off)
-      return off
-    },
+    on: (event, fn) =>
+      untilClosed(unsubscribe, telemetry.onTimed(event, guarded(name, `telemetry ${event}`, fn, guard))),
     onLater: (event, fn) => {
       const listener = new BatchedListener(guarded(name, `telemetry ${event}`, fn, guard), host.ports.clock)
-      unsubscribe.push(telemetry.onTimed(event, listener.listen), listener.catchUp)
+      unsubscribe.add(telemetry.onTimed(event, listener.listen))
+      unsubscribe.add(listener.catchUp)
       return listener.catchUp
     },
     trace: (tracer) => {

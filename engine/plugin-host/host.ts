@@ -50,6 +50,7 @@ import {
 import { sortPlugins, unknownPlugin } from './order.ts'
 import { checksCommands } from './verbs/plugin-checks.ts'
 import { Routes, accessFor } from './routes/routes.ts'
+import { Bag } from '../helpers/bag.ts'
 import { Steps, throwAll } from './steps.ts'
 import { type ObserverGuard, observerGuard } from '../../core/hooks/taps.ts'
 import type { Clock } from '../ports.ts'
@@ -292,7 +293,7 @@ export class PluginHost {
       onClose: [],
       directories: new LockedDirectories((dir) => this.#options.ports.lockDirectory(dir, plugin.log)),
       keepsChanges: false,
-      unsubscribe: [],
+      unsubscribe: new Bag(),
       service: undefined,
     }
     this.#installed.set(name, plugin)

@@ -1,0 +1,24 @@
+// What a plugin hands to `ctx` and gets from it, on a real node.
+
+import assert from 'node:assert/strict'
+import { test, type TestContext } from 'node:test'
+import { type Context, definePlugin } from '../../../engine/plugin.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import { untilFreed } from '../../support/garbage.ts'
+import { memoryNode } from '../../support/node.ts'
+
+async function nodeAndContext(t: TestContext): Promise<{ db: Concord; ctx: Context }> {
+  const plugin = definePlugin({ name: 'sample', version: '1.0.0', apiVersion: 1, setup: (ctx) => ctx })
+  const db = await memoryNode(t, { use: [plugin], plugins: { ['sample' as string]: true } })
+  return { db, ctx: db.plugin(plugin) }
+}
+
+test('a telemetry listener is freed once it is unsubscribed', async (t) => {
+  const { ctx } = await nodeAndContext(t)
+  const listenBriefly = (): WeakRef<object> => {
+    const listener = (): void => undefined
+    ctx.telemetry.on('call.finished', listener)()
+    return new WeakRef(listener)
+  }
+  await untilFreed({ listener: listenBriefly() })
+})
