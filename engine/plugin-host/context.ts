@@ -233,7 +233,8 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
         }
       })
     },
-    reachedAt: (url: string) => void host.urls.set(name, url),
+    // Convert a `URL` object, because the other members refuse this member's whole state unless each URL is a text.
+    reachedAt: (url: string | URL) => void host.urls.set(name, url instanceof URL ? url.href : url),
     routes: routesOf(plugin, host),
     metrics: host.metrics.forPlugin({
       name,

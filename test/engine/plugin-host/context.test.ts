@@ -22,3 +22,9 @@ test('a telemetry listener is freed once it is unsubscribed', async (t) => {
   }
   await untilFreed({ listener: listenBriefly() })
 })
+
+test('reachedAt publishes a URL object as text, because other members accept nothing else', async (t) => {
+  const { db, ctx } = await nodeAndContext(t)
+  ctx.reachedAt(new URL('http://127.0.0.1:1/') as never)
+  assert.deepEqual((await db.cluster.status())[0]?.state?.urls, { sample: 'http://127.0.0.1:1/' })
+})
