@@ -313,10 +313,10 @@ export interface AnswerParts extends Partial<Omit<RouteAnswer, typeof ANSWER>> {
  * the status is 200 and there are no headers.
  */
 export function answer(parts: AnswerParts): RouteAnswer {
-  const { raw } = parts
+  const { raw, status = 200, headers = {} } = parts
   // A stream is wrapped at once, because it may fail before the server gets the response.
   const streamed = isAsyncIterable(raw?.body) && { raw: { ...raw, body: closable(raw.body) } }
-  return { status: 200, headers: {}, ...parts, ...streamed, [ANSWER]: true }
+  return { ...parts, status, headers, ...streamed, [ANSWER]: true }
 }
 
 /** Whether a handler has returned an `answer(…)` and not data. */

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { type Context, definePlugin } from '../../../engine/plugin.ts'
+import { type Context, answer, definePlugin } from '../../../engine/plugin.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { untilFreed } from '../../support/garbage.ts'
 import { memoryNode } from '../../support/node.ts'
@@ -27,4 +27,8 @@ test('reachedAt publishes a URL object as text, because other members accept not
   const { db, ctx } = await nodeAndContext(t)
   ctx.reachedAt(new URL('http://127.0.0.1:1/') as never)
   assert.deepEqual((await db.cluster.status())[0]?.state?.urls, { sample: 'http://127.0.0.1:1/' })
+})
+
+test('answer uses its defaults for parts that are undefined', () => {
+  assert.deepEqual(answer({ status: undefined, headers: undefined } as never), answer({}))
 })
