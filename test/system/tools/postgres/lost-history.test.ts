@@ -125,6 +125,26 @@ test('H101: locks from before the loss end, watches say why they end, and mirror
   }
 })
 
+test('a key without a TTL does not expire after a loss, even if it resembles a ticket', async (t) => {
+  const store = await replicatedStore(t, 'permanent', { plugins: { coordination: true } })
+  const db = await store.join()
+  await db.put('locks/settings/exports', { permits: 3, team: 'billing' })
+  const before = await db.getEntry('locks/settings/exports')
+  const { guard } = await db.lock('report', { ttl: 3600 })
+
+  await store.beginLoss()
+  await db.put('lost', 1)
+  const restarted = restartOf(db)
+  await store.standby.promote()
+  store.moveAddress()
+  await restarted
+
+  await until('the lock has ended', async () => {
+    return (await db.getEntry(guard.key))?.createRevision !== guard.createRevision
+  })
+  assert.deepEqual(await db.getEntry('locks/settings/exports'), before)
+})
+
 test('a schedule does not start a planned time again whose run the database has lost', async (t) => {
   const store = await replicatedStore(t, 'schedule', { plugins: { coordination: true } })
   const db = await store.join()
