@@ -145,6 +145,26 @@ test('a key without a TTL does not expire after a loss, even if it resembles a t
   assert.deepEqual(await db.getEntry('locks/settings/exports'), before)
 })
 
+test('locks from before the loss also end if limits.batch is low', async (t) => {
+  const store = await replicatedStore(t, 'batch', { plugins: { coordination: true }, limits: { batch: 10 } })
+  const db = await store.join()
+  const locks = await Promise.all(Array.from({ length: 7 }, (_, n) => db.lock(`job-${n}`, { ttl: 3600 })))
+
+  await store.beginLoss()
+  await db.put('lost', 1)
+  const restarted = restartOf(db)
+  await store.standby.promote()
+  store.moveAddress()
+  await restarted
+
+  for (const { guard } of locks) {
+    await until('the lock has ended', async () => {
+      return (await db.getEntry(guard.key))?.createRevision !== guard.createRevision
+    })
+    await assert.rejects(db.put('guarded', 1, { guard }), { code: 'GUARD_FAILED' })
+  }
+})
+
 test('a schedule does not start a planned time again whose run the database has lost', async (t) => {
   const store = await replicatedStore(t, 'schedule', { plugins: { coordination: true } })
   const db = await store.join()
