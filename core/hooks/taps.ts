@@ -1,6 +1,13 @@
 /**
- * Wraps the taps of plugins. If a tap that runs before a call throws, the call is refused with an error that names the
- * plugin. A tap that observes changes may throw, return a promise or be slow, and the node continues.
+ * Handles the failures of plugins' hook code. A plugin adds functions to hooks, such as `authorize` or `write`, and
+ * each such function is called a tap. hooks.ts passes the taps through the wrappers in this file, which check what a
+ * tap returns and catch what it throws.
+ *
+ * There are two kinds of taps:
+ * - A tap of `authorize`, `write` or `read` takes part in a call. If the tap throws or returns something invalid, the
+ *   call is refused, normally with an error that names the plugin.
+ * - An observer is only told what has happened. If it throws, returns a promise or is slow, that is reported, and the
+ *   node continues. A tap of `trace` that fails is reported in the same way.
  */
 import type { Logger } from 'pino'
 import { AbortError, ConcordError, messageOf } from '../errors.ts'
@@ -12,7 +19,7 @@ import type { CallRequest, ReadRequest, TracedCall, Write, WriteRequest } from '
 
 export type AnyFunction = (...args: never[]) => unknown
 
-/** A function of a plugin, and its hook. */
+/** A function that a plugin has added to a hook, with the names of the plugin and the hook. */
 export interface Tap {
   readonly plugin: string
   readonly hook: string
@@ -49,7 +56,10 @@ export function wrapRead(tap: Tap): (value: unknown, request: ReadRequest) => un
   }
 }
 
-/** Adds the key and the revision, so that the caller of a watch or a listing knows which value to repair, and where to continue. */
+/**
+ * Adds the key and the revision to the error of a `read` tap. The caller of a watch or a listing then knows which value
+ * to repair, and where to continue.
+ */
 function withValueNamed(error: Error, { key, revision }: ReadRequest): Error {
   if (!ConcordError.is(error) || Object.isFrozen(error)) return error
   return Object.assign(error, { details: { ...error.details, hook: 'read', key, revision } })
@@ -57,6 +67,10 @@ function withValueNamed(error: Error, { key, revision }: ReadRequest): Error {
 
 type Done = (error?: Error | null | false, result?: WriteRequest) => void
 
+/**
+ * Wraps a `write` tap, which may be asynchronous. The wrapper calls `done` with an error that refuses the call, or with
+ * the request to continue with. That is the original request if the tap returns undefined.
+ */
 export function wrapWrite(tap: Tap): (request: WriteRequest, done: Done) => void {
   const fn = tap.fn as (request: WriteRequest) => unknown
   return (request, done) => {
@@ -89,9 +103,12 @@ const NOT_A_REWRITE =
   'it returned something else than { writes } with the same operations on the same keys in the same order, and TTLs from 1 ms to 100 years'
 
 /**
- * Validates the result of a `write` tap: it must have the authorized operations on the same keys in the same order, and may have
- * other values and TTLs. Each known field is read once, so that later changes to the plugin's objects have no effect.
- * Undefined if the result is invalid. May throw errors of the plugin's getters.
+ * Validates what a `write` tap has returned, and returns the request with the new writes, or undefined if they are
+ * invalid. The tap may change values and TTLs. It must keep the operations, their keys and their order, because these
+ * have already been authorized.
+ *
+ * The writes are copied into new objects, so the plugin cannot change their fields after the check. Reading a field may
+ * run a getter of the plugin, so this function may throw.
  */
 function rewrite(request: WriteRequest, returned: unknown): WriteRequest | undefined {
   if (returned === request) return request
@@ -125,13 +142,19 @@ function rewriteOne(before: Write, after: Partial<Write> | null | undefined): Wr
   }
 }
 
-/** The same bounds as for the TTL of a call: at least a millisecond, and at most a hundred years. */
+/**
+ * Returns a TTL in whole milliseconds, at least 1. Returns undefined unless `found` is a number above 0 and at most a
+ * hundred years. These are the same bounds as for the TTL of a call.
+ */
 function ttlOf(found: unknown): number | undefined {
   const isTtl = typeof found === 'number' && found > 0 && found <= MAX_TTL_SECONDS * 1000
   return isTtl ? Math.max(1, Math.round(found)) : undefined
 }
 
-/** The error for the caller: that of the tap if it is one of Concord's, else `PLUGIN_FAILED`. */
+/**
+ * Turns what a tap has thrown into the error for the caller. An `AbortError` or a `ConcordError` is passed on, and a
+ * `ConcordError` gets the names of the plugin and the hook if possible. Anything else becomes `PLUGIN_FAILED`.
+ */
 export function refusal(tap: Tap, error: unknown): Error {
   try {
     return refusalOf(tap, error)
@@ -168,7 +191,11 @@ export interface ObserverGuard {
   slow(plugin: string, hook: string, durationMs: number): void
 }
 
-/** Counts every failure and delay of observing taps, and logs the first of each kind per plugin (H67). */
+/**
+ * Creates the guard that reports on observers. It counts each plugin's failures in `failures`, and emits the telemetry
+ * events `plugin.failed` and `plugin.slow`. It logs only a plugin's first failure and first delay, so that a faulty
+ * plugin cannot flood the log (H67 in docs/internals/hazards.md).
+ */
 export function observerGuard(
   clock: Clock,
   log: Logger,
@@ -179,6 +206,7 @@ export function observerGuard(
   const slow = telemetry.event('plugin.slow')
   const reportedSlow = new Set<string>()
   let isReporting = false // a listener of these two events may fail as well
+  // Emits an event unless one is already being emitted. Otherwise a failing listener would be called again without end.
   const emitSafely = (emit: () => void) => {
     if (isReporting) return
     isReporting = true
@@ -218,7 +246,10 @@ export function wrapObserver({ plugin, hook, fn }: Tap, guard: ObserverGuard): (
 /** A traceparent has 55 characters; later versions of it may have more. */
 const MAX_TRACE_LENGTH = 128
 
-/** The trace is stored with the write in the log; if the tap fails, the write continues without one. */
+/**
+ * Wraps a `trace` tap, which returns a W3C traceparent that is stored with the write in the log. If the tap fails, the
+ * failure is reported, and the wrapper returns undefined so that the write can continue.
+ */
 export function wrapTrace(
   { plugin, hook, fn }: Tap,
   guard: ObserverGuard,
@@ -238,8 +269,12 @@ export function wrapTrace(
 }
 
 /**
- * Wraps an observing function of a plugin: it may throw, return a promise or be slow, and the caller continues. Its duration
- * is measured once for all events that are emitted together (see `TimedListener`).
+ * Wraps an observer so that the caller continues even if the observer throws, returns a promise or is slow. These
+ * faults are reported to `guard`.
+ *
+ * The wrapper takes a list of events, calls the observer for each, and measures the time once for the whole list.
+ * `atMs` is the present time, or NaN if the caller has not read the clock. The wrapper returns the time at its end,
+ * which saves the next listener a reading of the clock (see `TimedListener`).
  */
 export function guarded<E>(
   plugin: string,

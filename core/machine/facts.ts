@@ -1,7 +1,18 @@
 /**
- * Core's own facts, stored as keys of a space of their own: `setting/NAME`, `space/NAME` (the id of a plugin's
- * space), `slice/NAME` (the active version), `slice-settings/NAME` and `index/SLICE/NAME`. The machine has a copy of
- * them that is fast to read; this file keeps the two consistent, and creates the copy after a load.
+ * Keeps the store's own configuration in the machine, which is the replicated state. Each piece of it is called a fact,
+ * and is stored as a key in `machine.facts`. So snapshots and the state hash cover facts like any other keys.
+ *
+ * The facts are:
+ * - `setting/NAME`: the value of a setting of the cluster.
+ * - `space/NAME`: the id of a plugin's space, which is a separate set of keys.
+ * - `slice/NAME`: the version of an active slice. A slice is a plugin's part of the state machine.
+ * - `slice-settings/NAME`: the settings of that slice, as JSON text.
+ * - `index/SLICE/NAME`: an index that the slice has created. indexes/indexes.ts maintains these facts.
+ *
+ * The machine also has a copy of the facts that is fast to read, in fields such as `settings`, `spaceIds` and `active`.
+ * The first functions here change a fact and its copy together. The `restore…` functions rebuild the copy when a
+ * snapshot is loaded. `sliceCodeOf` is called here only as a check: it throws if this node needs a slice's code and
+ * does not have it.
  */
 import type { Stored } from '../codec/index.ts'
 import { MalformedError } from '../codec/bytes.ts'
@@ -21,7 +32,10 @@ const SLICE = 'slice/'
 const SLICE_SETTINGS = 'slice-settings/'
 const KINDS = [SETTING, SPACE, SLICE, SLICE_SETTINGS, 'index/']
 
-/** Throws `UnsupportedByThisNode` when this node does not support one of them; then nothing has changed. */
+/**
+ * Changes the given settings. Throws `UnsupportedByThisNode`, and changes nothing, if this node does not support one of
+ * the settings.
+ */
 export function setSettings(
   machine: Machine,
   values: Readonly<Record<string, Stored>>,
@@ -33,7 +47,13 @@ export function setSettings(
     setFact(machine, SETTING + name, settings[name as keyof Settings], revision)
 }
 
-/** Creates the space of a plugin, at `revision`. Throws `UnsupportedByThisNode` if it marks a slice as used that this node lacks. */
+/**
+ * Creates the space of a plugin, at `revision`, with the next free id.
+ *
+ * Creating a space can also mark a slice as used, after which every node needs the slice's code (see
+ * slices/unused-slices.ts). So the active slices are checked again. Throws `UnsupportedByThisNode` if this node lacks
+ * code that it now needs.
+ */
 export function makeSpace(machine: Machine, name: string, revision: number): Keyspace {
   const id = FIRST_PLUGIN_SPACE + machine.spaceIds.size
   setFact(machine, SPACE + name, id, revision)
@@ -42,7 +62,10 @@ export function makeSpace(machine: Machine, name: string, revision: number): Key
   return space
 }
 
-/** Throws `UnsupportedByThisNode` when this node lacks the slice; then nothing has changed. */
+/**
+ * Makes a slice active, or updates its version and settings. Throws `UnsupportedByThisNode`, and changes nothing, if
+ * this node needs the slice's code and lacks it.
+ */
 export function activateSlice(machine: Machine, space: number, slice: ActiveSlice, revision: number): void {
   const { name, version, settings } = slice
   sliceCodeOf(machine, slice)
@@ -53,7 +76,7 @@ export function activateSlice(machine: Machine, space: number, slice: ActiveSlic
   observeChanges(machine)
 }
 
-/** Its space and keys stay; its indexes and settings are dropped. */
+/** Makes an active slice inactive. The slice's space and keys stay, but its indexes and settings are dropped. */
 export function retireSlice(machine: Machine, name: string): void {
   machine.active.delete(machine.spaceIds.get(name)!)
   machine.retiredSlices.add(name)
@@ -64,8 +87,11 @@ export function retireSlice(machine: Machine, name: string): void {
 }
 
 /**
- * Restores the settings. Comes first in a load: other facts of a newer version may look damaged to this one. Throws
- * `UnsupportedByThisNode` for a setting or a kind of fact that this node does not know.
+ * Restores the settings from the facts. Throws `UnsupportedByThisNode` for a setting or a kind of fact that this node
+ * does not know.
+ *
+ * Call this before the other `restore…` functions. If a newer version of Concord wrote the snapshot, they might report
+ * its facts as damaged, when the real problem is that this node is too old.
  */
 export function restoreSettings(machine: Machine): void {
   const values: [name: string, value: Stored][] = []
@@ -89,6 +115,7 @@ export function restoreSpaces(machine: Machine): void {
     if (typeof value !== 'number') throw malformed(key)
     named.push([key.slice(SPACE.length), value])
   }
+  // `makeSpace` assigns consecutive ids, so a gap or a repeated id means that the facts are damaged.
   named.sort(([, a], [, b]) => a - b)
   for (const [at, [name, id]] of named.entries()) {
     if (id !== FIRST_PLUGIN_SPACE + at) throw malformed(SPACE + name)
@@ -96,7 +123,10 @@ export function restoreSpaces(machine: Machine): void {
   }
 }
 
-/** Restores slices and indexes. Throws `UnsupportedByThisNode` for a slice that this node lacks. */
+/**
+ * Restores the active slices and the indexes. Call this after `restoreSpaces`, because each slice needs its space.
+ * Throws `UnsupportedByThisNode` if this node needs a slice's code and lacks it.
+ */
 export function restoreFacts(machine: Machine): void {
   for (const { key, value } of scan(machine.facts)) {
     if (key.startsWith(SLICE)) restoreSlice(machine, key, value)

@@ -1,6 +1,13 @@
 /**
- * The values inside an encoded command: finds them, and replaces some with smaller encodings. No length precedes the
- * envelope of a value, so another envelope can replace it. Keys are not read.
+ * Lets a write's large values be compressed after the write has been encoded as a command for the log.
+ * `engine/calls/write/bare-command.ts` finds the values with `largeValuesIn`, has a plugin compress them, and puts the
+ * results into a copy of the command with `withValues`. Neither keys nor values are decoded for this.
+ *
+ * An encoded value is called an envelope. The envelope itself shows where it ends, and the command does not store the
+ * envelope's length. So a shorter envelope can take its place, and the other bytes of the command stay the same.
+ *
+ * command.ts describes the layout of a command. The code here skips over the fields that decode.ts reads, so the two
+ * files must agree.
  */
 import { Reader, Writer } from '../../codec/bytes.ts'
 import { type Encoded, type Packed, isCompressible, readEncoded, writeStored } from '../../codec/index.ts'
@@ -8,8 +15,9 @@ import { FLAG, KIND, OP } from './command.ts'
 import { readGuards } from './decode.ts'
 
 /**
- * The strings and containers of at least `leastBytes` that the command at `buffer[from .. to)` stores, in order. For
- * a transaction, those of both branches.
+ * Returns the values worth compressing in the command at `buffer[from .. to)`, in order. These are the uncompressed
+ * strings and containers (such as objects and arrays) of at least `leastBytes` that the command puts. For a
+ * transaction, both branches are searched.
  */
 export function largeValuesIn(buffer: Uint8Array, from: number, to: number, leastBytes: number): Encoded[] {
   const found: Encoded[] = []
@@ -25,6 +33,7 @@ export function largeValuesIn(buffer: Uint8Array, from: number, to: number, leas
   const takeOps = (): void => {
     for (let left = reader.varint(); left > 0; left--) {
       const op = reader.u8()
+      // The operation's flags say whether a TTL of 8 bytes comes before its key.
       if ((reader.u8() & FLAG.ttl) !== 0) reader.skip(8)
       skipText(reader)
       if (op === OP.put) takeValue()
@@ -48,7 +57,11 @@ export function largeValuesIn(buffer: Uint8Array, from: number, to: number, leas
   return found
 }
 
-/** A copy of a command, under a header that only has the space, as `encodeUnder` expects it. */
+/**
+ * Returns a "bare" copy of a command, whose header has no field but the id of the space (the set of keys that the
+ * command works on). `encodeUnder` can later give the copy a full header. The TTL flag is kept, because it describes
+ * the body.
+ */
 export function bareCommand(command: Uint8Array): Uint8Array {
   const reader = new Reader(command)
   const version = reader.u8()
@@ -64,11 +77,12 @@ export function bareCommand(command: Uint8Array): Uint8Array {
   return writer.take()
 }
 
+/** Enough room for the header of a bare command. */
 const HEADER_BYTES = 16
 
 /**
- * The command with `packed[i]` in place of `values[i]`, which are parts of it, in order; undefined leaves a value
- * unchanged.
+ * Returns a copy of the command in which the compressed value `packed[i]` replaces `values[i]`. If `packed[i]` is
+ * undefined, that value stays as it is. The `values` must point into `command`, in ascending order.
  */
 export function withValues(
   command: Uint8Array,
@@ -89,7 +103,7 @@ export function withValues(
   return writer.take()
 }
 
-/** Returns the id of the space. */
+/** Moves the reader from just after the flags to the start of the body. Returns the id of the space. */
 function skipHeader(reader: Reader, flags: number): number {
   const space = reader.varint()
   if ((flags & FLAG.actor) !== 0) skipText(reader)

@@ -1,6 +1,14 @@
 /**
- * Encodes and decodes results for the request table, which answers retried commands. Only results of commands that
- * took effect are stored, so refusals and failures have no encoding.
+ * Turns the result of a command into bytes and back, so that a retried write can get the answer of its first attempt.
+ * The bytes are kept in the request table (core/machine/requests.ts), under the write's request id. The table stores
+ * only the results of commands that took effect, so refusals and failed increments have no encoding.
+ *
+ * An encoded result is a tag byte that gives its kind, followed by its fields. For example, the result
+ * `{ deleted: true, revision: 7 }` becomes the three bytes `TAG.delete`, 1 and 7. The result objects (result.ts) have
+ * no field that names their kind, so the writing functions recognize the kind by the fields that are present.
+ *
+ * Some results concern plugins. A space is a separate set of keys that a plugin can have. A slice is a plugin's part of
+ * the state machine, and its answer is what it returns for a command. To retire a slice means to deactivate it.
  */
 import { assert } from '../../base/assert.ts'
 import { MalformedError, type Reader, type Writer } from '../../codec/bytes.ts'
@@ -21,9 +29,10 @@ const TAG = {
   slice: 10,
 } as const
 
-/** The answer of a slice is not limited like a value of the store, only by the maximum size of any value. */
+/** The size limit for a slice's answer. It is the maximum size of any value, not the store's configured limit. */
 const MAX_ANSWER_BYTES = 16 * 1024 * 1024
 
+/** Appends the encoded result. The command must have taken effect. */
 export function writeResult(writer: Writer, result: CommandResult): void {
   if ('results' in result) {
     if ('succeeded' in result) writeTxn(writer, result)
@@ -39,7 +48,7 @@ export function writeResult(writer: Writer, result: CommandResult): void {
   } else if ('answer' in result) {
     writer.u8(TAG.slice)
     writer.varint(result.revision)
-    // `undefined` is not a value, but many slices return it.
+    // `undefined` cannot be encoded as a value, but many slices return it. So one byte says whether an answer follows.
     writer.u8(result.answer === undefined ? 0 : 1)
     if (result.answer !== undefined) encodeValue(writer, result.answer, MAX_ANSWER_BYTES)
   } else {
@@ -48,6 +57,7 @@ export function writeResult(writer: Writer, result: CommandResult): void {
   }
 }
 
+/** Reads a result, which must be the last thing in the reader: a slice's answer takes all remaining bytes. */
 export function readResult(reader: Reader): CommandResult {
   const tag = reader.u8()
   switch (tag) {
@@ -65,6 +75,7 @@ export function readResult(reader: Reader): CommandResult {
     }
     default: {
       const result = readOp(reader, tag)
+      // A `get` occurs only inside a list of operations. It is not a command of its own.
       if ('entry' in result) throw new MalformedError('expected the result of a command', reader.offset)
       return result
     }
@@ -79,6 +90,7 @@ function writeBatch(writer: Writer, { revision, results }: BatchDone): void {
 
 function writeTxn(writer: Writer, { succeeded, revision, results, conflict }: TxnDone): void {
   writer.u8(TAG.txn)
+  // One byte holds two flags: 1 if the transaction succeeded, and 2 if a conflict follows the results.
   writer.u8((succeeded ? 1 : 0) | (conflict === undefined ? 0 : 2))
   writer.varint(revision)
   writeOps(writer, results)
@@ -146,6 +158,7 @@ function readOp(reader: Reader, tag: number): OpResult {
   }
 }
 
+/** Writes 0 for an absent key, or 1 followed by the key's record. */
 function writeRecord(writer: Writer, record: RecordView | undefined): void {
   writer.u8(record === undefined ? 0 : 1)
   if (record === undefined) return

@@ -1,9 +1,16 @@
 /**
- * The output of the machine: one result per command, for the caller, and one change per key, for watchers.
- * Types only.
+ * Defines what comes out of the machine, the replicated state to which every node applies the commands in the log. Each
+ * command gives one `CommandResult`, for its caller. Each change of a key gives one `Change`, for watchers.
  *
- * Results are the objects that the API resolves with, so that they need not be copied. Values inside are still
- * `Stored`, and are decoded before users get them.
+ * Results have the shape in which the API returns them, so that they need not be copied. The values inside are still
+ * `Stored`, which means that an object is still encoded. They are decoded before users get them.
+ *
+ * Terms:
+ * - The revision is a counter for the whole store, which rises with each write that changes a key. The `revision` of a
+ *   result is the revision of the command's changes, or the store's current revision if nothing changed.
+ * - `clusterTime` is the time that the leader wrote into a log entry. TTLs are measured by it.
+ * - A space is a separate set of keys. The users' keys are one space, and a plugin can have its own.
+ * - A slice is a plugin's part of the state machine: code that runs on every node for the plugin's commands.
  */
 import type { Stored } from '../../codec/index.ts'
 import type { ErrorCode } from '../../errors.ts'
@@ -28,14 +35,14 @@ export interface Change {
   readonly type: 'put' | 'touch' | 'delete' | 'expire'
   readonly key: string
   readonly revision: number
-  /** Of the record after the change or, when the key was removed, before it. */
+  /** `createRevision` and `version` are from after the change. For a removed key, they are from before the removal. */
   readonly createRevision: number
   readonly version: number
   /** Absent when the key was removed. */
   readonly value?: Stored | undefined
   /** The record that the change replaced or removed; absent when it created the key. */
   readonly previous?: RecordView | undefined
-  /** After a put or touch: when the key is due to expire, 0 for never. Otherwise: the deadline that it had. */
+  /** When the key is due to expire, or 0 for never. For a removed key, this is the deadline that the key had. */
   readonly expiresAt: number
   readonly index: number
   readonly clusterTime: number
@@ -87,7 +94,7 @@ export interface BatchDone {
   readonly failed?: FailedOp | undefined
 }
 
-/** The `results` are those of the branch that ran. */
+/** The result of a transaction. `results` belongs to the branch that ran, which is `success` or `failure`. */
 export interface TxnDone extends BatchDone {
   /** All compares held, and the operations of `success` ran. */
   readonly succeeded: boolean
@@ -95,6 +102,7 @@ export interface TxnDone extends BatchDone {
   readonly conflict?: { readonly index: number; readonly current: RecordView | undefined } | undefined
 }
 
+/** The result of the command with which the leader removes expired keys. `expired` counts the removed keys. */
 export interface ExpireDone {
   readonly expired: number
   readonly revision: number
@@ -112,18 +120,19 @@ export interface RestoreDone {
   readonly revision: number
 }
 
-/** The space of a plugin's keys, new or existing. Also the result of registering a slice. */
+/** The id of a plugin's space, whether it is new or already existed. Registering a slice has this result too. */
 export interface SpaceDone {
   readonly space: number
   readonly revision: number
 }
 
+/** The result of deactivating a slice. `retired` is false if the slice was not active. */
 export interface RetireDone {
   readonly retired: boolean
   readonly revision: number
 }
 
-/** The answer of a slice. */
+/** The result of a plugin's command. `answer` is what the plugin's slice returned. */
 export interface SliceDone {
   readonly answer: unknown
   readonly revision: number

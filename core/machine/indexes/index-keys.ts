@@ -1,10 +1,17 @@
 /**
- * Index keys: fields of values, encoded as text that sorts by type, then numbers by size, text and bytes by their
- * bytes. An index is a sorted list of `indexKey + key`. No index key is a prefix of another, so those of several
- * fields can be concatenated, followed by the key.
+ * Encodes the fields of values as strings called index keys, so that an index can sort fields of any type by comparing
+ * strings. An index key begins with a letter for the type (`MARK`), so fields sort by type first. The rest makes
+ * numbers sort by size, and text and bytes by their content. For example, `true` becomes 'd', and the text 'Oslo'
+ * becomes 'gOslo' followed by `END`.
  *
- * Text and bytes longer than `MAX_UNITS` are truncated: for them an index finds more than was requested, never less.
- * Containers of one type share an index key. -0 is 0.
+ * An index is a sorted list of entries, and each entry is the string `indexKey + key`. No index key is a prefix of
+ * another. So the index keys of several fields can be joined, followed by the key, and the result still sorts field by
+ * field and can be split again.
+ *
+ * Different fields can have the same index key, so an index may find more than was requested, but never less:
+ * - Text, bytes and the digits of a bigint are truncated after `MAX_UNITS`, except in the check for uniqueness.
+ * - A container (an array, set, map or object) is encoded as its type alone.
+ * - -0 is encoded as 0.
  */
 import { latin1Of } from '../../codec/bytes.ts'
 import {
@@ -34,10 +41,15 @@ const MARK = {
   map: 'l',
   object: 'm',
 } as const
+/** The length of the index key of a number or a date: the mark, and the 8 bytes of a float. */
 const NUMBER_UNITS = 9
 
+/** How many UTF-16 code units of a text, bytes of a byte array or hex digits of a bigint an index key keeps. */
 const MAX_UNITS = 256
-/** After U+0000: the end of a text, a U+0000 of the text itself, the end of a truncated text. */
+/**
+ * In the index key of a text or of bytes, U+0000 is an escape character. `END` ends a complete text, `NUL` stands for a
+ * U+0000 in the text itself, and `CUT` ends a truncated text. `END` is the lowest, so 'a' sorts before 'ab'.
+ */
 const END = '\0\u0001'
 const NUL = '\0\u0002'
 const CUT = '\0\u0003'
@@ -53,8 +65,8 @@ export interface IndexedFields {
 const NONE: readonly string[] = []
 
 /**
- * The index keys of a value, without duplicates. A missing field has an index key of its own; an empty array has
- * none.
+ * Returns the index keys of a value, without duplicates. Normally there is one, which joins all indexed fields. A
+ * missing field is encoded too. With `multi`, an array gives one index key per item, so an empty array gives none.
  */
 export function indexKeysOf(value: Encoded, { paths, multi }: IndexedFields): readonly string[] {
   let all = ''
@@ -68,8 +80,9 @@ export function indexKeysOf(value: Encoded, { paths, multi }: IndexedFields): re
 }
 
 /**
- * The index keys that no other key may have, which are not truncated. None when a field is missing or null, and none
- * for a container.
+ * Returns the index keys of a value that a unique index must keep unique. They are not truncated, so that two long
+ * texts with the same beginning do not conflict. There are none if a field is missing, null or a container. With
+ * `multi`, an array gives one index key for each item that is not of those kinds.
  */
 export function uniqueIndexKeysOf(value: Encoded, { paths, multi }: IndexedFields): readonly string[] {
   let all = ''
@@ -94,12 +107,15 @@ const exists = (item: unknown): boolean => item !== undefined
 const countsAsUnique = (found: unknown): boolean =>
   found !== undefined && found !== null && (typeof found !== 'object' || isDate(found) || isBytes(found))
 
-/** Whether two values have the same index keys, compared by their bytes. */
+/** Compares the indexed fields of two values by their encoded bytes. True means that the index keys are the same. */
 export function haveSameIndexKeys(a: Encoded, b: Encoded, { paths }: IndexedFields): boolean {
   return paths.every((path) => haveSameField(a, b, path))
 }
 
-/** Whether two decoded values have the same index keys, none of them truncated. They need not be storable. */
+/**
+ * Whether two decoded values have the same index keys, compared without truncation. The values need not be ones that
+ * the store could encode.
+ */
 export function areIndexedAlike(a: unknown, b: unknown, { paths, multi }: IndexedFields): boolean {
   const keysOf = (field: unknown): string =>
     multi && Array.isArray(field)
@@ -108,7 +124,7 @@ export function areIndexedAlike(a: unknown, b: unknown, { paths, multi }: Indexe
   return paths.every((path) => keysOf(decodedFieldIn(a, path)) === keysOf(decodedFieldIn(b, path)))
 }
 
-/** Own enumerable properties are the fields of an object, and the items of an array. */
+/** Follows a path in a decoded value. Only own enumerable properties count, so an array's `length` is not a field. */
 function decodedFieldIn(value: unknown, path: readonly string[]): unknown {
   let found = value
   for (const name of path) {
@@ -120,9 +136,9 @@ function decodedFieldIn(value: unknown, path: readonly string[]): unknown {
 }
 
 /**
- * The index key of one field; undefined: it is missing.
+ * Returns the index key of one field. Pass undefined for a missing field.
  *
- * @param most units of a text, digits of a bigint and bytes that are not truncated.
+ * @param most how many code units of a text, hex digits of a bigint or bytes to keep. The rest is cut off.
  */
 export function indexKeyOf(value: unknown, most = MAX_UNITS): string {
   switch (typeof value) {
@@ -144,6 +160,7 @@ export function indexKeyOf(value: unknown, most = MAX_UNITS): string {
 function objectKey(value: object, most: number): string {
   if (isDate(value)) return numberKey(MARK.date, value.getTime())
   if (isBytes(value)) {
+    // Take one byte more than is kept, so that `bounded` can see whether it truncates.
     const bytes = Buffer.from(value.buffer, value.byteOffset, Math.min(value.length, most + 1))
     return MARK.bytes + bounded(latin1Of(bytes, 0, bytes.length), most)
   }
@@ -152,6 +169,7 @@ function objectKey(value: object, most: number): string {
   return isMap(value) ? MARK.map : MARK.object
 }
 
+/** Truncates a text to `most` code units, escapes each U+0000, and appends `CUT` or `END`. */
 function bounded(text: string, most: number): string {
   const isCut = text.length > most
   const units = isCut ? text.slice(0, most) : text
@@ -160,7 +178,11 @@ function bounded(text: string, most: number): string {
 
 const scratch = Buffer.alloc(NUMBER_UNITS)
 
-/** The bytes of a float sort by size once the sign bit is inverted, and for negative numbers all bits. NaN is last. */
+/**
+ * Encodes a number as its mark and the 8 bytes of its float, changed so that they sort by size. For a negative number
+ * all bits are inverted, so that a larger magnitude sorts earlier. For other numbers only the sign bit is inverted,
+ * which puts them after the negative numbers. NaN sorts last.
+ */
 function numberKey(mark: string, value: number): string {
   scratch.writeDoubleBE(value === 0 ? 0 : Number.isNaN(value) ? NaN : value, 1)
   if (value < 0) for (let at = 1; at < NUMBER_UNITS; at++) scratch[at]! ^= 0xff
@@ -170,8 +192,11 @@ function numberKey(mark: string, value: number): string {
 }
 
 /**
- * The sign, the number of digits in the length, the length, and the digits; for a negative number all of them
- * inverted.
+ * Encodes a bigint in hex so that it sorts by size. The length comes before the digits, because a longer number is
+ * larger. For the same reason, the length is preceded by its own number of digits. For example, 255n is '112ff': '1'
+ * for "not negative", '1' for a length of one digit, the length '2', and the digits 'ff'.
+ *
+ * A negative number begins with '0', and each later digit d becomes 15 - d, so that a larger magnitude sorts earlier.
  */
 function bigintKey(value: bigint, most: number): string {
   const digits = (value < 0n ? -value : value).toString(16)
@@ -183,16 +208,20 @@ function bigintKey(value: bigint, most: number): string {
 
 // ---------------------------------------------------------------------------------------------- entries
 
-/** False if all values with this index key are equal in the order of values. */
+/**
+ * Whether an index key is long enough that it may have been truncated. If it is not, all values with this index key are
+ * equal in the sort order.
+ */
 export const mayBeTruncated = (indexKey: string): boolean => indexKey.length > MAX_UNITS
 
-/** Start of the key in an entry of an index over this many fields. */
+/** Returns the offset at which the key begins in an entry. `fields` is the number of fields in the index. */
 export function keyStart(entry: string, fields: number): number {
   let at = 0
   for (let left = fields; left > 0; left--) at = indexKeyEnd(entry, at)
   return at
 }
 
+/** Returns the offset just after the index key of the one field that begins at `from`. */
 function indexKeyEnd(entry: string, from: number): number {
   switch (entry[from]) {
     case MARK.number:
@@ -211,6 +240,7 @@ function indexKeyEnd(entry: string, from: number): number {
   }
 }
 
+/** Like `indexKeyEnd`, for a bigint. Reads the two lengths that `bigintKey` has written. */
 function bigintEnd(entry: string, from: number): number {
   const isNegative = entry[from + 1] === '0'
   const read = (at: number, to: number): number => {
@@ -236,7 +266,11 @@ export interface Bounds {
   readonly start?: string | undefined
 }
 
-/** The entries whose index key after `before` has a value within these bounds; perhaps more, where a value is long. */
+/**
+ * Returns the range of entries that begin with `before`, and whose next field is within the bounds. `before` is the
+ * joined index keys of the earlier fields. `least` and `most` are inclusive. If only one is given, the range extends to
+ * the other end of that type. The range may include too much where a text, bytes or a bigint is truncated.
+ */
 export function between(before: string, { least, most, start }: Bounds): TextRange {
   if (start !== undefined) {
     const units = start.slice(0, MAX_UNITS).replaceAll('\0', NUL)

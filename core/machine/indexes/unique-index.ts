@@ -1,6 +1,18 @@
 /**
- * The keys of a unique index by their index keys: a table from the hash of an index key to the slot of its key.
- * `apply` decides by it, so unlike the sorted list it is always up to date. It is also derived only from the keys.
+ * Answers the question that a unique index asks before a write: does another key already have these field values? The
+ * encoded values of the indexed fields are called an index key (index-keys.ts).
+ *
+ * Every node must refuse the same writes, so the answer cannot come from the sorted list in field-index.ts, which each
+ * node updates at its own pace. This file keeps a hash table instead, which is updated with every write. Like the list,
+ * the table is derived from the keys of the space (a set of keys), and is not saved.
+ *
+ * The table maps the hash of an index key to a slot, the number under which the space stores a key's record. It does
+ * not hold the index keys themselves. Two index keys can have the same hash, so a match is confirmed by reading the
+ * value in the slot.
+ *
+ * A new index is first built: indexes.ts adds the existing keys in steps, while writes go on. The table can contain
+ * duplicates during the build. After a successful build the index is "in force", and writes that would add a duplicate
+ * are refused.
  */
 import { compareKeys, hashKey, type Encoded } from '../../codec/index.ts'
 import { type Derived, type Keyspace, dueAt, encodedAt, keyAt } from '../keyspace/keyspace.ts'
@@ -11,24 +23,27 @@ import { haveSameIndexKeys, uniqueIndexKeysOf } from './index-keys.ts'
 const SEED = 0x756e6971 // "uniq"
 
 /**
- * The index keys of the slots that one check has decoded so far. Long arrays that share their items would otherwise be
- * decoded for each item. It is valid only until the space changes, so each check begins with an empty one.
+ * A cache of the index keys of each slot that one check has decoded so far. Without it, a long array that shares many
+ * items with the checked value would be decoded once for each item. The cache is valid only until the space changes, so
+ * each check begins with an empty one.
  */
 export type DecodedSlots = Map<number, ReadonlySet<string>>
 
 export class UniqueIndex implements Derived {
   readonly definition: IndexDefinition
   readonly #table = createTable()
-  /** Keys after this one are not in the table yet; undefined once all are. */
+  /** The last key that the build has added. Later keys are not in the table yet. Undefined once all keys are. */
   bound: string | undefined
   /**
-   * Number of keys whose index key another key had already. Counted until the index is in force, when there are none.
+   * How many entries of the table are duplicates. For example, three keys with one index key count as 2. The count is
+   * maintained only during the build, because an index in force has no duplicates.
    */
   duplicates = 0
   isInForce = false
   /**
-   * The last value that was found to be free, which is stored next. `indexKeys`: undefined when the key has them
-   * already.
+   * The value that `isFree` last accepted, with its index keys. That value is normally stored next, so `replacing` does
+   * not have to compute the index keys again. `indexKeys` is undefined if the write leaves the indexed fields
+   * unchanged.
    */
   #checked: { readonly value: Encoded; readonly indexKeys: readonly string[] | undefined } | undefined
 
@@ -51,6 +66,8 @@ export class UniqueIndex implements Derived {
     if (!this.#isSeen(space, slot)) return
     const checked = this.#checked?.value === next ? this.#checked : undefined
     this.#checked = undefined
+    // The table stays as it is if the indexed fields do not change. If `isFree` has checked `next`, that is known
+    // already.
     const value = encodedAt(space, slot)
     if (
       checked === undefined
@@ -66,20 +83,20 @@ export class UniqueIndex implements Derived {
     if (this.#isSeen(space, slot)) this.#drop(space, slot, encodedAt(space, slot))
   }
 
-  /** Adds a key that is older than the index. */
+  /** Adds the key in this slot to the table. The build calls this for the keys that already exist. */
   add(space: Keyspace, slot: number): void {
     this.#add(space, slot, uniqueIndexKeysOf(encodedAt(space, slot), this.definition))
   }
 
-  /** Undoes `add` for these slots; the index is then being built again. */
+  /** Undoes `add` for these slots, when a step of the build is rolled back. The index is then not in force. */
   takeBack(space: Keyspace, slots: readonly number[]): void {
     this.isInForce = false
     for (const slot of slots) this.#drop(space, slot, encodedAt(space, slot))
   }
 
   /**
-   * Whether no other key has an index key of this value. `slot` is that of the key to which it is written; -1: a new
-   * key.
+   * Whether `value` can be written without sharing an index key with another key. `slot` is the slot of the key that is
+   * written, or -1 for a new key.
    */
   isFree(space: Keyspace, slot: number, value: Encoded): boolean {
     this.#checked = undefined
@@ -93,12 +110,16 @@ export class UniqueIndex implements Derived {
     return true
   }
 
-  /** Slot of the first other key, in key order, that shares an index key with this slot and is not due; -1: none. */
+  /**
+   * Finds another key that shares an index key with the key in `slot`, and whose TTL has not ended at `clusterTime`.
+   * Returns the slot of the lowest such key, or -1 if there is none.
+   */
   other(space: Keyspace, slot: number, clusterTime: number): number {
     let first = -1
     const decoded: DecodedSlots = new Map()
     for (const indexKey of uniqueIndexKeysOf(encodedAt(space, slot), this.definition)) {
-      // All of them are examined, because the table has another order after a restart.
+      // Return false each time, so that all candidates are visited. Stopping at the first match could give different
+      // answers on different nodes, because the order in the table changes with a restart.
       this.#find(indexKey, (one) => {
         if (one === slot || dueAt(space, one, clusterTime)) return false
         const isFirst = first < 0 || compareKeys(keyAt(space, one), keyAt(space, first)) < 0
@@ -109,7 +130,9 @@ export class UniqueIndex implements Derived {
     return first
   }
 
-  /** The slot of a key that has this index key, among those for which `may` holds; -1 when there is none. */
+  /**
+   * Returns the slot of a key that has this index key, or -1. Only slots for which `may` returns true are considered.
+   */
   owner(space: Keyspace, indexKey: string, decoded: DecodedSlots, may: (slot: number) => boolean): number {
     // `may` comes first: it is cheap, whereas `#has` may have to decode a long array.
     return this.#find(indexKey, (slot) => may(slot) && this.#has(space, slot, indexKey, decoded))
@@ -119,6 +142,7 @@ export class UniqueIndex implements Derived {
     return findUnder(this.#table, hashKey(SEED, indexKey), isIt)
   }
 
+  /** Whether the value in this slot really has the index key, and not just one with the same hash. */
   #has(space: Keyspace, slot: number, indexKey: string, decoded: DecodedSlots): boolean {
     if (!decoded.has(slot))
       decoded.set(slot, new Set(uniqueIndexKeysOf(encodedAt(space, slot), this.definition)))
@@ -131,6 +155,7 @@ export class UniqueIndex implements Derived {
     return (indexKey) => this.owner(space, indexKey, decoded, (one) => one !== slot) >= 0
   }
 
+  /** Whether the table covers the key in this slot: the key has the index's prefix, and the build has reached it. */
   #isSeen(space: Keyspace, slot: number): boolean {
     const key = keyAt(space, slot)
     if (!key.startsWith(this.definition.prefix)) return false

@@ -1,50 +1,63 @@
 /**
- * The bytes of small values, outside V8's heap: the garbage collector neither visits nor moves them, and a new value
- * of about the same size overwrites the old one in place.
+ * Stores the bytes of small values outside V8's heap, so that the garbage collector neither visits nor moves them. A
+ * new value of about the same size overwrites the old one in place. docs/decisions/0004-values-outside-of-the-heap.md
+ * has the reasons and the measurements.
  *
- * Slabs contain cells of one size; sizes differ by at most an eighth. Freed cells are reused, and empty slabs are
- * released. When a quarter of the cells of a size are free, the values of its sparsest slab move to other slabs, a
- * few at each release: after any shift in sizes, memory use stays near the size of the live data. A cell stores the
- * slot of its row, and the owner of the rows is notified of the new place. No view of a slab leaves the machine. The
- * page in docs/decisions/ has the reasons and the measurements.
+ * Terms:
+ * - A slab is one `Buffer`, divided into cells of equal size. A cell holds one value, behind a short header.
+ * - A value gets the smallest cell size that fits. For example, 100 bytes and the header go into a cell of 112 bytes.
+ * - A place is the address of a cell: the id of its slab and its number in that slab, packed into 32 bits.
+ * - A slot is the number of the row in which the arena's owner (columns.ts) keeps a key's record and the value's place.
+ *
+ * Freed cells are reused, and empty slabs are released. But after many deletions, a few values could keep many slabs
+ * alive. So when more than a quarter of the cells of one size are free, a sparse slab is emptied: each `release` moves
+ * a few of its values to other slabs. This keeps memory use near the size of the live data. A cell's header holds its
+ * slot, so the arena can tell its owner which row has a new place.
+ *
+ * Cells are overwritten and moved, so no view of a slab's bytes may be handed to code outside core/machine.
  */
 import { assert } from '../../base/assert.ts'
 
-/** In front of the bytes of a cell: the slot (4 bytes) and the number of bytes (2), which is 0 in a free cell. */
+/** A cell's header is the slot (4 bytes) and the length of the value (2 bytes). The length is 0 in a free cell. */
 const HEADER_BYTES = 6
 const LENGTH_AT = 4
 
-/** Larger values have memory of their own. */
+/** The largest value that a cell can hold. Larger values are stored outside the arena. */
 export const MAX_CELL_BYTES = 32 * 1024
 
 const MIN_CELL_BYTES = 16
 const FIRST_SLAB_BYTES = 4 * 1024
 const SLAB_BYTES = 256 * 1024
-/** Enough to number the cells of a slab at the smallest size. */
+/** The low bits of a place, which number the cell. They suffice for a full slab of the smallest cells. */
 const CELL_BITS = 14
 const CELL_MASK = (1 << CELL_BITS) - 1
-/** The last number is not used, so that a place is never -1. */
+/** The highest slab id is left unused, so that a place never has all 32 bits set, which would be -1. */
 const MAX_SLABS = 2 ** (32 - CELL_BITS) - 1
-/** Size of a new slab, relative to the cells that its size already has. */
+/** A new slab adds this fraction to the existing cells of its size, between `FIRST_SLAB_BYTES` and `SLAB_BYTES`. */
 const GROWTH = 0.25
-/** The part of a size's cells that may be free. */
+/** If more than this fraction of the cells of one size are free, a slab of that size is emptied. */
 const MAX_FREE = 0.25
-/** At the threshold, a release adds 4/3 cells to the surplus; removing one surplus cell takes at most 3 moves. */
+/**
+ * The most values that one `release` moves. The moves must keep up with the releases. Call the free cells beyond
+ * `MAX_FREE` the surplus. A release adds 4/3 cells to the surplus: it frees one cell, and one used cell fewer allows a
+ * third of a free cell fewer. Removing one surplus cell takes at most 3 moves, so 4 moves would keep up.
+ */
 const MOVES = 8
+/** The most cells, used or free, that one `release` examines in the slab that is being emptied. */
 const LOOKS = 64
 /** Number of slabs that are examined to find a sparse one. */
 const CANDIDATES = 8
 
 /**
- * The cell sizes, including the header; and, by the number of words of 4 bytes, the index of the smallest size that
- * fits.
+ * `SIZES` lists the cell sizes in bytes, including the header. `SIZE_OF_WORDS[n]` is the index in `SIZES` of the
+ * smallest cell that holds n words of 4 bytes.
  */
 const SIZES = cellSizes()
 const SIZE_OF_WORDS = sizesByWords()
 
 export interface Slab {
   readonly id: number
-  /** Index of its size. */
+  /** The index of the slab's cell size, in `SIZES` and in `Arena.sizes`. */
   readonly size: number
   readonly cellBytes: number
   readonly cells: number
@@ -53,12 +66,16 @@ export interface Slab {
   used: number
   /** Cells from here on have never been used. */
   end: number
-  /** Number of the first free cell, plus 1; each free cell stores that of the next one. */
+  /**
+   * The start of a linked list of freed cells: the number of the first one plus 1, or 0 if the list is empty. Each
+   * freed cell stores the next link where its slot used to be.
+   */
   free: number
-  /** Index among the slabs of its size that have free cells; -1 when it has none, or is being emptied. */
+  /** The slab's index in `Size.open`. It is -1 if the slab is full or is being emptied. */
   at: number
 }
 
+/** The slabs that have one cell size. `cells` and `used` count the cells of all these slabs. */
 interface Size {
   cells: number
   used: number
@@ -69,7 +86,10 @@ interface Size {
   left: number
   /** Index of the first candidate in the next search for a sparse slab. */
   next: number
-  /** A first slab that has become empty: a value that comes and goes, like a message, would otherwise allocate one each time. */
+  /**
+   * An empty slab of at most `FIRST_SLAB_BYTES`, whose memory is kept for the next slab. Otherwise a single value that
+   * comes and goes, such as a message in a queue, would allocate a slab each time.
+   */
   spare: Slab | undefined
 }
 
@@ -77,9 +97,9 @@ export interface Arena {
   readonly slabs: (Slab | undefined)[]
   readonly freeIds: number[]
   readonly sizes: Size[]
-  /** Called for each value that moves. */
+  /** Tells the owner that the value of `slot` has moved to a new `place`. */
   readonly moved: (slot: number, place: number) => void
-  /** Size of all slabs, and of all values in them. */
+  /** `heldBytes` is the size of all slabs, not counting spares. `liveBytes` is the size of the values in them. */
   heldBytes: number
   liveBytes: number
 }
@@ -106,7 +126,10 @@ export const lengthAt = (slab: Slab, start: number): number =>
 
 // --------------------------------------------------------------------------------------------- changing
 
-/** Copies in the value of a slot. Returns its place: 32 bits, never -1, valid until a value is released. */
+/**
+ * Copies the value of a slot into a free cell, and returns the cell's place, which is never -1. Any later `release` may
+ * move the value, and then reports the new place through `moved`.
+ */
 export function store(arena: Arena, slot: number, from: Buffer, start: number, bytes: number): number {
   const place = takeCell(arena, sizeOf(bytes))
   const slab = slabAt(arena, place)
@@ -139,6 +162,7 @@ export function release(arena: Arena, place: number): void {
 
 // ------------------------------------------------------------------------------------------------ cells
 
+/** Takes a cell of the size `SIZES[sizeAt]`, and returns its place. Within a slab, freed cells are used first. */
 function takeCell(arena: Arena, sizeAt: number): number {
   const size = (arena.sizes[sizeAt] ??= createSize())
   const slab = size.open.at(-1) ?? addSlab(arena, size, sizeAt)
@@ -154,6 +178,7 @@ function takeCell(arena: Arena, sizeAt: number): number {
   return (slab.id << CELL_BITS) | cell
 }
 
+/** Puts a cell on its slab's list of freed cells, or drops the slab if this was its last value. */
 function freeCell(arena: Arena, slab: Slab, cell: number): void {
   const size = arena.sizes[slab.size]!
   size.used--
@@ -172,6 +197,7 @@ function open(size: Size, slab: Slab): void {
   slab.at = size.open.push(slab) - 1
 }
 
+/** Removes a slab from `size.open`, so that it gets no new values. The last slab of that list fills the gap. */
 function close(size: Size, slab: Slab): void {
   const last = size.open.pop()!
   if (last !== slab) {
@@ -224,11 +250,14 @@ function dropSlab(arena: Arena, size: Size, slab: Slab): void {
   size.cells -= slab.cells
 }
 
-/** Continues to empty a slab, or starts with one when too many cells are free. */
+/**
+ * Moves a few values out of the slab that is being emptied. If there is none, chooses one if too many cells are free.
+ */
 function leaveSparse(arena: Arena, size: Size): void {
   if (size.leaving === undefined) {
     const slab = size.cells - size.used > size.cells * MAX_FREE ? sparsest(size) : undefined
-    // The other slabs must have space for all of its values.
+    // The other slabs must have room for all values of this slab. They do if the free cells of all slabs, including
+    // this one, add up to the slab's number of cells.
     if (slab === undefined || size.cells - size.used < slab.cells) return
     close(size, slab)
     size.leaving = slab
@@ -237,6 +266,7 @@ function leaveSparse(arena: Arena, size: Size): void {
   leave(arena, size, size.leaving)
 }
 
+/** Moves up to `MOVES` values to other slabs. Moving the last value drops the slab, which clears `size.leaving`. */
 function leave(arena: Arena, size: Size, slab: Slab): void {
   let moves = MOVES
   for (let looks = LOOKS; looks > 0 && moves > 0 && size.leaving === slab; looks--) {
@@ -254,7 +284,7 @@ function leave(arena: Arena, size: Size, slab: Slab): void {
   }
 }
 
-/** Of a few slabs with free cells, the one with the smallest part in use. */
+/** Examines the next `CANDIDATES` slabs with free cells, and returns the one with the smallest fraction in use. */
 function sparsest(size: Size): Slab | undefined {
   const { open: slabs } = size
   let found: Slab | undefined
@@ -268,9 +298,13 @@ function sparsest(size: Size): Slab | undefined {
 
 // ------------------------------------------------------------------------------------------------ sizes
 
+/** Returns the index in `SIZES` of the smallest cell that holds a value of this many bytes and the header. */
 const sizeOf = (bytes: number): number => SIZE_OF_WORDS[(bytes + HEADER_BYTES + 3) >>> 2]!
 
-/** Eight sizes for each doubling, in whole words. */
+/**
+ * Lists the cell sizes, which are multiples of 4 bytes. From 32 bytes on there are eight sizes for each doubling, so
+ * each size is at most an eighth larger than the one before.
+ */
 function cellSizes(): number[] {
   const most = (MAX_CELL_BYTES + HEADER_BYTES + 3) & ~3
   const sizes = [MIN_CELL_BYTES]
