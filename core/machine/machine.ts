@@ -1,16 +1,20 @@
 /**
- * Defines the machine, which is the whole replicated state as one object. This file creates and reads it. The same log
- * gives the same state on every node.
+ * Defines the machine, which is the whole replicated state as one object. This file creates and reads it. Nodes that
+ * apply the same log get the same state.
  *
  * Normally the machine changes through `apply`, one log entry at a time. There are other ways too. For example, loading
  * a snapshot fills a new machine, and the restore of a backup changes a copy, which then replaces the machine.
  *
  * Apart from a few numbers such as `revision`, all persistent state is in spaces, which are separate sets of keys. The
- * users' keys are one space, and a plugin can have its own. Core keeps its facts, such as the settings, in another
- * space, and the table of request ids in yet another. So views, the hash and the snapshot handle only one kind of
- * state. `settings`, `spaceIds` and `active` are a copy of the facts that is fast to read. `facts.ts` maintains it.
+ * users' keys are one space, and a plugin can have its own. Concord keeps its own "facts", such as the settings, in
+ * another space, and the table of request ids in yet another. So the code that iterates, hashes or saves the state has
+ * to handle only one kind of data. The fields `settings`, `spaceIds` and `active` are a copy of the facts that is fast
+ * to read. facts.ts maintains that copy.
  *
- * A slice is a plugin's part of the state machine: code that runs on every node for the plugin's commands.
+ * A slice is a plugin's part of the state machine: code that runs on every node for the plugin's commands. A slice is
+ * "active" once the log has registered it. It can later be "retired", so that nodes no longer need its code.
+ *
+ * Cluster time is the time that the leader writes into log entries. A key is "due" once its TTL has ended by that time.
  */
 import { memoryOf as memoryOfColumns } from './keyspace/columns.ts'
 import { foldFloat, hashText } from './keyspace/hash.ts'
@@ -25,7 +29,7 @@ import type { Slice } from './slices/slice.ts'
 export const USERS = 0
 /** Core's own facts: settings, spaces, and slices with their versions. */
 export const FACTS = 1
-/** Request ids and their results. */
+/** The request ids of recent writes, with their results, so that a retried write is not applied twice. */
 export const REQUESTS = 2
 /** The first id of a plugin's space. */
 export const FIRST_PLUGIN_SPACE = 16
@@ -33,16 +37,18 @@ export const FIRST_PLUGIN_SPACE = 16
 export interface ActiveSlice {
   readonly name: string
   readonly version: number
-  /** Absent if the slice has never had any. */
+  /** The slice's replicated settings. Absent if it has never had any. */
   readonly settings?: SliceSettings | undefined
 }
 
 export interface Machine {
-  /** Revision of the last change of the store. */
+  /** The revision of the store's last change. The revision is a counter that rises with each change. */
   revision: number
-  /** clusterTime of the last entry, in ms; never decreases. */
+  /** The cluster time of the last applied entry, in ms. It never decreases. */
   clusterTime: number
+  /** What the leader's wall clock showed for the last applied entry. */
   wallTime: number
+  /** The Raft index and term of the last applied entry. */
   appliedIndex: number
   appliedTerm: number
   /** All spaces by id, in the order in which they were created, including the three below. */
@@ -51,9 +57,9 @@ export interface Machine {
   readonly facts: Keyspace
   readonly requests: Keyspace
   settings: Settings
-  /** A plugin's space by the plugin's name. */
+  /** The id of each plugin's space, by the plugin's name. */
   readonly spaceIds: Map<string, number>
-  /** Slices that are part of the state, by the id of their space. */
+  /** The active slices, by the id of their space. */
   readonly active: Map<number, ActiveSlice>
   /** Indexes over the users' keys, by `SLICE/NAME`. */
   readonly indexes: Map<string, Index>
@@ -61,26 +67,35 @@ export interface Machine {
   rules: Rules | undefined
   /** The code of slices that this node has, by name. Not replicated. */
   readonly slices: ReadonlyMap<string, Slice>
-  /** The results of `unmarkedSlice` that this node has, by name. Not replicated. */
+  /**
+   * Declarations, by slice name, that a slice runs only for its own commands, although the settings that an earlier
+   * version stored for it do not say so. See `unmarkedSlice` in slices/unused-slices.ts. Not replicated.
+   */
   readonly unmarked: ReadonlyMap<string, Slice>
   /** Index of the last entry that retired a slice; 0 if none has since the state was loaded. Not replicated. */
   retiredIndex: number
   /** The slices that were retired since the state was loaded, and are not active again. Not replicated. */
   readonly retiredSlices: Set<string>
   /**
-   * Set when a restore has taken its staged parts out of this machine: the hash from before. The machine can still be read,
-   * but must get no entry, and must not be saved as a snapshot.
+   * Normally undefined. A backup that is to be restored is first written into the machine as keys, called parts. To
+   * save memory, the restore may take these parts out of the machine, and it then stores the earlier state hash here.
+   *
+   * Such a machine is incomplete. It can still be read, but no entry may be applied to it, and it must not be saved as
+   * a snapshot.
    */
   hashWithParts: string | undefined
   /** The slices that have run a command since the state was loaded. Not replicated. */
   readonly calledSlices: Set<string>
 }
 
-/** An empty machine at index 0. `slices`: the code of all slices that this node has. */
+/**
+ * Creates an empty machine at log index 0. `slices` has this node's code of slices, and any `unmarked` declarations.
+ */
 export function createMachine(slices: readonly Slice[] = []): Machine {
   const users = createKeyspace(USERS, { isLarge: true })
   const facts = createKeyspace(FACTS)
-  // Each node removes expired request ids by itself, a few at a time, so all must choose the same ones.
+  // No command names the expired request ids. Each node removes them by itself, a few at a time. `ordersTies` makes all
+  // nodes choose the same ids when several have the same deadline.
   const requests = createKeyspace(REQUESTS, { ordersTies: true })
   return {
     revision: 0,
@@ -115,10 +130,13 @@ export function spaceOf(machine: Machine, id: number): Keyspace | undefined {
   return id < FIRST_PLUGIN_SPACE ? undefined : machine.spaces.get(id)
 }
 
-/** The most that an envelope adds to a value: its first byte, and a length. The limit applies to the content. */
+/**
+ * An encoded value, called an envelope, begins with one byte for its form and may go on with a length. This is the room
+ * allowed for them, which does not count against the limit `valueBytes`.
+ */
 const ENVELOPE_BYTES = 5
 
-/** Whether a value with an envelope of this size is over the limit. */
+/** Whether an encoded value of this size exceeds the setting `valueBytes`. */
 export const isTooLarge = (machine: Machine, bytes: number): boolean =>
   bytes - ENVELOPE_BYTES > machine.settings.valueBytes
 
@@ -131,13 +149,16 @@ export function pluginSpace(machine: Machine, name: string): Keyspace | undefine
 /** False for the named spaces that core keeps for itself, such as `$history`. */
 export const isPluginSpace = (name: string): boolean => !name.startsWith('$')
 
-/** Undefined unless the slice of this plugin is part of the state. */
+/** Returns the slice of the plugin `name`, or undefined if the slice is not active. */
 export function activeSlice(machine: Machine, name: string): ActiveSlice | undefined {
   const id = machine.spaceIds.get(name)
   return id === undefined ? undefined : machine.active.get(id)
 }
 
-/** The clusterTime at which the next key is due; Infinity when none expires. */
+/**
+ * Returns the cluster time at which the next key is due, or Infinity if no key expires. Request ids are left out,
+ * because they are removed without an `expire` command.
+ */
 export function nextDue(machine: Machine): number {
   let next = Infinity
   for (const space of machine.spaces.values()) {
@@ -178,11 +199,12 @@ export function memoryOf(machine: Machine): { readonly memoryBytes: number; read
   return { memoryBytes, valueBytes }
 }
 
-/** Hash of the whole state, in 16 hex digits: equal on every node at the same index. */
+/** Returns a hash of the whole state, as 16 hex digits. It is equal on all nodes that are at the same log index. */
 export const stateHash = (machine: Machine): string => machine.hashWithParts ?? hashOfContent(machine)
 
-/** Like `stateHash`, without the parts that a restore has taken out. */
+/** Hashes what the machine contains now. This differs from `stateHash` only if `hashWithParts` is set. */
 export function hashOfContent(machine: Machine): string {
+  // The hash has two halves of 32 bits. Each space keeps its own two sums up to date, so no record has to be read.
   let a = 0
   let b = 0
   for (const space of machine.spaces.values()) {

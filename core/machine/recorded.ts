@@ -1,6 +1,19 @@
 /**
- * Decodes the changes that `recorder.ts` has written. Incomplete or damaged bytes cause a `MalformedError`. Values
- * stay encoded until a reader accesses them.
+ * Turns the bytes of the change log back into objects, for readers of past changes such as watches. recorder.ts writes
+ * these bytes, and describes their format. Incomplete or damaged bytes cause a `MalformedError`.
+ *
+ * The bytes are a sequence of records. A `put`, `touch`, `delete` or `expire` record is one change of a key. A touch
+ * changes the key's deadline, which is the time at which it expires, and keeps its value. The other three kinds of
+ * record apply to the changes that follow them:
+ * - `entry` begins the changes of one log entry, and gives their times and first revision (the store's write counter);
+ * - `caller` says who made the changes;
+ * - `data` is a copy of the log entry's data, into which a `put` can point instead of repeating its key and value.
+ *
+ * `RecordedReader` returns the changes in batches, one for each revision. For example, a transaction that sets two keys
+ * gives one batch with two changes. Values stay encoded until a reader accesses them.
+ *
+ * The change log is stored in blocks. A block may begin with a restore mark, which stands for all changes that the
+ * restore of a backup has made.
  */
 import { MalformedError, Reader } from '../codec/bytes.ts'
 import { Encoded, type Stored, openEncoded, openedBytes, pack, readEncoded } from '../codec/index.ts'
@@ -13,11 +26,14 @@ export interface RecordedBatch {
   readonly clusterTime: number
   readonly wallTime: number
   readonly changes: readonly RecordedChange[]
-  /** The batch is a `RestoreMark` with this prefix, and has neither changes nor times. */
+  /**
+   * Set if the batch stands for a restore, which may have changed any key with this prefix. Such a batch has no
+   * changes, and its times are 0.
+   */
   readonly restoredPrefix?: string
 }
 
-/** The mark with which the bytes of a block begin, if they do. */
+/** Returns the restore mark at the start of a block, or undefined if the block does not begin with one. */
 export function restoreMarkIn(bytes: Uint8Array): RestoreMark | undefined {
   return bytes[0] === RESTORE_MARK ? readRestoreMark(new Reader(bytes)) : undefined
 }
@@ -42,22 +58,27 @@ interface EntryHead {
 const NO_CALLER: Caller = { actor: undefined, requestId: undefined, trace: undefined }
 const TYPES = ['put', 'touch', 'delete', 'expire'] as const
 
-/** Position of an encoded value; `from` -1: there is none. */
+/** Where an encoded value is in the buffer. `from` is -1 if there is no value. */
 interface ByteRange {
   readonly from: number
   readonly to: number
 }
 
 const NO_VALUE: ByteRange = { from: -1, to: -1 }
+/** Stands for a value that the recorder left out to save room. Only its identity tells it from `NO_VALUE`. */
 const OMITTED_VALUE: ByteRange = { from: -1, to: -1 }
 
+/** Reads the value that a key had before a change, or the placeholder that the recorder wrote instead. */
 function readPrevious(reader: Reader): ByteRange {
   const value = readEncoded(reader)
   const isOmitted = value.bytes === OMITTED.length && value.buffer[value.from] === OMITTED[0]
   return isOmitted ? OMITTED_VALUE : value
 }
 
-/** One change. Readers share it, so it is frozen, and each access to a value returns a copy. */
+/**
+ * One change of a key. Several readers share this object, so it is frozen. If a value is an object, each access decodes
+ * a new copy, so that one reader cannot change what another sees.
+ */
 export class RecordedChange {
   readonly type: (typeof TYPES)[number]
   readonly key: string
@@ -72,7 +93,7 @@ export class RecordedChange {
   readonly #buffer: Buffer
   readonly #value: ByteRange
   readonly #previous: ByteRange
-  /** The decoded value after the first access, if all readers can share it. */
+  /** Caches the decoded `value` if it is a primitive, which readers cannot modify. */
   #opened: unknown
 
   constructor(
@@ -114,7 +135,10 @@ export class RecordedChange {
     return open(this.#buffer, this.#kept('previous'))
   }
 
-  /** Finds a value. Throws if it was omitted, because undefined would mean that the key did not exist. */
+  /**
+   * Returns where a value is. Throws `COMPACTED` if the recorder omitted the value. Returning undefined instead would
+   * wrongly tell the reader that the key did not exist.
+   */
   #kept(field: 'value' | 'previous'): ByteRange {
     const range = field === 'value' ? this.#value : this.#previous
     if (range !== OMITTED_VALUE) return range
@@ -163,27 +187,31 @@ interface Before {
   readonly version: number
 }
 
-/** Reads records from the beginning, one revision at a time. */
+/** Reads recorded bytes from their beginning, and returns the changes of one revision at a time. */
 export class RecordedReader {
   #reader: Reader
   #entry: EntryHead | undefined
   #caller = NO_CALLER
+  /** The revision of the last change or `entry` record. The next change stores only its difference from this. */
   #revision = 0
   /** Revision of the last batch. */
   #read = -1
-  /** Where the entry's data begins; -1 while there is none. */
+  /** The offset of the data in the current entry's `data` record, or -1 if no such record has been read. */
   #dataAt = -1
   /** @param bytes contains whole entries in its first `length` bytes. */
   constructor(bytes: Buffer, length = bytes.length) {
     this.#reader = new Reader(bytes, 0, length)
   }
 
-  /** Number of bytes that it can read. */
+  /** The number of bytes that the reader covers, including those that it has already read. */
   get length(): number {
     return this.#reader.end
   }
 
-  /** More entries have been appended; `bytes` may be a larger copy. */
+  /**
+   * Lets the reader go on into entries that were appended since. It keeps its position. `bytes` may be a new, larger
+   * buffer that begins with the same bytes.
+   */
   extend(bytes: Buffer, length: number): void {
     this.#reader = new Reader(bytes, this.#reader.offset, length)
   }
@@ -195,7 +223,7 @@ export class RecordedReader {
     const first = this.#readChange()
     if (first === undefined) return undefined
     const { revision } = first
-    // Readers search for their position by revision.
+    // Reject revisions that do not rise, because readers rely on that order to find their position.
     if (revision <= this.#read || !Number.isSafeInteger(revision))
       throw new MalformedError(
         `expected a revision above ${this.#read}, found ${revision}`,
@@ -214,13 +242,14 @@ export class RecordedReader {
     return { revision, clusterTime: 0, wallTime: 0, changes: [], restoredPrefix: prefix }
   }
 
-  /** Whether the next change has the same revision. */
+  /** Whether the next change belongs to the current batch. Consumes any `caller` and `data` records before it. */
   #isSameRevision(): boolean {
     const reader = this.#reader
     while (reader.remaining > 0) {
       const kind = reader.buffer[reader.offset]! & 7
       if (kind === RECORD.entry) return false
-      // Between changes of one revision the difference is always 0, in one byte.
+      // The kinds up to `expire` are changes. A change's second byte begins the difference from the previous revision.
+      // Within one revision that difference is 0, which is encoded as a single zero byte.
       if (kind <= RECORD.expire) return reader.buffer[reader.offset + 1] === 0
       this.#head()
     }
@@ -235,7 +264,7 @@ export class RecordedReader {
     return undefined
   }
 
-  /** Reads a record that applies to the changes after it. */
+  /** Reads an `entry`, `data` or `caller` record, and remembers its content for the changes after it. */
   #head(): void {
     const reader = this.#reader
     const from = reader.offset
@@ -268,6 +297,7 @@ export class RecordedReader {
     this.#revision = revision
     const deadline = (first & CHANGE_FLAG.deadline) === 0 ? 0 : reader.f64le()
     const wasThere = (first & CHANGE_FLAG.previous) !== 0
+    // The key's earlier revisions are stored as differences from the revision of this change.
     const before = wasThere
       ? {
           revision: revision - reader.varint(),
@@ -279,6 +309,7 @@ export class RecordedReader {
     if (type !== 'put') {
       const key = reader.utf8()
       const previous = readPrevious(reader)
+      // A touch keeps the value, so the one recorded value is both the old and the new one.
       const value = type === 'touch' ? previous : NO_VALUE
       return new RecordedChange(type, key, revision, before, deadline, this.#caller, buffer, value, previous)
     }
@@ -289,6 +320,7 @@ export class RecordedReader {
     return new RecordedChange(type, key, revision, before, deadline, this.#caller, buffer, value, previous)
   }
 
+  /** Returns a reader for a put's key and value, which begin at `offset` in the entry's `data` record. */
   #inData(offset: number): Reader {
     const { buffer, offset: end } = this.#reader
     const at = this.#dataAt + offset

@@ -1,9 +1,14 @@
 /**
- * Replicated settings: what `apply` reads in addition to the keys. They are facts in the log, changed by a command,
- * so a limit is the same on every node at the same index, whatever the node's own config says.
+ * Defines the settings that must be equal on all nodes, such as the maximum size of a value. Each node runs `apply` on
+ * every log entry. If nodes took such a limit from their own configs, one node could accept a write that another
+ * refuses. So these settings are part of the replicated state, and are changed by a command in the log. At a given log
+ * index they are the same on every node, whatever its config says.
  *
- * Only differences from the defaults are stored. The defaults are therefore part of the format: to change one, raise
- * `APPLY_VERSION` and make the new default depend on `applyVersion`.
+ * One setting, the apply version, says which rules `apply` follows. A new release of Concord keeps to the old rules
+ * until that setting is raised, so that old and new nodes agree during an upgrade.
+ *
+ * Only differences from the defaults are stored. Editing a default would therefore change the meaning of existing data.
+ * To change a default, raise `APPLY_VERSION`, and make the new default depend on `applyVersion`.
  */
 import type { Stored } from '../codec/index.ts'
 import { UnsupportedByThisNode } from './unsupported.ts'
@@ -11,19 +16,26 @@ import { UnsupportedByThisNode } from './unsupported.ts'
 /** The first apply version in which a `Buffer` keeps its type, instead of becoming a `Uint8Array`. */
 export const BUFFER_VERSION = 4
 
-/** The first apply version in which a command may have a guard. */
+/**
+ * The first apply version in which a command may have a guard. A guard names a key, and the command is refused if that
+ * key has expired, or has been deleted or created anew.
+ */
 export const GUARD_VERSION = 6
 
-/** The first apply version in which the keys of a slice may have a TTL. */
+/** The first apply version in which a slice (a plugin's part of the state machine) may give its keys a TTL. */
 export const SLICE_TTL_VERSION = 6
 
 /** The first apply version in which a command may have several guards. */
 export const SEVERAL_GUARDS_VERSION = 7
 
 /**
- * The newest rules of `apply` that this build supports. Version 2 adds restores, version 3 restores that continue the
- * revisions of another cluster, version 4 Buffers, version 5 restores of the keys of slices that observe changes,
- * version 6 guards, and TTLs in slices, version 7 several guards in one command.
+ * The newest apply version that this build supports. Each version adds something:
+ * - 2: restores of backups;
+ * - 3: restores that continue the revisions of another cluster;
+ * - 4: Buffers;
+ * - 5: restores of the keys of slices that observe changes of the users' keys;
+ * - 6: guards, and TTLs in slices;
+ * - 7: several guards in one command.
  */
 export const APPLY_VERSION = 7
 
@@ -34,7 +46,7 @@ export interface Settings {
   readonly valueBytes: number
   /** Maximum number of operations in one command. */
   readonly batch: number
-  /** How long a request id is kept, in ms of clusterTime. */
+  /** How long a request id is kept to recognize a retry, in ms by the cluster's clock. */
   readonly 'requests.keepMs': number
   /** Maximum number of request ids that are kept; above it new ones are refused. */
   readonly 'requests.max': number
@@ -50,7 +62,7 @@ export const DEFAULT_SETTINGS: Settings = {
 
 export type SettingBounds = Readonly<Record<string, readonly [least: number, most: number]>>
 
-/** What this build supports. The config's schema allows no more, which a test checks. */
+/** The values that this build supports for each setting. A test checks that the config's schema allows no others. */
 export const SETTING_BOUNDS: Readonly<Record<keyof Settings, readonly [least: number, most: number]>> = {
   applyVersion: [1, APPLY_VERSION],
   valueBytes: [1024, 16 * 1024 * 1024],
@@ -60,8 +72,8 @@ export const SETTING_BOUNDS: Readonly<Record<keyof Settings, readonly [least: nu
 }
 
 /**
- * The first of `values` that this node does not support, to be checked before they are proposed; undefined when it
- * supports all. Once they are in the log, a node that does not support them stops.
+ * Returns an error for the first of `values` that is unknown or outside `bounds`, or undefined if all are supported.
+ * Check values before proposing them, because once they are in the log, a node that does not support them stops.
  */
 export function checkSettings(
   values: Readonly<Record<string, Stored>>,
@@ -80,8 +92,11 @@ export function checkSettings(
 }
 
 /**
- * The settings with some of them changed. `applyVersion` is never lowered: two nodes may raise it at the same time, to
- * different versions. Throws `UnsupportedByThisNode`.
+ * Returns a copy of `settings` with `values` applied. Throws `UnsupportedByThisNode` if `checkSettings` rejects a
+ * value.
+ *
+ * `applyVersion` is never lowered. Two nodes may propose different versions at the same time, and the lower one may
+ * reach the log last.
  */
 export function changeSettings(settings: Settings, values: Readonly<Record<string, Stored>>): Settings {
   const lack = checkSettings(values)

@@ -1,17 +1,25 @@
 /**
- * Records as rows of numbers beside their keys: a record is a slot, and its fields are elements of arrays. A million
- * objects with six fields would take twice the memory, and the garbage collector would visit each. Values are stored
- * elsewhere, as bytes: the row says where, and `values.ts` reads and writes them.
+ * Stores the records of a space (one set of keys) in arrays instead of objects. A record is a key with its value and
+ * fields such as its revision. A million objects with six fields would take twice the memory, and the garbage collector
+ * would have to visit each of them.
  *
- * Fields that are read together are stored together, because memory access dominates the cost of writing one key
- * among millions. Arrays consist of pages and are never copied, so no write pays for growth. Freed slots are reused.
- * The column of deadlines exists only in pages where a key expires, that of large values only in pages that have any.
+ * Each record has a number, its slot, and its fields are elements of arrays, the columns. The columns are divided into
+ * pages of equal size. To grow, they get another page and are not copied, so no write has to wait for a large copy. A
+ * row is a record's position in its page. For example, with 1,024 slots per page, slot 2,050 is row 2 of page 2. The
+ * slot of a removed record is reused.
+ *
+ * Fields that are read together are stored side by side, because a write to one key among millions spends most of its
+ * time waiting for memory. Values are stored as bytes, which values.ts reads and writes. A small value is in a cell of
+ * the arena (arena.ts), and the row has the number of that cell. A large value has its own `Buffer`.
  */
 import { type Arena, createArena } from './arena.ts'
 
 /**
- * A row has 32 bytes: two floats, then four words. Hashes are signed, so that V8 needs no heap number for them; the
- * version is unsigned, and is read with `>>> 0`.
+ * The numbers of a row take 32 bytes, which are accessed both as 4 floats and as 8 words of 32 bits. Floats 0 and 1 are
+ * the revision and the creation revision. Words 4 to 7 are the fields whose indexes follow below.
+ *
+ * The words are signed, so that V8 needs no heap number for a hash. The version is meant to be unsigned, so it is read
+ * with `>>> 0`.
  */
 const ROW_FLOATS = 4
 const ROW_WORDS = 8
@@ -26,14 +34,20 @@ export const LARGE = -1
 
 export interface Page {
   readonly keys: (string | undefined)[]
-  /** Where the values are: places in the arena, or `LARGE`. This is a separate column because a read needs nothing else. */
+  /**
+   * For each row, the number of its value's cell in the arena, or `LARGE`. This is a separate column because reading a
+   * value needs none of the row's other numbers.
+   */
   readonly cells: Int32Array
-  /** revision, createRevision, and the four words in the same bytes. */
+  /** `floats` and `words` are two views of the same bytes. See `ROW_FLOATS` for the layout. */
   readonly floats: Float64Array
   readonly words: Int32Array
-  /** 0 when the key does not expire. */
+  /** When each key expires, or 0 if it does not. Undefined until a key in this page gets a deadline. */
   expiresAt: Float64Array | undefined
-  /** The bytes of values that are too large for a cell. Never modified, so they can be shared. */
+  /**
+   * The values that are too large for a cell. Undefined until the page gets such a value. The bytes are never modified,
+   * so they can be shared with readers.
+   */
   large: (Buffer | undefined)[] | undefined
 }
 
@@ -44,7 +58,10 @@ export interface Columns {
   readonly bits: number
   /** Number of slots that have been in use, which is also the first unused one. */
   end: number
-  /** Head of the list of freed slots, plus 1; 0 when there is none. */
+  /**
+   * The most recently freed slot plus 1, or 0 if no slot is free. The freed slots form a linked list, in which each row
+   * stores the link to the next slot in place of its version.
+   */
   free: number
   /** Total size and number of the values that have memory of their own. */
   largeBytes: number
@@ -53,6 +70,7 @@ export interface Columns {
 
 export function createColumns(bits: number): Columns {
   const pages: Page[] = []
+  // The arena sometimes moves a value to another cell. It then calls this function to update the value's row.
   const arena = createArena((slot, place) => setCell(columns, slot, place))
   const columns: Columns = { pages, arena, bits, end: 0, free: 0, largeBytes: 0, largeCount: 0 }
   return columns
@@ -74,14 +92,17 @@ export const versionAt = (columns: Columns, slot: number): number =>
 export const keyHashAt = (columns: Columns, slot: number): number =>
   pageOf(columns, slot).words[ROW_WORDS * rowOf(columns, slot) + KEY_HASH]!
 
-/** Reads a part of each column of a row, and its key; see preload.ts. */
+/**
+ * Loads a row into the processor's cache, by reading its version, its cell number and its element of `keys`. The result
+ * has no meaning. See preload.ts.
+ */
 export function loadRow(columns: Columns, slot: number): number {
   const page = pageOf(columns, slot)
   const row = rowOf(columns, slot)
   return page.words[ROW_WORDS * row + VERSION]! ^ page.cells[row]! ^ (page.keys[row] === undefined ? 1 : 0)
 }
 
-/** The place of the value in the arena, or `LARGE`. */
+/** The number of the value's cell in the arena, or `LARGE`. */
 export const cellAt = (columns: Columns, slot: number): number =>
   pageOf(columns, slot).cells[rowOf(columns, slot)]!
 
@@ -93,6 +114,7 @@ export function setCell(columns: Columns, slot: number, cell: number): void {
 export const largeAt = (columns: Columns, slot: number): Buffer =>
   pageOf(columns, slot).large![rowOf(columns, slot)]!
 
+/** Sets the bytes of a large value, or removes them if `bytes` is undefined. Keeps the totals up to date. */
 export function setLarge(columns: Columns, slot: number, bytes: Buffer | undefined): void {
   const page = pageOf(columns, slot)
   page.large ??= Array<undefined>(1 << columns.bits).fill(undefined)
@@ -111,12 +133,12 @@ export const memoryOf = ({ pages, bits, arena, largeBytes }: Columns) => ({
   valueBytes: arena.liveBytes + largeBytes,
 })
 
-/** Sets the hash of the value, which includes that of the key. */
+/** Sets the record's content hash, which covers its key and the bytes of its value. See hash.ts. */
 export function setContent(columns: Columns, slot: number, content: number): void {
   pageOf(columns, slot).words[ROW_WORDS * rowOf(columns, slot) + CONTENT] = content
 }
 
-/** Index of the slot in the heap of deadlines; meaningless while it has no deadline. */
+/** The slot's index in the heap of deadlines.ts. It is meaningless while the record has no deadline. */
 export const placeAt = (columns: Columns, slot: number): number =>
   pageOf(columns, slot).words[ROW_WORDS * rowOf(columns, slot) + PLACE]!
 
@@ -138,7 +160,7 @@ export function setExpiresAt(columns: Columns, slot: number, time: number): void
   page.expiresAt[rowOf(columns, slot)] = time
 }
 
-/** Adds a record, without a deadline, and without a value until one is written. */
+/** Adds a record, and returns its slot. The record has no deadline, and the caller must still write its value. */
 export function addRow(
   columns: Columns,
   key: string,
@@ -158,7 +180,7 @@ export function addRow(
   return slot
 }
 
-/** Counts one more change of the record. The version stops at its maximum. */
+/** Sets the revision of a changed record, and raises its version by 1. The version stops at `MAX_VERSION`. */
 export function setRevision(columns: Columns, slot: number, revision: number): void {
   const page = pageOf(columns, slot)
   const row = rowOf(columns, slot)
@@ -167,7 +189,10 @@ export function setRevision(columns: Columns, slot: number, revision: number): v
   if (version < MAX_VERSION) page.words[ROW_WORDS * row + VERSION] = version + 1
 }
 
-/** Computes one lane of the state hash from all fields of a record. */
+/**
+ * Passes a record's fields to `lane`, and returns the result. The hash of the whole state has two halves, called lanes,
+ * and `lane` computes what this record adds to one of them. See hash.ts.
+ */
 export function foldRow(
   columns: Columns,
   slot: number,
@@ -184,7 +209,7 @@ export function foldRow(
   )
 }
 
-/** The slot must have no deadline, and its value must have been released. */
+/** Frees a slot for reuse. The caller must first remove the record's deadline and release its value. */
 export function freeRow(columns: Columns, slot: number): void {
   const page = pageOf(columns, slot)
   const row = rowOf(columns, slot)
@@ -213,7 +238,7 @@ const rowOf = (columns: Columns, slot: number): number => slot & ((1 << columns.
 function createPage(slots: number): Page {
   const floats = new Float64Array(slots * ROW_FLOATS)
   return {
-    // Filled, so that V8 creates an array of tagged values that never turns into one of doubles.
+    // Fill the array with `undefined`, so that V8 makes it an array of references, and never one of doubles.
     keys: Array<undefined>(slots).fill(undefined),
     cells: new Int32Array(slots),
     floats,

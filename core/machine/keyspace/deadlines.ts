@@ -1,10 +1,16 @@
 /**
- * The deadlines of the keys of a space: a heap of slots. Each slot knows its index, so a key that is touched moves
- * instead of leaving a stale node behind: the heap is as large as the number of keys that expire, and finding due keys
- * costs only as much as there are.
+ * Finds the keys whose TTL has ended, without looking at all keys of a space (one set of keys). A deadline is the time
+ * at which a key expires. From then on, the key is "due". A key is identified by its slot, which is the number of its
+ * record in columns.ts.
  *
- * Moving a node mostly waits for memory. So a node has four children, and holds a copy of its deadline: a level is read
- * in one access, and no row is.
+ * The keys that have a deadline form a min-heap, so the earliest deadline is at the root. "Node" here means a node of
+ * that heap. Each record stores the index of its node (`placeAt`). When a key's deadline changes, its node can
+ * therefore be found and moved, and no outdated node is left behind. So the heap has exactly one node for each key with
+ * a deadline.
+ *
+ * Moving a node spends most of its time waiting for memory. To need fewer accesses, a node has four children instead of
+ * two, and holds a copy of its key's deadline. The children of node `i` are the nodes `4i + 1` to `4i + 4`. Their
+ * deadlines lie side by side, and can be compared without reading the records.
  */
 import type { Columns } from './columns.ts'
 import { expiresAt as deadlineOf, placeAt, revisionAt, setExpiresAt, setPlace } from './columns.ts'
@@ -15,10 +21,13 @@ const PAGE_NODES = 1 << PAGE_BITS
 const PAGE_MASK = PAGE_NODES - 1
 
 export interface Deadlines {
-  /** The nodes in heap order, in pages, so that growth copies nothing. */
+  /** The slot and the deadline of each node. Both lists are divided into pages, so that growing copies no nodes. */
   readonly slots: Int32Array[]
   readonly times: Float64Array[]
-  /** Whether keys with equal deadlines are ordered by revision, and therefore in the same way on every node. */
+  /**
+   * Whether keys with equal deadlines are ordered by the revision of their last change. All members of the cluster then
+   * order them in the same way, however their heaps were built.
+   */
   readonly ordersTies: boolean
   size: number
 }
@@ -30,7 +39,7 @@ export const createDeadlines = (ordersTies: boolean): Deadlines => ({
   size: 0,
 })
 
-/** Sets when a slot is due; 0: never. */
+/** Sets a key's deadline, both in its record and in the heap. An `expiresAt` of 0 removes the deadline. */
 export function schedule(heap: Deadlines, columns: Columns, slot: number, expiresAt: number): void {
   const was = deadlineOf(columns, slot)
   if (was === 0 && expiresAt === 0) return
@@ -39,10 +48,13 @@ export function schedule(heap: Deadlines, columns: Columns, slot: number, expire
   else settle(heap, columns, slot, was === 0 ? addNode(heap) : placeAt(columns, slot))
 }
 
-/** The slot due first, or -1. */
+/** Returns the slot with the earliest deadline, or -1 if the heap is empty. */
 export const earliest = (heap: Deadlines): number => (heap.size === 0 ? -1 : slotAt(heap, 0))
 
-/** Up to `limit` slots that are due at `time`, in no particular order; visits only those and their children. */
+/**
+ * Returns up to `limit` slots that are due at `time`, in no particular order. If a node is not due, no node below it is
+ * due either. So the search visits only the root, the due nodes and their children.
+ */
 export function collectSlots(heap: Deadlines, time: number, limit: number): number[] {
   const found: number[] = []
   const open = [0]
@@ -55,7 +67,7 @@ export function collectSlots(heap: Deadlines, time: number, limit: number): numb
   return found
 }
 
-/** Returns the index of a new last node. */
+/** Makes room for a node at the end of the heap, and returns its index. The caller must fill the node. */
 function addNode(heap: Deadlines): number {
   if (heap.size >>> PAGE_BITS === heap.slots.length) {
     heap.slots.push(new Int32Array(PAGE_NODES))
@@ -64,11 +76,13 @@ function addNode(heap: Deadlines): number {
   return heap.size++
 }
 
+/** Removes the node at index `at`, by moving the heap's last node into its place. */
 function removeNode(heap: Deadlines, columns: Columns, at: number): void {
   const last = --heap.size
   if (at !== last) settle(heap, columns, slotAt(heap, last), at)
   const pages = (heap.size + PAGE_MASK) >>> PAGE_BITS
-  // One spare page is kept, so that a heap at the boundary of a page does not create and drop it each time.
+  // Drop the last page only if two pages are unused. Without a spare page, a heap whose size goes up and down at a page
+  // boundary would create and drop a page each time.
   if (heap.slots.length <= pages + 1) return
   heap.slots.pop()
   heap.times.pop()

@@ -1,32 +1,41 @@
 /**
- * A hash table from key to slot (open addressing, linear probing, deletion by shifting back). The hash of a key is
- * stored beside its slot, so that neither growing nor probing reads the rows: memory access dominates the cost of a
- * look-up among millions. A place takes 8 bytes, where a `Map` takes 30.
+ * Finds a key's slot, which is the number of its record in columns.ts. This is a hash table in typed arrays. One
+ * position in it takes 8 bytes, where an entry of a `Map` takes 30.
  *
- * It consists of many small tables, chosen by the upper bits of the hash: doubling one table with a million keys
- * takes tens of milliseconds, during which all writes would wait. The tables fill evenly, so each doubles at a
- * different load; at the same load, all of them would double within a few hundred keys.
+ * Each position holds a pair: the hash of a key, and its slot. The lower bits of the hash give the key's "home"
+ * position. If that position is taken, the pair goes into the next free one (linear probing). So a search starts at the
+ * home position, and ends at the key or at a free position. Because the hash is in the pair, a search reads a record
+ * only if the hash matches, and growing reads no records. That matters because a look-up among millions of keys spends
+ * most of its time waiting for memory.
+ *
+ * Doubling one array with a million keys takes tens of milliseconds, during which all writes would wait. So a large
+ * table consists of 256 small ones, called shards. The upper bits of the hash choose the shard. Each shard doubles at a
+ * different load, which is the share of its positions that are in use. The shards fill evenly, so with one limit for
+ * all of them, they would all double within a few hundred new keys.
  */
 import { type Columns, keyAt } from './columns.ts'
 
 const SHARD_BITS = 8
-/** With fewer keys than this there is one table; then it is split, once. */
+/** A table has a single shard until it exceeds this many keys. It is then split, and stays split. */
 const ONE_TABLE_KEYS = 4096
 const FIRST_PLACES = 16
-/** The loads at which the first table doubles, and at which one after the last would. */
+/** The shards double at loads that are spread evenly from `MIN_LOAD` up to just below `MAX_LOAD`. */
 const MIN_LOAD = 0.55
 const MAX_LOAD = 0.8
 
 interface Shard {
-  /** Pairs: the hash of a key, and its slot plus 1; 0 is free. The number of pairs is a power of 2. */
+  /**
+   * Two elements for each position: the hash of a key, and its slot plus 1. If the second element is 0, the position is
+   * free. The number of positions is a power of 2.
+   */
   pairs: Int32Array
   count: number
-  /** The load at which it doubles. */
+  /** The shard doubles when its load exceeds this. */
   readonly full: number
 }
 
 export interface Table {
-  /** One, or 2^SHARD_BITS. */
+  /** Either a single shard, or 2^SHARD_BITS of them. */
   shards: Shard[]
   count: number
 }
@@ -44,13 +53,13 @@ export function findSlot(table: Table, columns: Columns, key: string, hash: numb
   }
 }
 
-/** Reads the first place for a hash; see preload.ts. */
+/** Loads the home position of a hash into the processor's cache. The result has no meaning. See preload.ts. */
 export function loadPlace(table: Table, hash: number): number {
   const { pairs } = shardOf(table, hash)
   return pairs[(hash << 1) & maskOf(pairs)]!
 }
 
-/** The first slot under a hash, which nearly always is that of the key; -1 when there is none. */
+/** Returns the first slot with this hash, or -1. Keys are not compared, so in rare cases it is another key's slot. */
 export function probableSlot(table: Table, hash: number): number {
   const { pairs } = shardOf(table, hash)
   const mask = maskOf(pairs)
@@ -59,7 +68,10 @@ export function probableSlot(table: Table, hash: number): number {
   return pairs[at + 1]! - 1
 }
 
-/** The first slot under a hash for which `isIt` holds, or -1: for tables that are keyed by something else than the key. */
+/**
+ * Returns the first slot with this hash for which `isIt` returns true, or -1. This is for a table that finds records by
+ * something other than their key, as a unique index does.
+ */
 export function findUnder(table: Table, hash: number, isIt: (slot: number) => boolean): number {
   const { pairs } = shardOf(table, hash)
   const mask = maskOf(pairs)
@@ -76,17 +88,23 @@ export function addSlot(table: Table, slot: number, hash: number): void {
   place(shardOf(table, hash), slot, hash)
 }
 
-/** Removes a slot that is in the table. */
+/**
+ * Removes a slot, which must be in the table under this hash.
+ *
+ * Just freeing its position would leave a hole at which searches end too early. So later pairs are moved back into the
+ * hole. For example, A and B both have the home position 3, and are at 3 and 4. When A is removed, B moves to 3.
+ */
 export function dropSlot(table: Table, slot: number, hash: number): void {
   const shard = shardOf(table, hash)
   const { pairs } = shard
   const mask = maskOf(pairs)
   let hole = (hash << 1) & mask
-  // A slot may be in the table under several hashes.
+  // Find the pair. Compare the hash too, because a unique index may add one slot under several hashes.
   while (pairs[hole + 1] !== slot + 1 || pairs[hole] !== hash) hole = (hole + 2) & mask
   for (let at = (hole + 2) & mask; pairs[at + 1] !== 0; at = (at + 2) & mask) {
     const home = (pairs[at]! << 1) & mask
-    // The pair can move into the hole unless its home position is after the hole.
+    // Leave the pair alone if its home is after the hole, because a search from there would not reach the hole. The two
+    // sides are the pair's distances from its home and from the hole. The mask handles the wrap-around.
     if (((at - home) & mask) < ((at - hole) & mask)) continue
     pairs[hole] = pairs[at]!
     pairs[hole + 1] = pairs[at + 1]!
@@ -97,7 +115,7 @@ export function dropSlot(table: Table, slot: number, hash: number): void {
   table.count--
 }
 
-/** @param part position of the table among all, from 0 to 1. */
+/** @param part the shard's position among all shards, as a fraction from 0 to 1. */
 const createShard = (part: number): Shard => ({
   pairs: new Int32Array(2 * FIRST_PLACES),
   count: 0,
@@ -107,7 +125,7 @@ const createShard = (part: number): Shard => ({
 const shardOf = ({ shards }: Table, hash: number): Shard =>
   shards.length === 1 ? shards[0]! : shards[hash >>> (32 - SHARD_BITS)]!
 
-/** Mask for the positions at which pairs begin. */
+/** Returns a mask that wraps an index around the end of `pairs`, and keeps it even, so that it begins a pair. */
 const maskOf = (pairs: Int32Array): number => pairs.length - 2
 
 function place(shard: Shard, slot: number, hash: number): void {
@@ -115,6 +133,7 @@ function place(shard: Shard, slot: number, hash: number): void {
   settle(shard.pairs, slot + 1, hash)
 }
 
+/** Writes a pair into the first free position from its home on. `filled` is the slot plus 1. */
 function settle(pairs: Int32Array, filled: number, hash: number): void {
   const mask = maskOf(pairs)
   let at = (hash << 1) & mask

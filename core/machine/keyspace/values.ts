@@ -1,8 +1,16 @@
 /**
- * The values of a space: exactly the bytes of their envelopes, as in the log and the snapshot. Up to 32 KiB they are
- * in the arena; larger ones have memory of their own, or stay in that of their entry if it contains little else.
+ * Reads and writes the values of a space (one set of keys). A value is not kept as a JavaScript object. It is kept in
+ * its encoded form, called an envelope, with exactly the bytes that it has in the log and in a snapshot. The functions
+ * identify a record by its slot, which is its number in columns.ts.
  *
- * Reads return copies. A written value is hashed at its final location.
+ * An envelope of up to 32 KiB is stored in the arena (arena.ts), which divides buffers, called slabs, into cells. A
+ * larger envelope has a `Buffer` of its own, or stays in the buffer of its log entry (see `ownBytes`).
+ *
+ * Later writes can overwrite or move a cell, so readers get a copy of its bytes, except from `encodedAt`. The bytes of
+ * a large value are never modified, so they can be shared.
+ *
+ * Each write also stores a hash of the key and the value. It goes into the state hash (hash.ts), with which nodes can
+ * compare their data.
  */
 import type { Writer } from '../../codec/bytes.ts'
 import { isPooled } from '../../codec/slabs.ts'
@@ -36,19 +44,23 @@ import {
 } from './columns.ts'
 import type { RecordView } from '../commands/result.ts'
 
+/** To stay in the buffer in which it arrived, a value must have this size, and fill this share of the buffer. */
 const MIN_SHARED_BYTES = 256 * 1024
 const MIN_USED_SHARE = 0.75
 /** Up to this size a loop copies faster than `copy`, which creates an object for each call. */
 const LOOP_BYTES = 48
 
-/** A record with its value in bytes of its own, saved for a view that is being read. */
+/** A record whose envelope stays valid after later writes. cow-view.ts saves old records in this form. */
 export interface RawRecord extends Omit<RecordView, 'value'> {
   readonly envelope: Packed
 }
 
 // ---------------------------------------------------------------------------------------------- reading
 
-/** Position of the value that was looked up last. Read immediately; never leaves this file. */
+/**
+ * The result of `locateValue`: the envelope is in `found`, from offset `from` up to `to`. Use these variables at once,
+ * because the next call overwrites them.
+ */
 let found: Buffer
 let from = 0
 let to = 0
@@ -69,10 +81,13 @@ function locateValue(columns: Columns, slot: number): void {
 
 /** Size of a line of the processor's cache, in bytes. */
 const LINE_BYTES = 64
-/** Values up to this size are loaded completely. */
+/** `loadValue` loads about this many bytes of a value at most. */
 const LOADED_BYTES = 256
 
-/** Reads each line of a small value, and its key; see preload.ts. */
+/**
+ * Loads a record's key and the start of its value into the processor's cache, by reading one byte in each cache line. A
+ * value outside the arena is not loaded. The result has no meaning. See preload.ts.
+ */
 export function loadValue(columns: Columns, slot: number): number {
   const key = keyAt(columns, slot)
   const read = codeUnitAt(key, key.length - 1)
@@ -86,18 +101,21 @@ export function loadValue(columns: Columns, slot: number): number {
   return sum
 }
 
-/** The decoded value: a copy for the reader. Throws `MalformedError` when its bytes are invalid. */
+/**
+ * Decodes the value, and returns a copy that the reader may change. Throws `MalformedError` if its bytes are invalid.
+ */
 export function openAt(columns: Columns, slot: number): unknown {
   locateValue(columns, slot)
   return openEncoded(found, from, to)
 }
 
+/** Returns a copy of the value as a `Stored`, in which an object or an array is still encoded. */
 export function valueAt(columns: Columns, slot: number): Stored {
   locateValue(columns, slot)
   return storedAt(found, from, to)
 }
 
-/** The envelope in place: valid until the space changes. */
+/** Points at the stored envelope without copying it. The result is valid only until the space changes. */
 export function encodedAt(columns: Columns, slot: number): Encoded {
   locateValue(columns, slot)
   return new Encoded(found, from, to)
@@ -138,14 +156,14 @@ export const rawAt = (columns: Columns, slot: number): RawRecord => ({
   expiresAt: expiresAt(columns, slot),
 })
 
-/** Large bytes are shared: they are never modified. */
+/** Returns a copy of a small envelope. A large envelope is shared instead, because it is never modified. */
 function envelopeAt(columns: Columns, slot: number): Packed {
   if (cellAt(columns, slot) === LARGE) return new Packed(largeAt(columns, slot))
   locateValue(columns, slot)
   return pack(found, from, to)
 }
 
-/** Appends the envelope. */
+/** Appends the record's envelope to `writer`. */
 export function writeAt(writer: Writer, columns: Columns, slot: number): void {
   locateValue(columns, slot)
   writer.reserve(to - from)
@@ -162,7 +180,7 @@ export function writeAt(writer: Writer, columns: Columns, slot: number): void {
 
 // --------------------------------------------------------------------------------------------- changing
 
-/** Writes the value of a new row. */
+/** Stores a value for a record, and sets its hash. Does not release an earlier cell: `overwriteValue` does that. */
 export function writeValue(columns: Columns, slot: number, value: Encoded): void {
   const { bytes } = value
   const isSmall = bytes <= MAX_CELL_BYTES
@@ -171,7 +189,7 @@ export function writeValue(columns: Columns, slot: number, value: Encoded): void
   setContent(columns, slot, contentAt(columns, slot))
 }
 
-/** Replaces the value of a row; in place, when the two have about the same size. */
+/** Replaces a record's value. If the new value needs a cell of the same size, it is written over the old value. */
 export function overwriteValue(columns: Columns, slot: number, value: Encoded): void {
   const { bytes } = value
   const cell = cellAt(columns, slot)
@@ -181,7 +199,8 @@ export function overwriteValue(columns: Columns, slot: number, value: Encoded): 
     return
   }
   writeValue(columns, slot, value)
-  // The old value is released last, because that may move others, including the one that was just written.
+  // Release the old value last. Releasing a cell may move other values, including the one that was just written. If
+  // both values are large, `writeValue` has already replaced the old buffer.
   if (cell !== LARGE) release(columns.arena, cell)
   else if (bytes <= MAX_CELL_BYTES) setLarge(columns, slot, undefined)
 }
@@ -192,7 +211,11 @@ export function dropValue(columns: Columns, slot: number): void {
   else release(columns.arena, cell)
 }
 
-/** A large value that is nearly all of the buffer that it came in stays there: copying it to new memory would cost more. */
+/**
+ * Returns bytes that can be kept for a large value. Normally they are a copy. But a very large value that fills most of
+ * its buffer stays in that buffer, because copying it would cost more. That is safe only if the buffer will not be
+ * overwritten, so the value must be `lasting`, and the buffer must not belong to a pool.
+ */
 function ownBytes({ buffer, from: start, to: end, bytes, lasting }: Encoded): Buffer {
   const isShared = lasting && bytes >= MIN_SHARED_BYTES && bytes >= buffer.buffer.byteLength * MIN_USED_SHARE
   if (isShared && !isPooled(buffer)) return buffer.subarray(start, end)
@@ -201,7 +224,7 @@ function ownBytes({ buffer, from: start, to: end, bytes, lasting }: Encoded): Bu
   return copy
 }
 
-/** Hash of the value's bytes, which includes that of the key: the same on all nodes with the same log. */
+/** Hashes the stored bytes of a value, with the key's hash as the seed. Nodes with the same log get the same result. */
 function contentAt(columns: Columns, slot: number): number {
   const seed = keyHashAt(columns, slot)
   const cell = cellAt(columns, slot)

@@ -1,8 +1,17 @@
 /**
- * Views: all keys of a space as they were at one moment, in key order, a few at a time, while the state changes.
- * Iterators and snapshots read them; `cow-view.ts` keeps the old versions.
+ * Lets an iterator or a snapshot read many keys, a few at a time, while writes go on. A view returns the records of a
+ * space (one set of keys) in key order, as they were when the view was opened.
  *
- * An open view costs writers a little: close a view that is not read to its end.
+ * Opening a view copies no records. Instead, cow-view.ts saves a record just before a write changes or removes it, if
+ * the view has yet to read it. This file walks through the space's present keys, and combines them with the saved
+ * ("kept") records. It tells old from new by the revision, which is the store's write counter.
+ *
+ * For example, a view is opened on the keys `a`, `b` and `c`. Then `b` is removed, `c` is changed, and `d` is added.
+ * The view reads `a` from its slot, which is its present place in the space. It takes `b` from the list of removed
+ * ("gone") keys, returns the saved record for `c`, and skips `d`.
+ *
+ * The saved records count against a memory budget. If that is exceeded, the oldest view is "dropped", and its next read
+ * throws. An open view also slows writes a little, so close a view that you do not read to its end.
  */
 import { unpacked } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
@@ -27,11 +36,11 @@ import type { RawRecord } from './values.ts'
 
 /** Receives the records of a view, one after another. */
 export interface RecordSink {
-  /** Checked before each record. */
+  /** Whether the sink can take another record. `read` checks this before each record. */
   readonly hasRoom: boolean
-  /** A record that has not changed since the view was opened, and is still in its slot. */
+  /** Receives a record that has not changed since the view was opened. The sink reads it from this slot. */
   slot(slot: number): void
-  /** A saved record. */
+  /** Receives the saved copy of a record that has been changed or removed since the view was opened. */
   kept(record: RawRecord): void
 }
 
@@ -44,18 +53,21 @@ export interface ViewOptions {
   readonly from?: string | undefined
   /** Only keys after this one. */
   readonly after?: string | undefined
-  /** Limits the old versions that are held for all views with the same budget: above it the oldest view is dropped. */
+  /**
+   * Limits the memory for the saved records of all views that share it. Above the limit, the oldest view is dropped.
+   */
   readonly budget: Budget
 }
 
-/** A view of one space at one revision. The caller that opened it closes it; reading it to the end does so, too. */
+/** A view of one space at one revision. Whoever opens it must close it, or read it to its end, which closes it. */
 export class View {
-  /** Revision of the store at this time, and the clusterTime that decides which keys are due. */
+  /** The store's revision and time when the view was opened. The time decides which keys count as expired. */
   readonly revision: number
   readonly clusterTime: number
-  /** Undefined once the view is closed or dropped: otherwise a reader that is kept would keep all keys in memory. */
+  /** Cleared when the view is closed or dropped. Otherwise, a reference to the view would keep all keys in memory. */
   #space: Keyspace | undefined
   readonly #cow: CowView
+  /** The key after which a new view can continue if this view is dropped. It becomes the error's `details.cursor`. */
   #last: string | undefined
   #isOpen = true
   #whenClosed: (() => void) | undefined
@@ -70,6 +82,7 @@ export class View {
     this.clusterTime = machine.clusterTime
     this.#space = space
     this.#last = after
+    // Start at whichever of `prefix`, `from` and `after` comes last. Only `after` excludes the key itself.
     const first = isBefore(space.order, prefix, from) ? from : prefix
     const isAfter = after !== undefined && !isBefore(space.order, after, first)
     const bound = isAfter ? after : first
@@ -79,7 +92,7 @@ export class View {
     })
   }
 
-  /** The current keys, in which a taker looks up slots; undefined once the view is closed or dropped. */
+  /** The space as it is now, in which a sink looks up its slots. Undefined once the view is closed or dropped. */
   get space(): Keyspace | undefined {
     return this.#space
   }
@@ -94,16 +107,18 @@ export class View {
     return this.#space !== undefined
   }
 
-  /** Size of the old versions that are held now. */
+  /** The size of the saved records that the view holds now. */
   get heldBytes(): number {
     return this.#cow.heldBytes
   }
 
   /**
-   * The next records. May be empty although there are more, because at most `max` keys are examined. Ends with the
-   * record with which the values reach `maxBytes`. Undefined after the last one. Throws `SNAPSHOT_TOO_OLD` when the
-   * budget was exceeded and this was the oldest view; then `details.cursor` is the last key read, after which a later
-   * view can continue.
+   * Returns up to `max` further records, or undefined at the end. Stops early after the record with which the size of
+   * the values reaches `maxBytes`. An empty list does not mean the end: a call examines at most `max` of the present
+   * keys, and all of them may be newer than the view.
+   *
+   * Throws `SNAPSHOT_TOO_OLD` if the view was dropped, because the budget was exceeded or the view was idle. The
+   * error's `details.cursor` is the last key that was read, after which a new view can continue.
    */
   next(max: number, maxBytes = Infinity): RecordView[] | undefined {
     const records: RecordView[] = []
@@ -125,7 +140,10 @@ export class View {
     return count === undefined ? undefined : records
   }
 
-  /** Like `next`, for a taker that reads the records in place. Returns how many it was given. */
+  /**
+   * Like `next`, but passes the records to `sink`, which can read unchanged records without copying them. Returns the
+   * number of records that were passed, or undefined at the end.
+   */
   read(max: number, sink: RecordSink): number | undefined {
     if (!this.#isOpen) return undefined
     const space = this.#heldSpace()
@@ -136,23 +154,29 @@ export class View {
       const key = keys[at]!
       if (at % GROUP === 0) preloadKeys(space, keys, at)
       if (!key.startsWith(prefix)) break
+      // Removed keys are missing from `keys`. To keep the order, first pass on those that belong before this key.
       count += this.#readGone(space, sink, max - count, key)
       if (count >= max || !sink.hasRoom) return count
       if (this.#read(space, sink, key)) count++
     }
     const isEnd = keys.length < max || !keys.at(-1)!.startsWith(prefix)
     if (!isEnd) return count
+    // No present key is left in the range, but removed keys may still follow. Close the view once they are read too.
     count += this.#readGone(space, sink, max - count, undefined)
     if (firstGone(this.#cow) === undefined) this.close()
     return count === 0 && !this.#isOpen ? undefined : count
   }
 
-  /** Passes on the record of one key, if it existed when the view was opened and is in its range. Keys must come in order. */
+  /**
+   * Passes one key's record to `sink`, if the key is in the view's range and existed when the view was opened. Ask for
+   * keys in ascending order, because the view moves forward to this key and cannot go back.
+   */
   readKey(key: string, sink: RecordSink): void {
     const space = this.#heldSpace()
     const { prefix, bound } = this.#cow
     const { order } = space
     if (!key.startsWith(prefix) || isBefore(order, key, bound)) return
+    // Discard the saved records of the removed keys that are skipped. Leave the record of `key` itself for `#read`.
     for (let gone = firstGone(this.#cow); gone !== undefined; gone = firstGone(this.#cow)) {
       if (isBefore(order, key, gone)) break
       dropFirstGone(order, this.#cow)
@@ -168,22 +192,28 @@ export class View {
     closeCowView(this.#cow)
   }
 
-  /** The reader has taken one of the records that it already has: it may need long for each, and is not idle. */
+  /**
+   * Marks the view as in use. Call this when the application takes a record that was read from the view earlier.
+   * Otherwise, an application that needs a long time for each record would seem idle.
+   */
   used(): void {
     this.#cow.reader.reads++
   }
 
-  /** The reader is in another process, and works through each page for any time without a call of `used`. */
+  /**
+   * Notes that the records are sent in pages to another process. That process may work on a page for any length of time
+   * without a call of `used`, so the view can seem idle while it is in use.
+   */
   markReadInPages(): void {
     this.#cow.reader.pagedView = this
   }
 
-  /** Frees the memory of a view whose reader has been idle for this long: the next read throws `SNAPSHOT_TOO_OLD`. */
+  /** Drops a view that has not been used for `idleMs`, to free its memory. The next read throws `SNAPSHOT_TOO_OLD`. */
   abandon(idleMs: number): void {
     dropReader(this.#cow.reader, { idleMs })
   }
 
-  /** The space of a view that is still open. */
+  /** Returns the space, and counts a use of the view. Throws if the view has been closed or dropped. */
   #heldSpace(): Keyspace {
     const { reader } = this.#cow
     reader.reads++
@@ -192,7 +222,8 @@ export class View {
   }
 
   /**
-   * Passes on the keys that were removed since the view was opened, up to `key`; and `key` itself if it was removed and
+   * Passes on up to `max` saved records of keys that were removed since the view was opened, and returns their number.
+   * Goes as far as `key`, or to the end if `key` is undefined. This includes `key` itself if it was removed and then
    * created again.
    */
   #readGone({ order }: Keyspace, sink: RecordSink, max: number, key: string | undefined): number {
@@ -210,12 +241,14 @@ export class View {
     return count
   }
 
-  /** Passes on a key that exists now, unless it is newer than the view. */
+  /** Passes on the record that a key had when the view was opened, unless there was none. Returns whether it did. */
   #read(space: Keyspace, sink: RecordSink, key: string): boolean {
+    // Do not read a key twice. For example, `#readGone` has just passed on a key that was removed and created again.
     if (this.#cow.bound === key && !this.#cow.inclusive) return false
     this.#advance(key)
     const slot = find(space, key)
-    // The row is in the cache and the saved records are not, so they are searched only for a key that has changed.
+    // Search the saved records only if the key has changed. Checking its revision is cheaper, because the present
+    // record is already in the processor's cache, and the saved records are not.
     const isUnchanged = slot >= 0 && revisionAt(space.columns, slot) <= this.revision
     const kept = isUnchanged ? undefined : takeKept(this.#cow, key)
     if (kept !== undefined) {
@@ -228,6 +261,7 @@ export class View {
     return true
   }
 
+  /** Moves the reading position past `key`. Writes to the keys up to there no longer save records for this view. */
   #advance(key: string): void {
     this.#cow.bound = key
     this.#cow.inclusive = false
@@ -259,7 +293,10 @@ export function openView(machine: Machine, options: ViewOptions): View {
   return new View(machine, space, options, createReader(budget))
 }
 
-/** Views of all spaces, or of `only` these, at one moment, in the order of their ids, with a limit of their own. */
+/**
+ * Opens views of all spaces at the same moment, or of the spaces whose ids are in `only`. The result is sorted by id.
+ * The views share a new budget of `limitBytes`, and are dropped together if they exceed it.
+ */
 export function openAll(
   machine: Machine,
   limitBytes: number,

@@ -1,17 +1,21 @@
 /**
- * Calls the code of slices, and contains its failures. A slice fails when it throws, or returns something that it must
- * not. Its writes are then undone, and its command is refused; an expiry takes place without the slice.
+ * Keeps a bug in a plugin from stopping the store. A slice is a plugin's part of the state machine: code that runs on
+ * every node while a log entry is applied. `runSliceCode` calls that code, and catches its failures.
  *
- * A log is applied again after a restart, possibly by other code: a plugin that was fixed must not accept a write that
- * was refused, and one with a new bug must not refuse a write that was acknowledged. A `SliceHistory` says what
- * happened the first time.
+ * A call fails if it throws, or returns something that it must not. The caller then undoes the call's writes, and
+ * refuses the command. If the call only told the slice that a key expires, the key still expires.
+ *
+ * After a restart, a node applies its log again, possibly with a newer version of the plugin. Each call must then end
+ * as it did the first time, because a client may already have its answer. A `SliceHistory` says what happened then:
+ * - A call that failed is not made again, and fails again. So a fixed plugin cannot accept a write that was refused.
+ * - If a call that succeeded fails now, the node stops. So a new bug cannot silently drop an acknowledged write.
  */
 import { MalformedError } from '../../codec/bytes.ts'
 import { ConcordError, messageOf } from '../../errors.ts'
 import { type Refused, refusal } from '../commands/result.ts'
 import type { Run } from '../write.ts'
 
-/** The `position` of the calls that a restore makes: it runs before all commands of its entry. */
+/** The `position` of calls made by the restore of a backup, which runs before all commands of its log entry. */
 export const RESTORE_POSITION = -1
 
 /** Identifies a call of a slice's code in the log. */
@@ -21,7 +25,10 @@ export interface SliceCall {
   /** Position of the command in the entry, from 0. */
   readonly position: number
   readonly plugin: string
-  /** `expire`: a call of `change` for an expiry. */
+  /**
+   * Which method of the slice is called. `apply` runs the plugin's command, `configure` is told of new settings, and
+   * `change` is told that a user's key changes. The step `expire` is a call of `change` for a key that expires.
+   */
   readonly step: 'apply' | 'configure' | 'change' | 'expire'
   /** The user's key; undefined for `apply` and `configure`. */
   readonly key: string | undefined
@@ -37,17 +44,20 @@ export interface SliceFailure extends SliceCall {
 /** The outcomes of calls in entries that were applied before. */
 export interface SliceHistory {
   hasFailed(call: SliceCall): boolean
-  /** False if that is not known. */
+  /** Whether the call is known to have succeeded. False if its outcome is unknown. */
   hasSucceeded(call: SliceCall): boolean
 }
 
-/** One call of the slice's code. Its space must not be used afterwards. */
+/**
+ * Tracks whether one call of a slice's code has ended. The call gets a `space` object through which it reads and writes
+ * its keys, and that object must not be used once `isOver` is set.
+ */
 export interface SliceRun {
   readonly slice: string
   isOver: boolean
 }
 
-/** Thrown by the checks of a slice's result. */
+/** Thrown when a slice returns something that it must not, such as a promise. */
 export class InvalidResult extends Error {}
 
 /** The result of a call that failed. The caller undoes its writes. */
@@ -66,13 +76,15 @@ export const SUCCEEDED_BEFORE =
   'Start the node with the earlier code of the plugin, or with a fix. To drop the write instead, start it once with ' +
   '--accept-loss (in an application: open(config, { acceptLoss: true }))'
 
-/** The plugin's message is sent to callers and logged; it may quote a whole value. */
+/** A plugin's error message is cut to this length. It is logged and sent to callers, and might quote a whole value. */
 const MAX_MESSAGE_LENGTH = 500
 
 /**
- * Runs `work`, which calls the code of a slice. A failure is added to `run.sliceFailures`.
+ * Runs `work`, which calls the code of a slice, and returns its result. If the call fails, returns a `Failed`, and adds
+ * the failure to `run.sliceFailures`. `run` is the state of applying the current log entry.
  *
- * @throws `PLUGIN_FAILED` - the call has succeeded before. `MalformedError` - a stored value is damaged.
+ * @throws `PLUGIN_FAILED` - the call fails now, but succeeded before the restart. `MalformedError` - a stored value is
+ * damaged.
  */
 export function runSliceCode<T>(
   run: Run,
@@ -91,6 +103,7 @@ export function runSliceCode<T>(
   try {
     return work(sliceRun)
   } catch (cause) {
+    // Pass this error on. It means that a stored value is damaged, which is not a failure of the plugin.
     if (isA(cause, MalformedError)) throw cause
     const message = messageOf(cause).slice(0, MAX_MESSAGE_LENGTH).toWellFormed()
     const why = isA(cause, InvalidResult) ? message : `threw an error: ${message}`
@@ -106,6 +119,7 @@ function fail(failures: SliceFailure[], failure: SliceFailure): Failed {
   return new Failed(failure)
 }
 
+/** Throws `PLUGIN_FAILED` if a slice uses its `space` after the call for which it was given has ended. */
 export function checkRunning({ slice: plugin, isOver }: SliceRun): void {
   if (!isOver) return
   const text = `plugin "${plugin}": space is used after apply has returned; it is valid for one command only`
@@ -123,7 +137,7 @@ function errorOf({ plugin, step, key }: SliceCall, why: string, cause?: unknown)
   })
 }
 
-/** `instanceof` throws for a revoked proxy, which a plugin can throw like any other value. */
+/** Like `instanceof`, but does not throw. A plugin can throw a revoked proxy, for which `instanceof` would throw. */
 function isA(thrown: unknown, kind: abstract new (...args: never[]) => Error): boolean {
   try {
     return thrown instanceof kind
