@@ -243,8 +243,8 @@ export interface TelemetryEvents {
   /** A certificate came into use, at the start or as a replacement. `endsAtMs`: when it expires, in ms since 1970. */
   'certificate.loaded': { readonly use: 'peers' | 'http'; readonly endsAtMs: number }
   /**
-   * A hook, listener or slice of a plugin threw, or one of its lifecycle steps failed. Emitted each time; the log reports
-   * the first. For a slice, `hook` is `slice.apply`, `slice.change` or `slice.expire`.
+   * A hook, listener or slice of a plugin threw, or one of its lifecycle steps failed. Emitted each time; the log
+   * reports the first. For a slice, `hook` is `slice.apply`, `slice.configure`, `slice.change` or `slice.expire`.
    */
   'plugin.failed': { readonly plugin: string; readonly hook: string; readonly message: string }
   /** A hook of a plugin took long. Emitted each time; the log reports it once. */

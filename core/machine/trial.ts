@@ -1,4 +1,15 @@
-/** A copy of the machine on which commands are tried, for dry runs: the same rules refuse them, and nothing is kept. */
+/**
+ * Finds out for a dry run whether a batch of writes, or the restore of a backup, would be refused. The answer can
+ * depend on the whole state, for example on a unique index or on a plugin that checks writes. So a `Trial` copies the
+ * machine, which is the whole replicated state, and runs the real code on the copy. The log and the real machine stay
+ * unchanged.
+ *
+ * A restore has two phases. First the bytes of the backup are "staged", which means that they are stored as numbered
+ * keys in a plugin's space (its own set of keys). Then one command restores the state from those keys. A trial does the
+ * same, through `stage` and `restore`.
+ *
+ * Long work is done by generators. They yield after each short step, so that the caller can let the event loop run.
+ */
 import type { Command, Header } from './commands/command.ts'
 import type { Refused, RestoreDone } from './commands/result.ts'
 import { makeSpace } from './facts.ts'
@@ -20,18 +31,22 @@ export class Trial {
     this.#machine = copy
   }
 
-  /** Copies the machine in short steps. Entries may be applied to it in between. */
+  /**
+   * Copies the machine in short steps. The node may apply entries to the original between the steps.
+   *
+   * @param replaced the plan's `spaces`, if a restore will be tried. `copied` uses them to save memory.
+   */
   static *of(machine: Machine, replaced?: RestorePlan['spaces']): Generator<void, Trial> {
     return new Trial(yield* copied(machine, replaced))
   }
 
-  /** Applies a batch on the users' keys, and returns its refusal. */
+  /** Applies a batch to the users' keys in the copy. Returns its refusal, or undefined if it is accepted. */
   batch({ header, ops }: Command & { readonly kind: 'batch' }): Refused | undefined {
     const result = applyBatch(this.#run(header), this.#machine.users, ops)
     return 'refused' in result ? result : undefined
   }
 
-  /** Stores the next bytes of the state for `restore`, in the space of this plugin. */
+  /** Stages the next part of the backup for `restore`, as a new key in the space of this plugin. */
   stage(plugin: string, part: Uint8Array): void {
     const run = this.#run({ space: USERS })
     putKey(
@@ -52,7 +67,8 @@ export class Trial {
     plan: Omit<RestorePlan, 'staged' | 'parts'>,
   ): Generator<void, RestoreDone | Refused> {
     const machine = this.#machine
-    // A restore raises the version before its command.
+    // Before its command, a real restore raises the cluster's `applyVersion` (the version of the rules for applying the
+    // log) as far as it needs. Raise it in the copy too.
     const applyVersion = Math.max(machine.settings.applyVersion, RESTORED_OBSERVERS_VERSION)
     machine.settings = { ...machine.settings, applyVersion }
     const staging = this.#spaceOf(plugin)
@@ -60,12 +76,14 @@ export class Trial {
     return restorePlanned(run, { ...plan, staged: STAGED, parts: this.#parts }, staging)
   }
 
+  /** Returns the plugin's space in the copy, and creates it if there is none. */
   #spaceOf(plugin: string): Keyspace {
     const machine = this.#machine
     const id = machine.spaceIds.get(plugin)
     return id === undefined ? makeSpace(machine, plugin, machine.revision + 1) : machine.spaces.get(id)!
   }
 
+  /** Makes up the context for a command, as if it were in the next log entry. No watcher or change log sees it. */
   #run(header: Header): Run {
     const machine = this.#machine
     const { appliedIndex, appliedTerm: term, clusterTime, wallTime } = machine

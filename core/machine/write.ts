@@ -1,6 +1,16 @@
 /**
- * The changes that commands make to keys, and the events for watchers. Every write path ends here: single commands,
- * batches, transactions, expiry and slices (H72).
+ * Changes one key, together with everything that has to accompany the change. Single commands, batches, transactions,
+ * expiry and slices (the plugins' parts of the state machine) all write through these functions. So they all treat
+ * revisions and expired keys in the same way (H72 in docs/internals/hazards.md).
+ *
+ * Besides changing the key, a function here adds an event for watchers, if there are any. For a user's key it also
+ * tells the recorder, which writes down changes for readers that ask for them later.
+ *
+ * A space is a separate set of keys, such as the users' keys. A slot is the position of a key in its space, or -1 if
+ * the key is absent. A key is "due" if its TTL has ended but it has not been removed yet.
+ *
+ * The revision is the store's write counter. Several changes can share one revision. So a function that takes a
+ * `revision` only gives it to the change, and its caller must advance `machine.revision`.
  */
 import { Encoded } from '../codec/index.ts'
 import type { Entry } from '../raft/types.ts'
@@ -26,29 +36,37 @@ import type { Recorder } from './recorder.ts'
 import type { Change, RecordView, Refused, RestoreDone } from './commands/result.ts'
 import type { SliceFailure, SliceHistory } from './slices/slice-failure.ts'
 
-/** One entry being applied. */
+/** The context in which one log entry is applied. The entry may hold several commands, which run one after another. */
 export interface Run {
   readonly machine: Machine
   readonly entry: Entry
-  /** Undefined when there are no watchers. */
+  /** Collects the events for watchers. Undefined when there are no watchers. */
   readonly changes: Change[] | undefined
-  /** Records the changes of the users' keys; undefined when those of this entry are not recorded. */
+  /** Records the changes of the users' keys. Undefined when this entry's changes are not recorded. */
   readonly recorder: Recorder | undefined
   /** Header of the current command. */
   header: CommandHeader
   /** Position of the current command in the entry. */
   position: number
-  /** Number of changes that the current command has made itself, without the removal of keys that it found due. */
+  /**
+   * The number of changes that the current command has made itself. Removing a key that it found due does not count. A
+   * command's result is remembered under its request id only if this is above 0.
+   */
   effects: number
-  /** Result of the restore in this entry, which ran before; undefined once it has been returned. */
+  /**
+   * If the entry restores a backup, the restore runs before the entry's commands, and its result waits here. The
+   * restore command returns that result and clears this field.
+   */
   restored?: RestoreDone | Refused | undefined
-  /** Users' keys that had changed, which made transactions of the entry fail. */
+  /** The users' keys on which a comparison failed, in the transactions of this entry. */
   conflicts?: string[]
-  /** Undefined unless the entry may have been applied before a restart. */
+  /**
+   * How the calls of slices ended the first time. Undefined unless the entry may have been applied before a restart.
+   */
   readonly history: SliceHistory | undefined
-  /** Undefined until the code of a slice is called. */
+  /** The calls of slices that have failed in this entry. Undefined until the code of a slice is called. */
   sliceFailures?: SliceFailure[] | undefined
-  /** How often the code of a slice was called; undefined until it is. */
+  /** How often the code of a slice was called in this entry. Undefined until the first call. */
   sliceCalls?: number | undefined
 }
 
@@ -57,7 +75,7 @@ const NO_CALLER = { actor: undefined, requestId: undefined, trace: undefined }
 /** The revision of the next change. */
 export const nextRevision = (run: Run): number => run.machine.revision + 1
 
-/** The slot of a key, or -1. A key that is due is removed first, at its own revision, and counts as absent. */
+/** Returns the slot of a key, or -1. A due key counts as absent, and is removed at a new revision of its own. */
 export function findAndExpire(run: Run, space: Keyspace, key: string): number {
   const slot = find(space, key)
   if (slot < 0 || !dueAt(space, slot, run.machine.clusterTime)) return slot
@@ -67,7 +85,7 @@ export function findAndExpire(run: Run, space: Keyspace, key: string): number {
   return -1
 }
 
-/** Removes those of the keys that are due, together at one revision. Returns how many. */
+/** Removes the due keys among `keys`, all at one new revision. Returns how many it has removed. */
 export function expireAllDue(run: Run, space: Keyspace, keys: Iterable<{ readonly key: string }>): number {
   if (nextDueIn(space) > run.machine.clusterTime) return 0
   const revision = nextRevision(run)
@@ -82,7 +100,7 @@ export function expireAllDue(run: Run, space: Keyspace, keys: Iterable<{ readonl
   return expired
 }
 
-/** Sets a key; `slot` is that of the key, or -1. `ttlMs` 0: it does not expire. */
+/** Sets a key. `slot` is its current slot, or -1 if it is new. With a `ttlMs` of 0, the key does not expire. */
 export function putKey(
   run: Run,
   space: Keyspace,
@@ -95,7 +113,7 @@ export function putKey(
   setKey(run, space, slot, key, value, deadlineOf(run, ttlMs), revision)
 }
 
-/** Like `putKey`, for an increment, which keeps the deadline of the key. */
+/** Like `putKey` for an existing key, but takes a deadline instead of a TTL, so that an increment can keep it. */
 export function changeValue(
   run: Run,
   space: Keyspace,
@@ -128,6 +146,7 @@ function setKey(
     addChange(run, run.changes, space, 'put', aboutAt(space, now), lasting(value), previous, revision)
 }
 
+/** Gives a key a new TTL, or none if `ttlMs` is 0. Its value stays the same. */
 export function touchKey(run: Run, space: Keyspace, slot: number, ttlMs: number, revision: number): void {
   const previous = run.changes === undefined ? undefined : recordAt(space, slot)
   if (run.recorder !== undefined && space.id === USERS) {
@@ -144,11 +163,13 @@ export function deleteKey(run: Run, space: Keyspace, slot: number, revision: num
   removeKey(run, space, slot, 'delete', revision)
 }
 
+/** Removes a due key. For a user's key, first tells the observers, which are the slices that follow changes. */
 export function expireKey(run: Run, space: Keyspace, slot: number, revision: number): void {
   const { rules } = run.machine
   if (rules !== undefined && space.id === USERS) {
     const key = keyAt(space.columns, slot)
-    // Writes that slices make for the expiry do not count as effects of the current command either.
+    // An expiry is not an effect of the current command, and neither is what the observers write for it. So put the
+    // count back afterwards.
     const { effects } = run
     for (const one of rules.observers) one.expiring(run, key, encodedAt(space, slot), revision)
     run.effects = effects
@@ -156,11 +177,11 @@ export function expireKey(run: Run, space: Keyspace, slot: number, revision: num
   removeKey(run, space, slot, 'expire', revision)
 }
 
-/** The revision that conditions compare with; 0 for an absent key, whose `slot` is -1. */
+/** Returns the key's revision for the check of a condition. An absent key, whose `slot` is -1, has the revision 0. */
 export const conditionRevision = (space: Keyspace, slot: number): number =>
   slot < 0 ? 0 : revisionAt(space, slot)
 
-/** In ms of clusterTime; 0 for a key that does not expire. */
+/** Converts a TTL to a deadline, in ms of `clusterTime` (the time in the log). 0 means that the key does not expire. */
 const deadlineOf = (run: Run, ttlMs: number): number => (ttlMs === 0 ? 0 : run.machine.clusterTime + ttlMs)
 
 function removeKey(
@@ -182,13 +203,14 @@ function removeKey(
   addChange(run, run.changes, space, type, record, undefined, record, revision)
 }
 
-/** The value in bytes that are never overwritten. */
+/** Copies a value unless its bytes are marked as `lasting`, because an event is read after its command has ended. */
 const lasting = (value: Encoded): Encoded => {
   if (value.lasting) return value
   const copy = Buffer.from(value.buffer.subarray(value.from, value.to))
   return new Encoded(copy, 0, copy.length, true)
 }
 
+/** Adds the event for one change to `changes`. */
 function addChange(
   run: Run,
   changes: Change[],
@@ -200,7 +222,7 @@ function addChange(
   revision: number,
 ): void {
   const { entry, machine } = run
-  // A key expires because its deadline has passed, not because of the call that found it.
+  // The event of an expiry names no caller. The key expires because of its deadline, not because a call found it.
   const header = type === 'expire' ? NO_CALLER : run.header
   const { index, wallTime } = entry
   const by = { index, clusterTime: machine.clusterTime, wallTime, header }

@@ -1,6 +1,16 @@
 /**
- * A slice that observes the changes of the users' keys. What it writes is set aside until all rules have accepted the
- * command, and then becomes part of it.
+ * Lets a plugin keep data that is derived from the users' keys, and refuse changes of those keys. For example, a plugin
+ * may count the keys under `jobs/` and refuse a put that would exceed a quota.
+ *
+ * A slice is a plugin's part of the replicated state machine, with a space (a set of keys) of its own. A slice that has
+ * a `change` function is an observer. Before a command changes the users' keys, rules.ts predicts the changes and
+ * passes them to each `SliceObserver`, which calls the slice's code.
+ *
+ * The command may still be refused, by this slice or by another one. So whatever the slice writes is at first set aside
+ * in a map. If the command is accepted, `settle` applies those writes at the command's revision. Otherwise `forget`
+ * discards them.
+ *
+ * A `Run` is the context in which a command is applied. A `SliceRun` stands for one call of the slice's code.
  */
 import { isThenable } from '../../base/guards.ts'
 import { Encoded, checkKey, openEncoded } from '../../codec/index.ts'
@@ -15,9 +25,10 @@ import { Failed, InvalidResult, type SliceRun, checkRunning, runSliceCode } from
 import { encode, ttlMsIn, ttlMsOf, usersKeys, valueIn } from './slice-space.ts'
 import { type Run, deleteKey, nextRevision, putKey } from '../write.ts'
 
-/** Called after the slices in force have changed. */
+/** Rebuilds the machine's list of observers. Call it whenever the active slices have changed. */
 export function observeChanges(machine: Machine): void {
-  // After a load they are in another order than that in which they were registered.
+  // Sort by the id of the space, so that every node calls the observers in the same order. The map's own order is not
+  // enough, because it changes when the machine is loaded from a snapshot.
   const all = [...machine.active].toSorted(([a], [b]) => a - b)
   const observers = all.flatMap(([space, active]) => {
     const slice = sliceCodeOf(machine, active)
@@ -28,12 +39,13 @@ export function observeChanges(machine: Machine): void {
 
 type Method = 'change' | 'check'
 
+/** Connects one slice to the rules. `Observer` in rules.ts describes the public methods. */
 class SliceObserver implements Observer {
   readonly #slice: Slice
   readonly #active: ActiveSlice
   readonly #space: Keyspace
   readonly #prefixes: readonly string[]
-  /** Writes that are set aside. Undefined: the key is deleted. */
+  /** The slice's writes that are set aside, by key. The value undefined means that the slice has deleted the key. */
   readonly #written = new Map<string, { readonly value: Encoded; readonly ttlMs: number } | undefined>()
 
   constructor(slice: Slice, active: ActiveSlice, space: Keyspace) {
@@ -60,6 +72,7 @@ class SliceObserver implements Observer {
     return this.#slice.check === undefined ? undefined : this.#refusal(run, 'check', change)
   }
 
+  /** Shows a predicted change to the slice. Returns a refusal if the slice objects to it, or if its code fails. */
   #refusal(run: Run, method: Method, { type, key, previous, next }: PredictedChange): Refused | undefined {
     if (!this.observes(key)) return undefined
     const why = this.#show(run, method, new Seen(type, key, previous, next))
@@ -69,6 +82,8 @@ class SliceObserver implements Observer {
 
   expiring(run: Run, key: string, previous: Encoded, revision: number): void {
     if (!this.observes(key)) return
+    // An expiry cannot be refused, so a reason that the slice returns is ignored, and its writes are applied at once.
+    // If the slice's code fails, its writes are discarded, and the key expires all the same.
     if (this.#show(run, 'change', new Seen('expire', key, previous, undefined)) instanceof Failed)
       this.forget()
     else this.#write(run, revision)
@@ -82,6 +97,10 @@ class SliceObserver implements Observer {
     this.#written.clear()
   }
 
+  /**
+   * Calls the slice's `change` or `check`. Returns the slice's reason to refuse the command, undefined if it accepts
+   * the change, or `Failed` if its code has failed.
+   */
   #show(run: Run, method: Method, change: SeenChange): string | Failed | undefined {
     const step = change.type === 'expire' ? 'expire' : 'change'
     return runSliceCode(run, this.plugin, step, change.key, (sliceRun) => {
@@ -91,6 +110,7 @@ class SliceObserver implements Observer {
         metaOf(run, this.#active, this.#active.version),
       )
       if (why === undefined || typeof why === 'string') return why
+      // A promise is an invalid result. Ignore its rejection, which would otherwise be an unhandled one.
       if (isThenable(why)) why.then(undefined, () => {})
       throw new InvalidResult(
         `returned ${isThenable(why) ? 'a promise' : `a ${typeof why}`}; it must return the reason to refuse the command, as text, or undefined`,
@@ -98,6 +118,10 @@ class SliceObserver implements Observer {
     })
   }
 
+  /**
+   * Builds the `space` argument for one call of the slice. Its reads look first at the writes that are set aside, and
+   * then at the stored keys, so the slice sees its own writes.
+   */
   #derivedSpace({ machine }: Run, sliceRun: SliceRun): DerivedSpace {
     const written = this.#written
     const get = (key: string): unknown => {
@@ -109,6 +133,7 @@ class SliceObserver implements Observer {
     return {
       get: <T>(key: string) => get(key) as T | undefined,
       ttlMs: (key) => {
+        // Call this even for a key that was just written, because it also checks that the slice may use TTLs.
         const storedMs = ttlMsIn(this.#space, machine, sliceRun, key)
         if (!written.has(key)) return storedMs
         const ttlMs = written.get(key)?.ttlMs
@@ -130,6 +155,7 @@ class SliceObserver implements Observer {
     }
   }
 
+  /** Applies the writes that were set aside to the slice's space. */
   #write(run: Run, revision: number): void {
     const space = this.#space
     for (const [key, put] of this.#written) {
@@ -141,6 +167,7 @@ class SliceObserver implements Observer {
   }
 }
 
+/** The `change` argument that the slice gets. It decodes a value each time that the slice reads it. */
 class Seen implements SeenChange {
   readonly type: SeenChange['type']
   readonly key: string
@@ -155,7 +182,7 @@ class Seen implements SeenChange {
   ) {
     this.type = type
     this.key = key
-    // A slice may keep the change, and read its values later.
+    // The slice may keep this object and read its values later, so their bytes must stay valid.
     this.#previous = previous && permanent(previous)
     this.#next = next && permanent(next)
   }
@@ -169,7 +196,10 @@ class Seen implements SeenChange {
   }
 }
 
-/** Copies a value that is in a pooled slab or in a cell of the arena: both are overwritten. */
+/**
+ * Returns the value in bytes that stay valid. It copies the value if its memory may be reused, which happens to a
+ * buffer from a pool, and to a cell of the arena, where the keyspace stores small values.
+ */
 function permanent(value: Encoded): Encoded {
   const { buffer, from, to, bytes, lasting } = value
   const isOverwritten = isPooled(buffer) || (!lasting && bytes <= MAX_CELL_BYTES)

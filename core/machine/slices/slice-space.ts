@@ -1,4 +1,15 @@
-/** A slice's own keys as its code sees them: synchronously, for one command, with all changes at one revision. */
+/**
+ * Lets the code of a slice read and write keys while it handles one command. A slice is a plugin's part of the
+ * replicated state machine, and its space is its own set of keys. It may also read the users' keys.
+ *
+ * All calls are synchronous. `OwnKeys` writes directly to the state, so the slice sees its own writes. It first saves
+ * each key in an `Undo`, so that the command can be rolled back if the slice throws. All changes of the command get the
+ * same revision (the store's write counter). slice-observer.ts shares the helper functions of this file.
+ *
+ * A key is "due" if its TTL has ended but it has not been removed yet. That is judged by `clusterTime`, which comes
+ * from the log and so is the same on every node. A slot is the position of a key in its space, or -1 if it is absent. A
+ * `SliceRun` stands for one call of the slice's code, and `checkRunning` throws once that call has returned.
+ */
 import { checkFields, invalidArgument } from '../../base/arguments.ts'
 import { MAX_TTL_SECONDS } from '../../base/time.ts'
 import { Writer } from '../../codec/bytes.ts'
@@ -21,34 +32,37 @@ export interface SliceSpace {
   put(key: string, value: unknown, options?: { readonly ttlMs?: number | undefined }): void
   /** Returns whether the key existed. */
   delete(key: string): boolean
-  /** In key order, each key as it is when it is reached. */
+  /** Iterates in key order. Each key is read when the iteration reaches it, not when the scan begins. */
   scan<T = unknown>(options?: ScanOptions): Iterable<{ readonly key: string; readonly value: T }>
   /** The users' keys, read-only. */
   readonly users: UsersKeys
 }
 
-/** As they were before the current command. */
+/** Reads the users' keys as they were before the current command. */
 export interface UsersKeys extends Pick<SliceSpace, 'get'> {
   scan<T = unknown>(options?: UsersScanOptions): Iterable<{ readonly key: string; readonly value: T }>
 }
 
 interface UsersScanOptions extends ScanOptions {
-  /** Includes keys that are due: observers have yet to see their expiry. */
+  /** Also returns keys whose TTL has ended but that are not removed yet. No `change` has seen their expiry so far. */
   readonly overdue?: boolean | undefined
 }
 
 /**
- * Implements `SliceSpace` for one command. Keys that are due appear absent; they are removed when the slice puts or deletes
- * them, as part of the slice's own change.
+ * Implements the reads and writes of `SliceSpace` for one command. A due key appears absent. If the slice puts or
+ * deletes a due key, the key is first removed as expired, at the same revision as the slice's own changes.
  */
 export class OwnKeys {
   readonly #run: Run
   readonly #space: Keyspace
   readonly #sliceRun: SliceRun
   readonly #undo: Undo
-  /** Of the changes. */
+  /** The revision that all changes of this command get. */
   readonly revision: number
-  /** The key that was found last, and its slot until the space changes: most commands read a key, and then write it. */
+  /**
+   * The key that was looked up last, and its slot. This saves a lookup, because most commands read a key and then write
+   * it. `#slot` is reset to undefined before each change.
+   */
   #key = ''
   #slot: number | undefined
 
@@ -102,7 +116,7 @@ export class OwnKeys {
     return this.#slot
   }
 
-  /** Saves the key, and removes it if it is due. Returns its slot, or -1. */
+  /** Prepares a put or a delete: saves the key for undo, and removes it if it is due. Returns its slot, or -1. */
   #beforeChange(key: string): number {
     const { machine } = this.#run
     const slot = this.#find(key)
@@ -115,15 +129,17 @@ export class OwnKeys {
   }
 }
 
+/** Builds `space.users` for one call of a slice. */
 export const usersKeys = ({ users, clusterTime, slices }: Machine, sliceRun: SliceRun): UsersKeys => ({
   get: <T>(key: string) => valueIn(users, clusterTime, sliceRun, key) as T | undefined,
   scan: <T>(options?: UsersScanOptions) => {
     slices.get(sliceRun.slice)?.checkScan?.(options, ['overdue'])
+    // At the time -Infinity no key is due, so the scan then skips none.
     return scanValues<T>(users, options?.overdue === true ? -Infinity : clusterTime, sliceRun, options)
   },
 })
 
-/** Undefined when the key is absent or due. */
+/** Returns the decoded value of a key, or undefined if the key is absent or due. */
 export function valueIn(space: Keyspace, clusterTime: number, sliceRun: SliceRun, key: string): unknown {
   checkRunning(sliceRun)
   return valueAt(space, find(space, key), clusterTime)
@@ -155,8 +171,9 @@ function ttlMsAt(space: Keyspace, slot: number, clusterTime: number): number | n
 }
 
 /**
- * Earlier versions ignore a TTL, and would diverge. They refuse a plugin whose slice has an `applyVersion`.
- * COMPAT(data, 1d2f6fa6)
+ * Whether the slice may use TTLs, which it declares with its `applyVersion`. Earlier versions of Concord ignore a TTL,
+ * so their state would differ from ours. The declaration prevents that, because those versions refuse a plugin whose
+ * slice has an `applyVersion`. COMPAT(data, 1d2f6fa6)
  */
 const hasTtls = ({ slices }: Machine, { slice }: SliceRun): boolean =>
   (slices.get(slice)?.applyVersion ?? 0) >= SLICE_TTL_VERSION
@@ -167,7 +184,7 @@ const undeclaredTtl = (): ConcordError =>
 const PUT_OPTIONS = ['ttlMs']
 const MAX_TTL_MS = MAX_TTL_SECONDS * 1000
 
-/** The TTL in the options of a put; 0 for none. */
+/** Validates the options of a put, and returns their TTL in ms, or 0 if there is none. */
 export function ttlMsOf(
   machine: Machine,
   sliceRun: SliceRun,
@@ -175,7 +192,8 @@ export function ttlMsOf(
 ): number {
   if (options === undefined) return 0
   if (!hasTtls(machine, sliceRun)) {
-    // Any other third argument is ignored, as on members of earlier versions. COMPAT(data, 1d2f6fa6)
+    // Without the declaration, ignore a third argument that has no `ttlMs`. Members that run an earlier version ignore
+    // it too, and all members must get the same result. COMPAT(data, 1d2f6fa6)
     if (options?.ttlMs === undefined) return 0
     throw undeclaredTtl()
   }
@@ -204,12 +222,16 @@ function* scanValues<T>(
 }
 
 const SLAB_BYTES = 8192
-/** Small values are encoded one after another: allocating a buffer for each takes longer than encoding it. */
+/**
+ * A shared buffer, into which small values are encoded one after another. Allocating a buffer for each value would take
+ * longer than encoding it. When the slab is more than half full, it is replaced and not reused.
+ */
 let slab = new Writer(SLAB_BYTES)
 
-/** In bytes that no later call overwrites. Throws like `encodeValue`. */
+/** Encodes a value into bytes that no later call overwrites. Throws like `encodeValue`. */
 export function encode(value: unknown, maxBytes?: number): Encoded {
-  // Busy: a getter of the value that is being encoded has called the space.
+  // The slab is busy if another value is being encoded, and a getter of that value has called the space. This nested
+  // call then needs a writer of its own.
   const writer = slab.busy ? new Writer(256) : slab
   const from = writer.length
   try {
@@ -221,7 +243,7 @@ export function encode(value: unknown, maxBytes?: number): Encoded {
   }
 }
 
-/** Throws like `encode`, and leaves the slab to other values. */
+/** Checks that a value can be encoded, and throws like `encode` if not. Gives the bytes back to the slab. */
 export function checkValue(value: unknown): void {
   const { buffer, from } = encode(value)
   if (buffer === slab.buffer && !slab.busy) slab.truncate(from)

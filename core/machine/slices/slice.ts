@@ -1,10 +1,17 @@
 /**
- * Slices: deterministic commands of plugins over their own space. The code is local; its name and version are
- * replicated. A node that lacks the code, or has a lower version, stops instead of continuing without it, unless the slice
- * is unused (unused-slices.ts).
+ * Lets a plugin add its own commands to the replicated state machine. The plugin supplies a slice, which is
+ * deterministic code with a space (a set of keys) of its own. For example, a slice could read a counter, compare it
+ * with a limit and increase it, all in one command. Every node runs that code for the command, and gets the same state.
+ * This file defines the interface of a slice, and runs its `apply` and `configure`.
  *
- * A command in which the slice throws is undone and refused (slice-failure.ts). So is one from which it returns before
- * it has finished: its later effects would be outside of the log, and different on every node.
+ * The code itself is not replicated. The state holds the name, the version and the settings of each slice that the
+ * cluster has activated (`ActiveSlice`). A node that lacks the code, or has a lower version of it, stops, because it
+ * could not reach the same state as the others. The exception is a slice that is still unused (unused-slices.ts).
+ *
+ * If the slice throws, its writes are undone and the command is refused (slice-failure.ts). The same happens if it
+ * returns a promise, because its later effects would be outside of the log, and different on every node.
+ *
+ * A `Run` is the context in which a command is applied. A `SliceRun` stands for one call of the slice's code.
  */
 import { discardPromise } from '../../base/guards.ts'
 import { openStored } from '../../codec/index.ts'
@@ -33,15 +40,16 @@ import type { Run } from '../write.ts'
 
 /** Everything that a command may know of its environment; the same on every node. */
 export interface SliceMeta {
+  /** The index of the log entry that holds the command. */
   readonly index: number
   /** Revision of the store before this command. */
   readonly revision: number
   readonly clusterTime: number
   readonly wallTime: number
   readonly actor: string | undefined
-  /** Version of the slice that wrote the command: may be below the one that is in force. */
+  /** The version of the slice for which the command was written. It may be lower than the active version. */
   readonly version: number
-  /** Absent if the slice has none. */
+  /** The slice's replicated settings. Absent if it has none. */
   readonly settings?: unknown
 }
 
@@ -49,20 +57,27 @@ export interface Slice {
   readonly name: string
   /** The highest version of state and commands that this code supports; it supports all earlier ones. */
   readonly version: number
-  /** The version in which it becomes active, unless a command needs a higher one. Default: `version`. */
+  /** The version at which the slice is activated, unless a command needs a higher one. Default: `version`. */
   readonly baseVersion?: number | undefined
-  /** The cluster is raised to this apply version before the slice is activated. */
+  /**
+   * The apply version that the slice needs. That is the version of the rules by which all members apply the log. The
+   * cluster is raised to it before the slice is activated.
+   */
   readonly applyVersion?: number | undefined
   /** Logs the unknown options of a scan. `more` names the options that this kind of scan has besides its range. */
   checkScan?(options: object | undefined, more?: readonly string[]): void
-  /** Set by `unmarkedSlice`, whose result has no code. */
+  /** Set only on a placeholder without code, which `unmarkedSlice` in unused-slices.ts makes and explains. */
   readonly unmarkedSettings?: string | undefined
+  /** Carries out one command, and returns the answer for its caller. */
   apply(space: SliceSpace & { readonly indexes: SliceIndexes }, command: never, meta: SliceMeta): unknown
   /** Called when `meta.settings` take effect. */
   configure?(space: SliceSpace & { readonly indexes: SliceIndexes }, meta: SliceMeta): unknown
-  /** `change` only sees the changes of users' keys that start with this, or with one of these. Default: of all. */
+  /** Limits `change` to the users' keys that start with this prefix, or with one of these. Default: all keys. */
   readonly prefix?: string | readonly string[] | undefined
-  /** `change` and `check` are right with values that a plugin transforms. `apply` does not depend on it. */
+  /**
+   * Declares that `change` and `check` also work with values that another plugin has transformed, for example by
+   * encrypting them. The field has no effect on how the log is applied.
+   */
   readonly storedValues?: boolean | undefined
   /** Sees each change of a user's key before it is made. Returns why the whole command is refused, or undefined. */
   change?(space: DerivedSpace, change: SeenChange, meta: SliceMeta): unknown
@@ -90,13 +105,16 @@ export interface SliceIndexes {
   /** Replaces an index with that name. */
   create(name: string, definition: IndexDefinition): void
   drop(name: string): boolean
-  /** Each node builds its sorted list again. */
+  /** Makes each node build the index's sorted list again. Returns false if no index has that name. */
   rebuild(name: string): boolean
-  /** Adds up to `keys` more of the keys that are older than a unique index to it. Undefined when no index has that name. */
+  /**
+   * Continues to fill a unique index with the keys that existed before it was created, by up to `keys` keys. Returns
+   * undefined if no index has that name.
+   */
   build(name: string, keys: number): BuildStep | undefined
 }
 
-/** Throws `UnsupportedByThisNode`, naming the slice, unless this node has it at `version` or above. */
+/** Returns this node's code of a slice. Throws `UnsupportedByThisNode` if it is missing or older than `version`. */
 export function requireSlice(machine: Machine, name: string, version: number): Slice {
   const slice = machine.slices.get(name)
   if (slice !== undefined && slice.version >= version) return slice
@@ -108,7 +126,7 @@ export function requireSlice(machine: Machine, name: string, version: number): S
   })
 }
 
-/** Like `requireSlice`, but undefined if this node does not have the slice, and can do without it. */
+/** Like `requireSlice`, but returns undefined if this node lacks the code and the slice is still unused. */
 export function sliceCodeOf(machine: Machine, active: ActiveSlice): Slice | undefined {
   if (!machine.slices.has(active.name) && isUnused(machine, active)) return undefined
   return requireSlice(machine, active.name, active.version)
@@ -137,6 +155,7 @@ export function runConfigure(run: Run, space: Keyspace, active: ActiveSlice): Re
   return 'refused' in done ? done : undefined
 }
 
+/** Builds the `meta` argument for a call of a slice. */
 export function metaOf(
   { machine, entry, header }: Run,
   { settings }: ActiveSlice,
@@ -154,6 +173,9 @@ export function metaOf(
   return meta
 }
 
+/**
+ * Calls `code` with the slice's space, and returns its answer. If it fails, undoes its writes and returns a refusal.
+ */
 function runOrUndo(
   run: Run,
   space: Keyspace,
@@ -173,7 +195,10 @@ function runOrUndo(
 
 type CommandSpace = SliceSpace & { readonly indexes: SliceIndexes }
 
-/** Its functions work without `this`. They are all made at once: that takes less time than reading three lazy fields. */
+/**
+ * Builds the `space` argument for one command. Its functions do not use `this`, so a slice may destructure it. All
+ * fields are built at once, because that takes less time than reading three fields that are built on demand.
+ */
 function commandSpace(run: Run, space: Keyspace, sliceRun: SliceRun, undo: Undo): CommandSpace {
   const keys = new OwnKeys(run, space, sliceRun, undo)
   return {
@@ -187,7 +212,10 @@ function commandSpace(run: Run, space: Keyspace, sliceRun: SliceRun, undo: Undo)
   }
 }
 
-/** The answer of a slice must be a value, like its input, because the caller may be on another node. */
+/**
+ * Returns the slice's answer, or throws `InvalidResult` if it is a promise or cannot be encoded. It has to be
+ * encodable, like the command, because the caller may be on another node.
+ */
 function checkAnswer(answer: unknown): unknown {
   if (answer === undefined) return undefined
   if (discardPromise(answer)) throw new InvalidResult('returned a promise; it must be synchronous')
@@ -199,6 +227,7 @@ function checkAnswer(answer: unknown): unknown {
   return answer
 }
 
+/** Builds `space.indexes` for one command. `revision` is the revision that the command's changes get. */
 function sliceIndexes(run: Run, sliceRun: SliceRun, undo: Undo, revision: number): SliceIndexes {
   const { machine } = run
   const { slice } = sliceRun
@@ -206,6 +235,7 @@ function sliceIndexes(run: Run, sliceRun: SliceRun, undo: Undo, revision: number
     checkRunning(sliceRun)
     saveIndexForUndo(undo, machine, slice, name)
   }
+  // Counts a change of an index as an effect of the command, and advances the store's revision.
   const changed = <T>(result: T): T => {
     run.effects++
     machine.revision = revision

@@ -1,6 +1,17 @@
 /**
- * Loads a machine from a snapshot. Frames are read in place; only a frame that is split between pieces is copied. The
- * bytes of values are copied once, into the arena.
+ * Rebuilds the machine, which is the whole replicated state, from a snapshot that source.ts has written. The caller
+ * pushes the bytes piece by piece, so it never needs the whole snapshot in memory, and can do other work in between.
+ *
+ * A snapshot is a sequence of frames: a head with the machine's counters, frames of records, and an end. A record is
+ * one key with its value and metadata. The records are grouped by space, which is a separate set of keys, such as the
+ * users' keys or those of one plugin. The first space holds the facts, which are core's own data: the settings, the ids
+ * of the plugins' spaces, the indexes, and the active slices (the plugins' parts of the state machine). The loader
+ * needs the facts to create the plugins' spaces.
+ *
+ * The end frame has the number of records and a hash of the state. The loader checks both against what it has built.
+ *
+ * Frames are read in place, unless they are split between pieces. The bytes of a value are then copied once, into the
+ * keyspace's own memory.
  */
 import { MalformedError, type Reader } from '../../codec/bytes.ts'
 import { restoreFacts, restoreSettings, restoreSpaces } from '../facts.ts'
@@ -24,20 +35,23 @@ export class SnapshotLoader {
   readonly #machine: Machine
   readonly #frames = new SnapshotFrameReader()
   #stage: 'head' | 'facts' | 'records' | 'done' = 'head'
+  /** The id of the space that is being loaded. -1 before the facts, and again just after them. */
   #space = -1
+  /** The key that was loaded last, to check that the keys of a space ascend. */
   #last = ''
+  /** The number of records loaded so far, in all spaces. */
   #count = 0
 
   constructor(slices: readonly Slice[]) {
     this.#machine = createMachine(slices)
   }
 
-  /** The caller may reuse the array afterwards. */
+  /** Loads the next bytes of the snapshot. The caller may reuse the array afterwards. */
   push(chunk: Uint8Array): void {
     for (const frame of this.#frames.read(chunk)) this.#load(frame)
   }
 
-  /** The machine, once everything has been pushed. */
+  /** Returns the machine. Throws `MalformedError` unless the whole snapshot has been pushed. */
   finish(): Machine {
     const { partBytes } = this.#frames
     if (this.#stage !== 'done' || partBytes > 0) {
@@ -46,6 +60,7 @@ export class SnapshotLoader {
     return this.#machine
   }
 
+  /** Loads one frame. Its first byte is its kind, which must fit the current stage. */
   #load(reader: Reader): void {
     const kind = reader.u8()
     if (this.#stage === 'head' && kind === HEAD) this.#loadHead(reader)
@@ -81,12 +96,16 @@ export class SnapshotLoader {
     while (reader.remaining > 0) this.#loadGroup(space, reader)
   }
 
-  /** Reads several records ahead, because adding a key to a large table mostly waits for memory. */
+  /**
+   * Loads up to `GROUP` records. Adding a key to a large hash table mostly waits for memory. So this parses the records
+   * first, and lets `preloadPlaces` fetch all their places in the table into the processor's cache together.
+   */
   #loadGroup(space: Keyspace, reader: Reader): void {
     const records: SavedRecord[] = []
     while (records.length < GROUP && reader.remaining > 0) records.push(readRecord(reader))
     preloadPlaces(space, records)
-    // The restore of a prefix can leave a plugin's keys one revision ahead of the store (see `expireAll` in rules.ts).
+    // No key may be newer than the store, except that a plugin's key may be one revision ahead. Restoring a prefix from
+    // a backup can leave such keys (see `expireAll` in rules.ts).
     const newest = this.#machine.revision + (space.id >= FIRST_PLUGIN_SPACE ? 1 : 0)
     for (const { key, value, revision, createRevision, version, deadline } of records) {
       if (revision > newest || (space.count > 0 && !isBefore(space.order, this.#last, key))) {
@@ -98,7 +117,7 @@ export class SnapshotLoader {
     }
   }
 
-  /** Facts come first, then the other spaces by id, each once. */
+  /** Begins the next space, and checks the order: the facts come first, then the other spaces by id, each once. */
   #enter(id: number, reader: Reader): void {
     if (id !== FACTS && this.#stage === 'facts') this.#endFacts()
     const isNext = this.#stage === 'facts' ? this.#space < 0 : id > this.#space && id !== FACTS
@@ -106,6 +125,7 @@ export class SnapshotLoader {
     this.#space = id
   }
 
+  /** Sets the machine up from the facts that were loaded. This also creates the plugins' spaces, still empty. */
   #endFacts(): void {
     restoreSettings(this.#machine)
     restoreSpaces(this.#machine)
@@ -129,7 +149,11 @@ export class SnapshotLoader {
   }
 }
 
-/** @param slices the code of all slices that this node has. */
+/**
+ * Creates a loader for one snapshot.
+ *
+ * @param slices the code of all slices that this node has.
+ */
 export function snapshotLoader(slices: readonly Slice[] = []): SnapshotLoader {
   return new SnapshotLoader(slices)
 }

@@ -1,7 +1,14 @@
 /**
- * Writes the machine as bytes, in steps of the caller's size, while it continues to change: reads a view of each
- * space, and copies the encoded values from the arena to frames. Large values are returned in pieces, without
- * copying.
+ * Writes a snapshot of the machine, which is the whole replicated state, without stopping writes to it. The caller asks
+ * for the bytes in steps of a size that it chooses, and the node may apply further log entries between the steps.
+ *
+ * The snapshot must still show the state of one moment. So the source begins by opening a view of each space (a
+ * separate set of keys, such as the users' keys). When a key changes before the view has reached it, the view keeps its
+ * old version. The view hands each key to the source through `slot` if it is unchanged, or else through `kept`.
+ *
+ * The output is a sequence of frames, each preceded by its length: a head, frames of records, and an end (format.ts). A
+ * record is one key with its value and metadata. Values are stored in encoded form, so their bytes are just copied into
+ * the frame. A value above `FRAME_BYTES` is not copied. The following steps return pieces of its own memory.
  */
 import { Writer } from '../../codec/bytes.ts'
 import { writeStored } from '../../codec/index.ts'
@@ -12,38 +19,44 @@ import { END, FORMAT, FRAME_BYTES, HEAD, LENGTH_BYTES, MAGIC, RECORDS } from './
 import { type RawRecord, aboutAt, writeAt } from '../keyspace/values.ts'
 import { type RecordSink, type View, openAll } from '../keyspace/view.ts'
 
-/** How many keys are requested from a view at a time, and how often in one step: many keys may be newer than the view. */
+/**
+ * A view is asked for `READ_KEYS` keys at a time, and at most `READS_PER_STEP` times in one step. A limit on bytes
+ * alone would not keep a step short, because the view skips keys that are newer than it, and there may be many.
+ */
 const READ_KEYS = 64
 const READS_PER_STEP = 128
 const DEFAULT_LIMIT_BYTES = 256 * 1024 * 1024
 /** Memory for one step: a frame, and one more record beyond the limit. */
 const STEP_BYTES = 2 * FRAME_BYTES + 4 * 1024
-/** Maximum size of revision, creation, version and deadline. */
+/** The maximum size of what `writeNumbers` writes. */
 const MAX_NUMBERS_BYTES = 32
 
-/** A value that is returned in pieces, in the middle of its record. */
+/** A value above `FRAME_BYTES` that is being returned in pieces. Its key has been written already. */
 interface LargeValue {
   readonly bytes: Uint8Array
+  /** How many of its bytes have been returned. */
   at: number
-  /** The rest of the record. */
+  /** The numbers that follow the value and end its record. */
   readonly tail: Uint8Array
 }
 
 /** Writes a snapshot of a machine that continues to change. Close it, whether or not it was read to its end. */
 export class SnapshotSource implements RecordSink {
-  /** What the snapshot covers. */
+  /** The index of the last log entry that the snapshot includes. The next four fields are from the same moment. */
   readonly index: number
   readonly term: number
   readonly revision: number
   readonly clusterTime: number
   readonly wallTime: number
   readonly #hash: string
+  /** The spaces that are still to be written, each with its view. The first is the current one. */
   readonly #parts: { readonly space: Keyspace; readonly view: View }[]
   readonly #total: number
   #count = 0
   #readsLeft = 0
-  /** Start of the current frame, -1 while there is none; and where it should end. */
+  /** The offset in `#writer` at which the current frame begins, or -1 until its first record is written. */
   #frame = -1
+  /** The offset from which the current frame takes no further record. */
   #frameEnd = 0
   #large: LargeValue | undefined
   #stage: 'head' | 'records' | 'end' | 'done' = 'head'
@@ -58,6 +71,7 @@ export class SnapshotSource implements RecordSink {
     this.wallTime = machine.wallTime
     this.#hash = hashOfContent(machine)
     const parts = openAll(machine, limitBytes, only)
+    // The space of the facts (core's own data) goes first, because the loader learns of the plugins' spaces from it.
     this.#parts = [...parts.filter(isFacts), ...parts.filter((part) => !isFacts(part))]
     this.#total = parts.reduce((sum, { space }) => sum + space.count, 0)
   }
@@ -67,15 +81,17 @@ export class SnapshotSource implements RecordSink {
     return this.#total === 0 ? 1 : this.#count / this.#total
   }
 
-  /** Size of the old versions that are held for the snapshot: how far writers are ahead of it. */
+  /** The size of the old versions that the views hold. It grows when keys change before the snapshot reaches them. */
   get heldBytes(): number {
     return this.#parts.reduce((sum, { view }) => sum + view.heldBytes, 0)
   }
 
   /**
-   * About `maxBytes` more, or nothing if only new keys were found; undefined after the end. Valid until the next
-   * call. Takes about 1 us per record. Throws `SNAPSHOT_TOO_OLD` when the old versions exceeded `limitBytes`: start
-   * again, and read faster.
+   * Returns about `maxBytes` further bytes of the snapshot, or undefined after its end. The result is empty if this
+   * step found only keys that are newer than the snapshot. It is valid until the next call. Takes about 1 us per
+   * record.
+   *
+   * Throws `SNAPSHOT_TOO_OLD` if the old versions have exceeded `limitBytes`. Start again then, and read faster.
    */
   next(maxBytes: number): Uint8Array | undefined {
     if (this.#stage === 'done') return undefined
@@ -116,7 +132,7 @@ export class SnapshotSource implements RecordSink {
     this.#stage = 'records'
   }
 
-  /** Writes one frame of records of one space. If the space has none left, continues with the next space. */
+  /** Writes up to one frame of the current space's records. If that space is finished, moves on to the next space. */
   #writeRecords(writer: Writer, maxBytes: number): void {
     const part = this.#parts[0]
     if (part === undefined) {
@@ -134,11 +150,13 @@ export class SnapshotSource implements RecordSink {
     if (this.#frame >= 0 && this.#large === undefined) endFrame(writer, this.#frame)
   }
 
+  /** The view checks this before each record. A value that is returned in pieces is the last of its frame. */
   get hasRoom(): boolean {
     if (this.#large !== undefined) return false
     return this.#frame < 0 || this.#writer.length < this.#frameEnd
   }
 
+  /** Writes a key that has not changed since the snapshot began. `slot` is its position in the live keyspace. */
   slot(slot: number): void {
     const { columns } = this.#parts[0]!.space
     const record = aboutAt(columns, slot)
@@ -151,6 +169,7 @@ export class SnapshotSource implements RecordSink {
     }
   }
 
+  /** Writes the old version of a key that has been changed or removed since the snapshot began. */
   kept(record: RawRecord): void {
     const { key, envelope } = record
     this.#beginRecord(key)
@@ -162,6 +181,7 @@ export class SnapshotSource implements RecordSink {
     }
   }
 
+  /** Writes a record's key. If no frame is open, first begins one with the id of the space. */
   #beginRecord(key: string): void {
     const writer = this.#writer
     if (this.#frame < 0) {
@@ -172,7 +192,10 @@ export class SnapshotSource implements RecordSink {
     this.#count++
   }
 
-  /** Values larger than a step are returned by reference after it: the consumer copies them, once. */
+  /**
+   * Writes a value that has memory of its own, and the numbers after it. A value above `FRAME_BYTES` is only noted in
+   * `#large`. The following steps return it by reference, so that only the consumer copies it.
+   */
   #writeLarge(bytes: Uint8Array, numbers: Numbers): void {
     const writer = this.#writer
     if (bytes.length <= FRAME_BYTES) {
@@ -183,11 +206,12 @@ export class SnapshotSource implements RecordSink {
     const tail = new Writer(MAX_NUMBERS_BYTES)
     writeNumbers(tail, numbers)
     this.#large = { bytes, at: 0, tail: tail.take() }
+    // Set the frame's final length now, because the start of the frame is returned before the value is.
     const length = writer.length - this.#frame - LENGTH_BYTES + bytes.length + this.#large.tail.length
     writer.buffer.writeUInt32LE(length, this.#frame)
   }
 
-  /** Undefined, with the rest of the record written, when the value is complete. */
+  /** Returns the next piece of the value. If none is left, writes the rest of its record and returns undefined. */
   #nextPiece(large: LargeValue, maxBytes: number): Uint8Array | undefined {
     const { bytes, at, tail } = large
     if (at < bytes.length) {
@@ -209,6 +233,8 @@ export class SnapshotSource implements RecordSink {
 }
 
 /**
+ * Begins a snapshot of the machine as it is now.
+ *
  * @param limitBytes limit for the old versions that are held while the snapshot is read; default 256 MiB.
  * @param only the ids of the spaces to include. Such a snapshot cannot be loaded as a machine. Default: all.
  */
@@ -222,6 +248,7 @@ export function snapshotSource(
 
 const isFacts = ({ space }: { readonly space: Keyspace }): boolean => space.id === FACTS
 
+/** Begins a frame with a placeholder for its length, which `endFrame` fills in. Returns the frame's offset. */
 function beginFrame(writer: Writer, kind: number): number {
   const start = writer.length
   writer.u32le(0)
@@ -235,10 +262,12 @@ function endFrame(writer: Writer, start: number): void {
 
 type Numbers = Omit<RawRecord, 'key' | 'envelope'>
 
+/** Writes the metadata that ends a record. `readRecord` in frames.ts reads it. */
 function writeNumbers(writer: Writer, { revision, createRevision, version, expiresAt: at }: Numbers): void {
   writer.varint(revision)
-  // Most keys have not changed often: small differences take one byte.
+  // Store the difference, because most keys have not changed often, and a small number takes only one byte.
   writer.varint(revision - createRevision)
+  // The lowest bit says whether a deadline follows.
   writer.varint(version * 2 + (at === 0 ? 0 : 1))
   if (at !== 0) writer.f64le(at)
 }
