@@ -1,12 +1,17 @@
 /**
- * Times the entries that this node appends as leader, until they are committed and until each follower has them. Only
- * while the events have listeners: without them, an entry and an answer of a follower cost a few checks.
+ * Measures how long replication takes on the leader, for two telemetry events. `log.commit` reports the time from
+ * appending an entry until it is committed. `log.replicate` reports the time from appending an entry until a follower
+ * has acknowledged it, once for each follower.
+ *
+ * Each class keeps a list of the appended entries with their times, and looks an entry up when the commit or the
+ * acknowledgement arrives. Entries are listed only while the event has listeners (`isWanted`). Without listeners, an
+ * entry or a follower's answer costs only a few checks.
  */
 import { tracesIn } from '../../core/machine/index.ts'
 import type { Entry, EntryId, Message, NodeId } from '../../core/raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
 
-/** Entries whose commit is measured at once; further ones are not timed. */
+/** While this many timed entries wait for their commit, further entries are not timed. */
 const MAX_UNCOMMITTED = 4096
 
 /** How long an entry takes to be committed. */
@@ -27,10 +32,10 @@ export class CommitTimes {
     for (const { index, term } of ids) this.#appended.push({ index, term, atMs })
   }
 
-  /** Called for each entry, in the order of the log. */
+  /** Emits the event if this entry was timed. Called for each committed entry, in the order of the log. */
   committed({ index, term, data }: Entry): void {
     if (this.#appended.length === 0) return
-    // Earlier entries that are still listed were replaced in a later term.
+    // Drop the listed entries before this index. They were not committed, but replaced in a later term.
     const reached = this.#appended.findIndex((each) => each.index >= index)
     if (reached < 0) this.#appended = []
     else if (reached > 0) this.#appended.splice(0, reached)
@@ -43,7 +48,10 @@ export class CommitTimes {
   }
 }
 
-/** Entries whose replication is measured: a follower that is farther behind is not timed. */
+/**
+ * How many of the newest entries are kept when the list is trimmed, which happens at twice this length. An entry that
+ * is dropped before a follower acknowledges it is not timed for that follower.
+ */
 const MAX_UNREPLICATED = 1024
 
 /** How long each follower takes to store an entry. */
@@ -70,11 +78,16 @@ export class ReplicationTimes {
     for (const { index, term } of ids) this.#appended.push({ index, term, atMs })
     if (this.#appended.length <= 2 * MAX_UNREPLICATED) return
     this.#appended.splice(0, this.#appended.length - MAX_UNREPLICATED)
-    // Such a follower counts like one that has not responded. It may have been removed.
+    // Forget the followers that are behind the whole list, because they may have been removed from the cluster. Nothing
+    // is lost by that: `received` treats them like followers that have not answered yet.
     for (const [id, index] of this.#reached) if (index < this.#appended[0]!.index) this.#reached.delete(id)
   }
 
-  /** Notes how far the log of a follower is, if the message is a response to this leader. */
+  /**
+   * Emits an event for each listed entry that the follower acknowledges for the first time in this message. For
+   * example, if it had acknowledged index 10 and now acknowledges 13, the entries 11 to 13 are reported. Ignores other
+   * kinds of message, and answers from other terms.
+   */
   received(follower: NodeId, message: Message): void {
     if (this.#appended.length === 0 || message.type !== 'appendEntriesResult') return
     const { term, matchIndex } = message

@@ -1,7 +1,12 @@
 /**
- * Distributes the member history (member-history.ts). The leader sends it to all other members, every half
- * second while there is something new, and when a member has joined or left. Any node sends it to a member
- * that has started. What is lost is sent again.
+ * Spreads the member history (member-history.ts) to all members. That history records what each member has had on its
+ * disk, so that a member which returns with an older copy of its data can be refused. The leader sees the
+ * acknowledgements that prove this, but the others need the records too, because any of them may lead next.
+ *
+ * Every half second, the leader updates its history, and sends all records to each member that lacks the newest
+ * version. In addition, every node sends its records once to each "run" of another member. A run is one start of a
+ * node, and a member that has just started may know less than the others. If a call fails, the member still counts as
+ * lacking the records, so they are sent again.
  */
 import { untilBeat } from '../../../core/base/time.ts'
 import type { Clock, Timer } from '../../ports.ts'
@@ -18,7 +23,7 @@ export interface HistorySyncParts {
   readonly history: MemberHistory
   readonly self: NodeId
   readonly run: { readonly runId: string; readonly previousRunId: string }
-  /** See `ConsensusView.committedOn`: empty on a node that does not lead. */
+  /** The last committed entry that each member has acknowledged. Empty on a node that does not lead. */
   readonly committedOn: () => ReadonlyMap<NodeId, EntryId>
   readonly send: (to: NodeId, news: Uint8Array, deadline: CallDeadline) => Promise<unknown>
 }
@@ -29,6 +34,7 @@ export class HistorySync {
    * What each member has received: the version of the history, and the run of the member that received it.
    */
   readonly #sent = new Map<NodeId, { readonly version: number; readonly run: string | undefined }>()
+  /** The members to which a call is under way. */
   readonly #sending = new Set<NodeId>()
   #timer: Timer
   #stopped = false
@@ -50,7 +56,10 @@ export class HistorySync {
     this.#parts.clock.cancel(this.#timer)
   }
 
-  /** Sends what is due: at intervals, and when a member has joined or left. */
+  /**
+   * On the leader, first records what the members have acknowledged. Then sends the history to each member that needs
+   * it. Called at intervals, and when a peer has connected or disconnected.
+   */
   sendDue(): void {
     if (this.#stopped) return
     const { history, self, run, committedOn } = this.#parts
@@ -61,7 +70,10 @@ export class HistorySync {
     for (const id of history.connected) if (this.#isDue(id, committed.size > 0)) this.#send(id)
   }
 
-  /** Only a leader has new records; but every node may know more than a member that has just started. */
+  /**
+   * Whether the member needs the history now. Any node sends it if the member's current run has not received it from
+   * this node. The leader also sends it after each change, because new acknowledgements are recorded there.
+   */
   #isDue(id: NodeId, leads: boolean): boolean {
     const { history } = this.#parts
     const reported = this.#sent.get(id)

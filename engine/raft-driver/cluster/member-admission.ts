@@ -1,6 +1,18 @@
 /**
- * Admits nodes with an empty directory to the cluster: as learners, under a name that no other node uses. How
- * a node finds a cluster to join is in bootstrap.ts.
+ * Adds a new node, one with an empty data directory, to an existing cluster. Either the node asks to join (`admit`), or
+ * an operator names its address (`invite`). The node becomes a "learner", a member that receives the log but has no
+ * vote. It is given the cluster's "founding", the record of the cluster's id and first voters. bootstrap.ts is the new
+ * node's side of this.
+ *
+ * The difficulty is that the node's name may be in use. A node's id consists of its name and its "incarnation", which
+ * is generated with its data directory. A "namesake" is a member with the same name as the new node. Suppose that n2/b
+ * asks to join while n2/a is a member. Perhaps n2 has lost its disk, and n2/b should replace n2/a. Or two nodes were
+ * given the same name by mistake. To tell these cases apart, the leader calls n2/a:
+ *
+ * - If n2/a answers, both nodes are running, so n2/b is refused.
+ * - If n2/a is silent and has the same address as n2/b, then n2/b is admitted at once.
+ * - If n2/a is silent and has another address, it may only be restarting. So n2/b is refused until n2/a has been silent
+ *   for `replaceAfterMs`. An invitation skips this wait.
  */
 import { ConcordError } from '../../../core/errors.ts'
 import type { Founding, NodeDescriptor } from '../../ports.ts'
@@ -20,7 +32,7 @@ import type { CallDeadline } from '../../node/replicated-log.ts'
 
 /** How long a joining node waits for the leader. */
 const JOIN_MS = 5000
-/** A member that does not answer within this time counts as silent when a node of the same name joins. */
+/** How long a namesake has to answer before it counts as silent. */
 const NAMESAKE_MS = 500
 
 export class MemberAdmission {
@@ -38,7 +50,12 @@ export class MemberAdmission {
     this.#network = network
   }
 
-  /** A node with an empty directory gets the log first; the policy decides whether it becomes a voter. */
+  /**
+   * Handles a node's request to join, and resolves with the cluster's founding once the node is a member. A member that
+   * does not lead passes the request on to the leader. Whether the node later gets a vote is decided elsewhere.
+   *
+   * @param passedOn whether another member has passed the request on already. It is then not passed on again.
+   */
   async admit(node: NodeDescriptor, passedOn: boolean): Promise<Founding> {
     const { founding, clusterId } = this.#parts.identity
     if (clusterId === '' || founding === null)
@@ -51,11 +68,11 @@ export class MemberAdmission {
   }
 
   /**
-   * Adds an empty node that need not know where the cluster is. Asking again is safe: steps that are done are
-   * recognized.
+   * Adds the empty node at `address`, and then tells it that it is a member. So the node need not know where the
+   * cluster is. It is safe to repeat an invitation, because steps that are done already are skipped.
    *
-   * @throws `CHANGE_REFUSED` - the node there is about to found a cluster. `CANNOT_CONNECT` - no node answers
-   * there, or it is of another cluster. `IDENTITY_MISMATCH` - a member that answers has its name.
+   * @throws `CHANGE_REFUSED` - the node at that address is about to found a cluster. `CANNOT_CONNECT` - no node answers
+   *   there, or the node belongs to another cluster. `IDENTITY_MISMATCH` - a running member has the node's name.
    */
   async invite(address: string, deadline: CallDeadline): Promise<NodeId> {
     const { founding, clusterId } = this.#parts.identity
@@ -74,10 +91,13 @@ export class MemberAdmission {
   }
 
   /**
-   * A member of the same name that answers a request sent after the new node's request is running at the
-   * same time. So the new node is not its next incarnation, which can only start when the old one has ended,
-   * but another node with that name. A member that does not answer may be restarting: a node at another
-   * address waits until that member has been silent for `silentMs`.
+   * Checks the node's namesakes, and then adds the node as a learner. The checks are skipped if the node is a member
+   * already.
+   *
+   * The namesakes are called after the new node has been heard from, so a namesake that answers is running at the same
+   * time as the new node. The new node then cannot be its next incarnation, which could start only after it has ended.
+   *
+   * @param silentMs how long a namesake at another address must have been silent.
    */
   async #addLearner(node: NodeDescriptor, deadline: CallDeadline, silentMs: number): Promise<void> {
     const { members } = this.#node.consensus.membership
@@ -103,8 +123,9 @@ export class MemberAdmission {
   }
 
   /**
-   * @throws `NOT_READY` - a member of the same name at another address may return; a later request may
-   * succeed.
+   * Checks that the namesake `member` has the new node's address, or has been silent for `silentMs`.
+   *
+   * @throws `NOT_READY` - the namesake may still return. A later request may succeed.
    */
   #checkSilent(node: NodeDescriptor, member: NodeId, silentMs: number): void {
     const { consensus } = this.#node
@@ -113,7 +134,7 @@ export class MemberAdmission {
     const nowMs = this.#node.nowMs()
     const leftMs = silentMs - (nowMs - (consensus.heardAtMs(member) ?? nowMs))
     if (leftMs <= 0) return
-    // Rounded, because it is asked for, and reported, repeatedly.
+    // Round up to 10 s. The node asks repeatedly and reports each new message, so the text should seldom change.
     const left = `${Math.ceil(leftMs / 10_000) * 10} s`
     const message = `${idOf(node)} at ${node.address} cannot join yet: the name ${node.name} belongs to ${member} at ${address}, which may return. It is admitted when that member has been silent for another ${left} at most, or after \`npx concord-kv member add ${node.address}\` on the machine of a member`
     throw new ConcordError('NOT_READY', message)
@@ -125,7 +146,7 @@ export class MemberAdmission {
     return new ConcordError('IDENTITY_MISMATCH', message)
   }
 
-  /** One hop, to the leader (H30). */
+  /** Passes a request to join on to the leader. `passedOn` keeps the request from going in circles (H30). */
   async #forward(node: NodeDescriptor, deadline: CallDeadline): Promise<void> {
     const { leader } = this.#node.status()
     if (leader === null) throw new ConcordError('NO_LEADER', 'no leader is known')
@@ -139,9 +160,12 @@ const namesakesOf = ({ name }: NodeDescriptor, members: Membership['members']): 
   Object.keys(members).filter((id) => members[id]!.name === name)
 
 /**
- * @param replaceable the members of its name that it may replace.
- * @throws `NODE_REMOVED` - its id was a member once, and never is again. `NOT_READY` - another node of its
- * name has joined meanwhile; a retry is checked against that one.
+ * Builds the request that adds the node as a learner. The request runs later, when the membership may have changed, so
+ * it makes its own checks. It changes nothing if the node is a member by then.
+ *
+ * @param replaceable the namesakes that have been checked, and that the node may replace.
+ * @throws `NODE_REMOVED` - the node's id was removed from the cluster, and a removed id is never used again.
+ *   `NOT_READY` - another namesake has joined meanwhile. The node's next request is checked against that namesake.
  */
 function requestToJoin(node: NodeDescriptor, replaceable: readonly NodeId[]): ChangeRequest {
   const id = idOf(node)

@@ -1,4 +1,17 @@
-/** Asks the addresses from the config and from discovery which node is there, for a node that belongs to no cluster. */
+/**
+ * Finds other nodes for a node that belongs to no cluster yet, so that bootstrap.ts can join a cluster or found one.
+ * Each call of `run` is one "round": it asks every address from the config and from discovery who is there. Nodes are
+ * told apart by their "incarnation", an id that is generated with their data directory.
+ *
+ * With `lookUp`, DNS lists all running instances of the application. A node that overlooks an instance could found a
+ * second cluster, so this file also judges whether the list can be trusted. There are three reasons why it may not be:
+ *
+ * - A listed address is silent, or the list lacks this node (`#gapIn`).
+ * - The list may come from a cache, and be older than one of the nodes (`cacheDoubt`).
+ * - The DNS server may have cut its answer short without saying so (`doubt`).
+ *
+ * A reason is returned as words that complete "waits for", such as "DNS to list this node", for the log and the status.
+ */
 import { messageOf } from '../../../core/errors.ts'
 import type { Clock, Discovery, NodeDescriptor, Timer } from '../../ports.ts'
 import { decodeNodeInfo, encodeJoinRequest, type NodeInfo } from '../peers/join-messages.ts'
@@ -34,7 +47,7 @@ export interface Search extends SearchResult {
   readonly seen: readonly NodeInfo[]
   /** Why addresses were silent, and why DNS has failed. */
   readonly errors: readonly string[]
-  /** With `lookUp`: why `seen` may lack a running instance, in words that complete "waits for". */
+  /** Why `seen` may lack a running instance, in words that complete "waits for". Undefined without `lookUp`. */
   readonly gap: string | undefined
 }
 
@@ -51,11 +64,17 @@ const NOTHING_LISTED =
 
 export class NodeSearch {
   readonly #parts: NodeSearchParts
-  /** DNS may list this node under another address than the one that it gives: a name, or that of the other IP version. */
+  /**
+   * The addresses that lead to this node itself, and are therefore not asked. There can be several, because DNS may
+   * list this node under a host name, or under its address in the other IP version.
+   */
   readonly #own: Set<string>
-  /** The nodes of the last round, by address. They are asked again, because the next answer of DNS may be cut differently. */
+  /**
+   * With `lookUp`: the nodes that answered in the last round, by address. The next round asks them again, because the
+   * next answer of DNS may be cut short and omit them.
+   */
   #occupants: ReadonlyMap<string, Occupant> = new Map()
-  /** The addresses of the last whole list that had not answered; the next round asks them. */
+  /** The addresses that `doubt` found in DNS, but at which no node had answered. The next round asks them. */
   #overlooked: readonly string[] = []
   /** When DNS first answered. */
   #sinceMs: number | undefined
@@ -71,10 +90,11 @@ export class NodeSearch {
   }
 
   /**
-   * Never rejects.
+   * Runs one round. Never rejects.
    *
    * @param further addresses to ask besides those of discovery.
-   * @param suffices whether an answer makes it needless to wait for silent addresses.
+   * @param suffices whether this answer is enough for the caller. If so, the other addresses get only `STRAGGLER_MS`
+   *   more.
    */
   async run(further: readonly string[], suffices: (node: NodeInfo) => boolean): Promise<Search> {
     const { clock, self, candidates, lookUp } = this.#parts
@@ -103,8 +123,12 @@ export class NodeSearch {
   }
 
   /**
-   * Why a list that DNS gives at `atMs` cannot be trusted yet, in words that complete "waits for". Addresses are reused, so
-   * a list that is older than one of the nodes may mean its predecessor, whose cluster has moved to other addresses.
+   * Returns a reason to wait if a list that DNS gives at `atMs` may be older than this node, or than a node that has
+   * answered. For example, if caches may keep a list for 30 s, and the newest node appeared 10 s ago, the list can be
+   * trusted only in another 20 s.
+   *
+   * The age matters because addresses are reused. An old list may name a node's address, but mean the previous instance
+   * at that address. That instance's cluster may still be running, at addresses that the list lacks.
    */
   cacheDoubt(atMs: number = this.#parts.clock.monotonicMs()): string | undefined {
     const maxAgeMs = this.#parts.maxAgeMs?.() ?? 0
@@ -115,8 +139,9 @@ export class NodeSearch {
   }
 
   /**
-   * Checks the last round against a whole and recent list, which takes many queries. Resolves with the reason why that
-   * round may have missed an instance, in words that complete "waits for". Never rejects.
+   * Returns the reason why the last round may have missed an instance, or undefined if there is none. To find out, it
+   * compares the round with a list that is recent and complete. Getting a complete list takes many DNS queries. Never
+   * rejects.
    */
   async doubt(): Promise<string | undefined> {
     const { clock, lookUp } = this.#parts
@@ -131,6 +156,10 @@ export class NodeSearch {
     return this.#gapIn(listed, this.#overlooked) ?? this.cacheDoubt(askedMs)
   }
 
+  /**
+   * Replaces `#occupants`. Each node gets the earliest time at which it is known to have had its address: when it first
+   * answered there, or when it began its own search (`searchedMs`).
+   */
   #remember(answers: ReadonlyMap<string, NodeInfo>): void {
     const nowMs = this.#parts.clock.monotonicMs()
     const occupants = new Map<string, Occupant>()
@@ -142,6 +171,7 @@ export class NodeSearch {
     this.#occupants = occupants
   }
 
+  /** Asks all addresses at once, and returns the answers by address. Adds the failures to `errors`. */
   async #askAll(
     addresses: readonly string[],
     suffices: (node: NodeInfo) => boolean,
@@ -168,7 +198,11 @@ export class NodeSearch {
     return answers
   }
 
-  /** A list without this node is older than this node, and may lack others that have started since. */
+  /**
+   * Returns why the list from DNS does not account for all instances, or undefined if no reason is found. Every listed
+   * address must have answered, and the list must include this node. A list without this node is older than this node,
+   * so it may also lack other nodes that have started since.
+   */
   #gapIn(listed: readonly string[] | undefined, silent: readonly string[]): string | undefined {
     if (listed === undefined) return 'DNS to answer'
     if (listed.length === 0) return NOTHING_LISTED

@@ -1,6 +1,17 @@
 /**
- * A member's side of managed membership: tells the leader its presence (its zone, and whether it is ready or leaving) while it
- * waits for a verdict, that is, until it is confirmed as ready, and while it leaves.
+ * Lets a member find out from its leader when it may report itself as ready, and when it may shut down. This matters
+ * when a plugin decides which members vote (managed-members.ts). During a deploy, an old instance should end only after
+ * its vote has moved to a new instance.
+ *
+ * The member sends the leader its "presence": its zone, and whether it is ready or leaving. The leader answers with a
+ * "verdict" (presence-table.ts). The member repeats its presence for as long as it waits for one of these:
+ *
+ * - To be "confirmed" after its start. The verdict `canVote` says that the member votes, or could be given a vote now.
+ *   Until it is confirmed, the node is not ready.
+ * - To be "released" after `leave`. The verdict `mayGo` says that the member has no vote, and will be given none.
+ * - To have its latest change of mind answered, for example after `stay` has withdrawn a `leave`.
+ *
+ * A leader that lacks the plugin is "unmanaged", and gives no verdicts. `#acceptUnmanaged` handles that case.
  */
 import { within } from '../../helpers/deadline.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -33,12 +44,14 @@ export class OwnPresence {
   readonly #node: RaftNode
   readonly #zone: string | null
   readonly #hasFixedMembers: boolean
+  /** Tells this start of the node from its other starts. It is the wall time of the start. */
   readonly #run: number
-  /** The verdict of this node, when it leads. */
+  /** Gives the verdict without a network call, for when this node is the leader itself. */
   readonly #judge: (presence: Presence) => Verdict
   #confirmedAtMs: number | undefined
   /** The leader that has answered last, if it lacks the plugin. */
   #unmanagedLeader: NodeId | undefined
+  /** Rises whenever `isLeaving` changes, so that an answer to an earlier presence can be recognized. */
   #sequence = 0
   /** The last `sequence` that a leader has answered. */
   #answeredSequence = -1
@@ -69,10 +82,12 @@ export class OwnPresence {
     return !this.isConfirmed || this.#departure !== undefined || this.#answeredSequence !== this.#sequence
   }
 
+  /** How many milliseconds ago this node was confirmed, or 0 if it has not been. */
   get readyMs(): number {
     return this.#confirmedAtMs === undefined ? 0 : Math.floor(this.#node.nowMs() - this.#confirmedAtMs)
   }
 
+  /** Why this node is not confirmed yet, in words that complete "waits for". */
   get waitsFor(): string {
     return this.#unmanagedLeader === this.#node.leader.id
       ? `a leader that can give it a vote: ${this.#unmanagedLeader} has no plugin that manages the members. Turn the plugin on in the voters first, or promote this member`
@@ -94,6 +109,10 @@ export class OwnPresence {
     }
   }
 
+  /**
+   * Announces that this node is leaving. Resolves when a leader has released it, or has turned out to be unmanaged.
+   * Rejects with `TIMEOUT` at the deadline, but the node then goes on leaving until `stay` is called.
+   */
   leave(deadline: CallDeadline): Promise<LeaveOutcome> {
     const { refusal, ports } = this.#node
     if (this.#isReleased) return Promise.resolve('released')
@@ -113,6 +132,7 @@ export class OwnPresence {
     return within(ports.clock, deadline, promise, late)
   }
 
+  /** Withdraws `leave`. Callers that still wait for it get `CHANGE_REFUSED`. */
   stay(): void {
     const details = { reason: 'withdrawn' }
     this.#departure?.reject(
@@ -130,7 +150,11 @@ export class OwnPresence {
     this.#node.ticker.reschedule()
   }
 
-  /** @param isUrgent something has changed that the verdict depends on. */
+  /**
+   * Sends the presence to the leader if this node waits for a verdict, unless the same call is under way already.
+   *
+   * @param isUrgent skips the pause between calls, because something has changed that the verdict depends on.
+   */
   tellLeader(isUrgent: boolean): void {
     const node = this.#node
     if (!this.awaitsVerdict || node.isStopped) return
@@ -161,24 +185,31 @@ export class OwnPresence {
   }
 
   #accept(sequence: number, { term, canVote, mayGo, chosen }: Verdict): void {
-    // A later leader may have heard that this node stays, and may promote it.
+    // Ignore a verdict on an earlier presence, or from another term. An old leader's permission to go is not safe: a
+    // later leader may have heard that this node stays, and may promote it.
     if (sequence !== this.#sequence || term !== status(this.#node.raft).term) return
     this.#answeredSequence = sequence
     this.#unmanagedLeader = undefined
     this.chosen = chosen
-    // The leader sees only the log. A node that is still applying a long one would let its callers time out.
+    // Also require that this node has applied the recent entries. The leader knows only what the node has stored. If
+    // the node became ready while it was still applying a long log, its callers would time out.
     if (canVote && this.#node.contactMs() <= APPLIED_WITHIN_MS) this.#confirm()
     if (!mayGo) return
     this.#isReleased = true
     this.#depart('released')
   }
 
+  /**
+   * Handles the answer of a leader that lacks the plugin. No verdict will come, so this node stops waiting to leave. It
+   * also confirms itself, unless it is a "spare": a learner that an operator has not told to stay a learner.
+   */
   #acceptUnmanaged(sequence: number, leader: NodeId): void {
     if (sequence !== this.#sequence) return
     this.#answeredSequence = sequence
     this.#unmanagedLeader = leader
     const { id, membership } = this.#node
-    // Keep a spare learner unready: a platform would end a voter in its place, and this leader would not move the vote.
+    // If a spare became ready, the deployment platform would end a voter in its place, and this leader would not move
+    // that voter's vote. With fixed members (`cluster.members`), no deploy replaces a voter in that way.
     const isSpare = !membership.voters.includes(id) && membership.members[id]?.staysLearner !== true
     if (!isSpare || this.#hasFixedMembers) this.#confirm()
     this.#depart('unmanaged')

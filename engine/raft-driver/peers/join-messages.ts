@@ -1,7 +1,15 @@
 /**
- * The messages with which nodes found a cluster or join one, before they share its log. Every field is checked: the
- * other side may run another version, or belong to another cluster. The protocols are in cluster/bootstrap.ts and
- * cluster/member-admission.ts.
+ * Encodes and decodes the messages with which nodes found a cluster or join one, before they share its log. Decoding
+ * checks every field, because the other side may run another version, or belong to another cluster. The protocols are
+ * in cluster/bootstrap.ts and cluster/member-admission.ts.
+ *
+ * A "founding" is one attempt to create a cluster. It names the "founders", which will be the first voters. One
+ * founder, the "coordinator", sends `accept` to the others, and `founded` once all have accepted. A node that comes
+ * later sends `join` to a member, or is invited by an operator and receives `welcome`. A node's "incarnation" is an id
+ * that is generated with its data directory.
+ *
+ * An answer is either `{ ok: result }`, or `{ no: error }` for a refusal. Unless a request says otherwise, its result
+ * is null, which only confirms it.
  */
 import { MalformedError } from '../../../core/codec/bytes.ts'
 import type { Founding, NodeDescriptor } from '../../ports.ts'
@@ -9,31 +17,33 @@ import { errorOf, refusalOf } from './refusal.ts'
 import { decodeMessage, encodeMessage } from './value-message.ts'
 
 export type JoinRequest =
+  /** Asks which node is at this address. Answer: `NodeInfo`. */
   | { readonly kind: 'who' }
-  /** Accept this founding, durably, and no other until its coordinator has withdrawn it. */
+  /** Asks a founder to accept this founding durably, and to accept no other until the coordinator has withdrawn it. */
   | { readonly kind: 'accept'; readonly founding: Founding }
-  /** The same promise from a node that is not among the founders. Only for a node that has `canWitness`. */
+  /** Like `accept`, but sent to `node`, which is not among the founders. Sent only if that node has `canWitness`. */
   | { readonly kind: 'witness'; readonly founding: Founding; readonly node: NodeDescriptor }
   /** All founders have accepted: the cluster exists. */
   | { readonly kind: 'founded'; readonly founding: Founding }
-  /** You have been made a member of the cluster with this founding. */
+  /** Tells an invited node that it has been made a member of the cluster with this founding. */
   | { readonly kind: 'welcome'; readonly founding: Founding }
-  /** Asks to join. `passedOn`: by a member that does not lead; it is not passed on again (H30). */
+  /**
+   * Asks that `node` be made a member. Answer: `JoinAnswer`. A member that does not lead passes the request on to the
+   * leader, and sets `passedOn`. Such a request is not passed on again, so it cannot go in circles (H30).
+   */
   | { readonly kind: 'join'; readonly node: NodeDescriptor; readonly passedOn: boolean }
 
+/** What a node says about itself in answer to `who`. */
 export interface NodeInfo extends NodeDescriptor {
-  /**
-   * The founding that it has accepted, or by which its cluster was created; null for an empty node, and one
-   * that joined.
-   */
+  /** The founding that the node has accepted, or by which its cluster was created. Null if it has neither. */
   readonly founding: Founding | null
   /** Null while it belongs to no cluster. */
   readonly clusterId: string | null
-  /** It knows the request `witness`. */
+  /** Whether the node may be sent the request `witness`. */
   readonly canWitness?: boolean
-  /** See `NodeSearch.searchedMs`. */
+  /** For how many milliseconds the node has been getting answers from DNS. See `NodeSearch.searchedMs`. */
   readonly searchedMs?: number
-  /** See `OtherClusters.isSurvivor`. */
+  /** If true, the node has known a leader of its cluster since it started. See `OtherClusters.isSurvivor`. */
   readonly isSurvivor?: boolean
 }
 
@@ -63,13 +73,16 @@ export function decodeJoinRequest(bytes: Uint8Array): JoinRequest {
   }
 }
 
-/** `undefined` is the answer that only confirms. */
+/** Encodes a successful answer. Pass `undefined` to confirm a request that has no result. */
 export const encodeAnswer = (answer: NodeInfo | JoinAnswer | undefined): Uint8Array =>
   encodeMessage('join', { ok: answer ?? null })
 
 export const encodeError = (error: unknown): Uint8Array => encodeMessage('join', { no: refusalOf(error) })
 
-/** Like the next two decoders, throws the error of a refusal, or `MalformedError`. */
+/**
+ * Returns if the answer is a success. Throws the other node's error if it is a refusal, and `MalformedError` if it is
+ * invalid. `decodeNodeInfo` and `decodeJoin` throw in the same way.
+ */
 export function decodeConfirmation(bytes: Uint8Array): void {
   openAnswer(bytes)
 }

@@ -1,6 +1,10 @@
 /**
- * The addresses of members: those in the log, unless a member was found elsewhere (peer-finder.ts). Tells the
- * transport to dial them there.
+ * Decides at which address the transport dials each member. Normally that is the address that the Raft log records for
+ * the member. But if most members move at once, they cannot reach each other, so there is no leader to record their new
+ * addresses. peer-finder.ts then searches for the members, and passes what it finds to `dialAt`.
+ *
+ * For example, the log has n2 at 10.0.0.2, but n2 is found at 10.0.0.7. This node then dials 10.0.0.7, until the log
+ * changes the address of n2, or `dialAt` names another one.
  */
 import type { PeerAddress, PeerStats } from '../../ports.ts'
 import type { Membership, NodeId } from '../../../core/raft/index.ts'
@@ -27,7 +31,7 @@ export class PeerAddresses {
   readonly #transport: PeerDialer
   readonly #own: string
   #members: Members = {}
-  /** The addresses that members have given last. */
+  /** The address that each member gave as its own when it last connected. A new leader records these in the log. */
   readonly announced = new Map<NodeId, string>()
   /** Addresses at which members are dialled instead of those in the log. */
   readonly #found = new Map<NodeId, string>()
@@ -38,7 +42,10 @@ export class PeerAddresses {
     this.#own = own
   }
 
-  /** The log has a new membership. Returns the members that are new. */
+  /**
+   * Takes in a new membership from the log, and returns the members that are new. If the log has changed a member's
+   * address, that address replaces the one at which the member was found.
+   */
   record(members: Members): readonly NodeId[] {
     const before = this.#members
     this.#members = members
@@ -50,6 +57,7 @@ export class PeerAddresses {
     return Object.keys(members).filter((id) => !Object.hasOwn(before, id))
   }
 
+  /** Dials the member at `address` from now on, whatever address the log has for it. */
   dialAt(id: NodeId, address: string): void {
     if (this.#members[id]?.address === address) this.#found.delete(id)
     else this.#found.set(id, address)
@@ -62,7 +70,7 @@ export class PeerAddresses {
     this.#transport.setPeers(peers)
   }
 
-  /** Addresses of connected members and of this node: not searched for members. */
+  /** The addresses of this node and of the connected members. A search for missing members skips them. */
   get reached(): ReadonlySet<string> {
     const connected = this.#transport.stats().peers.filter((peer) => peer.connected)
     return new Set([this.#own, ...connected.map(({ address }) => address)])
