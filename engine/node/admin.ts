@@ -1,6 +1,14 @@
 /**
- * An operator's commands to the cluster. A member is given by its name, or by its whole id where two
- * incarnations have the same name. The leader executes them.
+ * Carries out an operator's requests to add, remove, promote or demote a member, or to move the leadership. A member is
+ * either a voter, or a learner, which receives the log but does not vote. To promote a member makes it a voter, and to
+ * demote it makes it a learner.
+ *
+ * `execute` runs on the leader. It finds the member that the operator means, and turns the request into calls of
+ * `Leader`, which engine/raft-driver/cluster/cluster-changes.ts implements.
+ *
+ * A member's id has the form `name/incarnation`, where the incarnation is generated with the node's data directory. The
+ * operator usually gives just the name. The whole id is needed if two members have the same name, as when a node has
+ * returned with an empty directory and has not replaced its former self yet.
  */
 import { succeeds } from '../helpers/succeeds.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -10,13 +18,13 @@ import type { AuthorizedCall } from './replicated-log.ts'
 import { abridge } from '../../core/base/quote.ts'
 
 export type AdminRequest =
-  /** Adds the empty node at an address. It need not know where the cluster is. */
+  /** Adds the node at this address, which has no data yet. That node need not know where the cluster is. */
   | { readonly kind: 'add'; readonly address: string }
-  /** Permanent: its id is never a member again. */
+  /** Removes a member for good. Its id can never be a member again. */
   | { readonly kind: 'remove'; readonly member: string }
   | { readonly kind: 'promote'; readonly member: string }
   | { readonly kind: 'demote'; readonly member: string }
-  /** Hand leadership over; without `to`, to the voter with the most complete log. */
+  /** Hands leadership to the member `to`. If `to` is null, the voter with the most complete log takes over. */
   | { readonly kind: 'transfer'; readonly to: string | null }
 
 export interface AdminResult {
@@ -27,23 +35,30 @@ export interface AdminResult {
 }
 
 /**
- * Computes the requested change from the current membership; undefined when nothing is left to do. Throws the
- * reason when it is not possible.
+ * Computes the requested change from the current membership. Returns undefined if nothing is left to do, and throws if
+ * the change is not possible. This is a function because a request may have to wait for an earlier change, and the
+ * membership may be different by then.
  */
 export type ChangeRequest = (current: CurrentMembership) => MembershipChange | undefined
 
+/** What `execute` needs from the node that leads. */
 export interface Leader {
   readonly membership: Membership
   leader(): NodeId | null
+  /** Resolves when the membership is as requested, and committed. */
   change(request: ChangeRequest, call: AuthorizedCall): Promise<void>
-  /** Runs an operator's promotion of this member, and records the choice if a plugin manages the members. */
+  /** Runs `promotion`. If a plugin manages the members, also records that an operator has chosen this voter. */
   asChoice(id: NodeId, promotion: () => Promise<void>): Promise<void>
   handOver(to?: NodeId): Promise<NodeId | null>
   /** Resolves with the id of the new member. */
   invite(address: string, call: AuthorizedCall): Promise<NodeId>
 }
 
-/** @throws `CHANGE_REFUSED`, `INVALID_ARGUMENT` (no such member) - nothing was done. `TIMEOUT`, `NOT_LEADER`. */
+/**
+ * Carries out one request on the leader.
+ *
+ * @throws `CHANGE_REFUSED`, `INVALID_ARGUMENT` (no such member) - nothing was done. `TIMEOUT`, `NOT_LEADER`.
+ */
 export async function execute(
   leader: Leader,
   request: AdminRequest,
@@ -64,8 +79,12 @@ export async function execute(
 }
 
 /**
- * A leader does not remove or demote itself: it would be gone before it could report the outcome. A newly
- * elected leader has not heard from any voter yet, and so names the others one by one.
+ * Hands leadership to another voter, and then throws `NOT_LEADER`, so that the request is repeated at the new leader. A
+ * leader does not remove or demote itself, because it would be gone before it could report the outcome. Returns
+ * normally if no voter has taken over.
+ *
+ * The first attempt (`undefined`) lets Raft choose among the voters that it has heard from. A newly elected leader has
+ * not heard from any yet, so the further attempts name the other voters one by one.
  */
 async function transferAway(leader: Leader, self: NodeId): Promise<void> {
   const others = leader.membership.voters.filter((id) => id !== self)
@@ -86,10 +105,13 @@ function requestFor(kind: 'remove' | 'promote' | 'demote', id: NodeId): ChangeRe
     const isMember = voters.includes(id) || learners.includes(id)
     if (kind === 'remove') return isMember ? remove(current, id) : undefined
     if (kind === 'promote') return voters.includes(id) ? undefined : promote(current, [id])
+    // A demotion also sets `staysLearner`, so that only an operator can promote the member again. A learner without
+    // that flag therefore still needs the change.
     return isMember && members[id]!.staysLearner !== true ? demote(current, id) : undefined
   }
 }
 
+/** Returns the id of the member with this name or id. Throws `INVALID_ARGUMENT` unless exactly one member matches. */
 function memberNamed({ members }: Membership, name: string): NodeId {
   if (Object.hasOwn(members, name)) return name
   const ids = Object.keys(members).filter((id) => members[id]!.name === name)

@@ -1,10 +1,14 @@
 /**
- * One node, under Raft the leader, expires keys when they are due: by `expire` commands for a limited number of keys, one in flight
- * at a time, fenced by the term in which they were decided (H23). The cost depends only on the keys that
- * expire.
+ * Deletes keys whose time to live has run out. Such a key is called "due". All members must delete it at the same point
+ * in the log, so one node proposes an `expire` command that names the due keys. Under Raft, that node is the leader. A
+ * command names a limited number of keys, and only one command is under way at a time. The cost depends only on the
+ * keys that expire, not on the size of the store.
  *
- * A read that finds a due key waits for the same commands, and its key goes into the next of them: however
- * many reads there are, a due key is proposed once, and the log gets one such command at a time.
+ * A command carries the term in which its keys were chosen, and has no effect in any other term. So a leader's decision
+ * is not applied after the leadership has changed (H23 in docs/internals/hazards.md).
+ *
+ * A read that finds a due key waits for its deletion, by calling `gone`. The read proposes no command of its own.
+ * Instead, its key gets priority in the next command. So if a thousand reads wait for one key, they share a command.
  */
 import { sleep } from '../../core/base/time.ts'
 import { collectDue, encodeExpire, nextDue, type ExpireDone } from '../../core/machine/index.ts'
@@ -21,9 +25,11 @@ const EXPIRE_TIMEOUT_MS = 60_000
 /** Delay between two attempts of a reader; shorter than an election. */
 const RETRY_MS = 50
 /**
- * Errors that may not occur with another attempt, or another leader. An attempt has the deadline of its read, so no time is
- * left after a `TIMEOUT`. A leader that has crashed cannot be connected to. `STOPPED` may be this node's own refusal, and a
- * read that waited it out would delay the close.
+ * The errors after which `retryExpiry` tries again, because another attempt or another leader may succeed.
+ * `CANNOT_CONNECT` is among them because the leader may have crashed.
+ *
+ * `TIMEOUT` is left out because an attempt has the deadline of its read, so no time remains after it. `STOPPED` is left
+ * out because it may come from this node, and a read that kept trying would delay the node's close.
  */
 export const TRANSIENT = codesOf(['noLeader', 'overloaded', 'connectionLost'], { also: ['CANNOT_CONNECT'] })
 
@@ -36,11 +42,11 @@ interface Awaited {
   readonly gone: PromiseWithResolvers<void>
 }
 
-/** When this node is the one to expire keys. */
+/** Decides whether this node may expire keys, and up to which time. Raft and PostgreSQL each have their own policy. */
 export interface ExpiryPolicy {
-  /** The term in which it may propose `expire` commands now; undefined if it may not. */
+  /** The term in which this node may propose `expire` commands now, or undefined if it may not. */
   term(): number | undefined
-  /** It expires the keys that are due by this cluster time, besides those that reads wait for. */
+  /** The node expires the keys that are due by this cluster time, in addition to the keys that reads wait for. */
   dueTime(): number
 }
 
@@ -48,7 +54,7 @@ export class Expiry {
   readonly #node: NodeState
   readonly #policy: ExpiryPolicy
   readonly #cleanup: TelemetryEvent<TelemetryEvents['ttl.cleanup']>
-  /** In the order in which reads have found them. */
+  /** The keys that reads wait for, by `idOf`, in the order in which the reads have found them. */
   readonly #awaited = new Map<string, Awaited>()
   #underWay = false
 
@@ -62,12 +68,15 @@ export class Expiry {
     this.#cleanup = cleanup
   }
 
-  /** An `expire` command waits to be applied. */
+  /** Whether an `expire` command has been proposed, and has neither been applied nor failed yet. */
   get isUnderWay(): boolean {
     return this.#underWay
   }
 
-  /** Proposes what is due, if this node may. Called at every tick, and again while there is more. */
+  /**
+   * Proposes a command for the due keys, unless one is under way. If this node may not expire keys, rejects the waiting
+   * reads instead. Called at every tick of the node's timer, by `gone`, and after each successful command.
+   */
   maybeExpire(): void {
     const term = this.#policy.term()
     if (this.#underWay) return
@@ -78,8 +87,9 @@ export class Expiry {
       return
     }
     const keys = this.#collect()
-    // Every log entry removes a few expired request ids. A store that refuses writes gets no entries, so it needs a
-    // command even if no key is due.
+    // Propose a command without keys if expired request ids must be removed. The store remembers these ids to recognize
+    // repeated writes. Normally every log entry removes a few expired ones, but a store that refuses writes gets no
+    // entries.
     if (keys.size === 0 && !this.#node.memory.hasExpiredRequests(this.#policy.dueTime())) return
     this.#underWay = true
     this.#propose(term, [...keys.values()]).then(
@@ -88,7 +98,8 @@ export class Expiry {
         this.#answer(keys.keys(), ({ gone }) => gone.resolve())
         this.maybeExpire()
       },
-      // The node has stopped or lost leadership: the next leader finds the same keys due.
+      // The command has failed, for example because the node has stopped or lost leadership. Keys that were not deleted
+      // stay due, so a later command or the next leader finds them again.
       (error: Error) => {
         this.#underWay = false
         this.#answer(keys.keys(), ({ gone }) => gone.reject(error))
@@ -110,6 +121,7 @@ export class Expiry {
     return awaited.gone.promise
   }
 
+  /** Stops waiting for these keys. Calls `how` for each key that reads were waiting for, to settle its promise. */
   #answer(ids: Iterable<string>, how: (awaited: Awaited) => void): void {
     for (const id of ids) {
       const awaited = this.#awaited.get(id)
@@ -119,7 +131,7 @@ export class Expiry {
     }
   }
 
-  /** Keys for the next command: first those that reads wait for. */
+  /** Chooses at most `batch` keys for the next command: first the keys that reads wait for, then other due keys. */
   #collect(): Map<string, DueKey> {
     const machine = this.#node.machine
     const { batch } = machine.settings
@@ -146,8 +158,8 @@ export class Expiry {
 const idOf = ({ space, key }: DueKey): string => `${space}/${key}`
 
 /**
- * Requests an expiry until it is answered: expiring a key twice is harmless, so a read whose deadline
- * has not passed survives the loss of the leader.
+ * Calls `ask`, which requests the expiry of keys, and repeats it after a `TRANSIENT` error until the deadline is near.
+ * This lets a read survive the loss of the leader. Repeating is safe, because expiring a key twice is harmless.
  */
 export async function retryExpiry(
   clock: Clock,

@@ -1,6 +1,13 @@
 /**
- * The figures of a node, for metrics. They are read on request, from what the node keeps anyway: only a few
- * totals are counted for them, without a request to any other member.
+ * Collects a node's statistics ("figures") for metrics. Plugins read them with `ctx.figures()`.
+ *
+ * The figures cost little while nobody reads them. Apart from a few counters, they are computed on request from what
+ * the node keeps anyway, and no other member is asked. `figuresOf` computes most of `NodeFigures`. The sections `calls`
+ * and `transactions` are added elsewhere.
+ *
+ * A member is a voter, or a learner, which receives the log but does not vote. On PostgreSQL, the members are
+ * processes. A lease is a period in which the leader knows that no other node can lead, so that it can answer reads
+ * without asking the voters. The change log is the history that watches read.
  */
 import { isPluginSpace, memoryOf } from '../../core/machine/index.ts'
 import type { PeerStats } from '../ports.ts'
@@ -9,25 +16,28 @@ import type { NodeState } from './node-state.ts'
 import type { LogFigures, LogStatus } from './replicated-log.ts'
 
 /**
- * A member as this node sees it now. Figures that only a leader has are null on other nodes; for this node
- * itself all of these are null.
+ * A member as this node sees it now. Only a leader knows `lagEntries`, `heardAgoMs` and `isCaughtUp`, so they are null
+ * on other nodes. In the entry for this node itself, all fields from `lagEntries` on are null.
  */
 export interface MemberFigures {
-  /** As in `Member`: `name/incarnation`. */
+  /** The member's id, in the form `name/incarnation`, as in `Member`. */
   readonly id: string
-  /** As in its config: `node.id`. */
+  /** The `node.id` in the member's config. */
   readonly name: string
-  /** In the membership. */
+  /** The member's role in the cluster's membership. */
   readonly role: 'voter' | 'learner' | 'process'
-  /** It is this node. */
+  /** Whether the member is this node. */
   readonly isSelf: boolean
-  /** As far as this node knows. */
+  /** Whether the member leads, as far as this node knows. */
   readonly isLeader: boolean
   /** Entries of the leader's log that are not durable on the member yet. */
   readonly lagEntries: number | null
-  /** Since its last answer to this leader, in ms. */
+  /** The time since the member last answered this leader, in ms. */
   readonly heardAgoMs: number | null
-  /** It answers, and is less than an election timeout behind the committed log, as a new voter must be. */
+  /**
+   * Whether the member answers, and is less than an election timeout behind the committed log. A learner must meet this
+   * condition to become a voter.
+   */
   readonly isCaughtUp: boolean | null
   /** Whether this node has a connection to it. */
   readonly isConnected: boolean | null
@@ -35,17 +45,17 @@ export interface MemberFigures {
   readonly roundTripMs: number | null
   /** Bytes that wait to be sent to it. */
   readonly queuedBytes: number | null
-  /** Since the start of this node. */
+  /** Bytes sent to the member since this node started. */
   readonly sentBytes: number | null
-  /** Since the start of this node. */
+  /** Bytes received from the member since this node started. */
   readonly receivedBytes: number | null
-  /** Since the start of this node: not sent, since there was no connection or the queue was full. */
+  /** Messages dropped since this node started, because there was no connection to the member or its queue was full. */
   readonly droppedMessages: number | null
-  /** Since the start of this node: connections after the first. */
+  /** How often the connection to the member was established again since this node started. */
   readonly reconnects: number | null
 }
 
-/** Totals are since the start of the node; everything else is as it is now. */
+/** A node's statistics. A field marked "Total" counts from the start of the node. The others show the present state. */
 export interface NodeFigures {
   /** The node's part in the consensus. Indexes are those of the log. */
   readonly raft: {
@@ -57,7 +67,10 @@ export interface NodeFigures {
     readonly isReady: boolean
     /** Total: how often this node has learned of another leader, or the first one. */
     readonly leaderChanges: number
-    /** `cluster.voters`, or its default; null if that is left to a plugin that manages the members, and on PostgreSQL. */
+    /**
+     * The intended number of voters: `cluster.voters`, or its default. Null if the number is left to a plugin that
+     * manages the members, and on PostgreSQL.
+     */
     readonly wantedVoters: number | null
     readonly commitIndex: number
     readonly appliedIndex: number
@@ -67,18 +80,18 @@ export interface NodeFigures {
     readonly pendingCommands: number
     readonly pendingBytes: number
     /**
-     * Totals: commands from this node, including those of its plugins and its own, by their outcome when
-     * their callers were answered.
+     * Totals: the commands that this node has proposed, for callers, for plugins or for itself. Each is counted by the
+     * outcome that was known when its caller was answered.
      */
     readonly proposals: {
       readonly applied: number
-      /** Refused when they were applied, or never in the log. */
+      /** Commands that never entered the log, or that were refused when their entry was applied. */
       readonly notApplied: number
-      /** They may have taken effect: a deadline passed, or a connection or the leader was lost. */
+      /** Commands that may have taken effect: a deadline passed, or a connection or the leader was lost. */
       readonly unknown: number
     }
     /**
-     * Total: leases that expired while this node led. Until the next one, each read waits for a round of
+     * Total: how often this node's lease expired while it led. Until it has a new lease, each read waits for a round of
      * heartbeats.
      */
     readonly leaseLapses: number
@@ -90,8 +103,8 @@ export interface NodeFigures {
     /** Total: reads that the leader had to confirm (ReadIndex). */
     readonly confirmed: number
     /**
-     * Total: of those, reads at level `leader` on the node that leads, because it had no lease when they
-     * arrived.
+     * Total: the reads in `confirmed` that had the level `leader` and arrived while this node led. They had to be
+     * confirmed because the node had no lease at that moment.
      */
     readonly withoutLease: number
   }
@@ -100,13 +113,16 @@ export interface NodeFigures {
   /** This node's applied state. */
   readonly store: {
     readonly revision: number
-    /** Keys of users, without those of plugins; a due key counts until it is deleted. */
+    /** The number of users' keys, without plugins' keys. An expired key counts until it is deleted. */
     readonly keys: number
     /** Keys of each plugin, by its name. */
     readonly pluginKeys: Readonly<Record<string, number>>
-    /** Memory for values and the table of keys, of all spaces; without the strings of the keys and V8's own share. */
+    /**
+     * Bytes of memory for the values and the tables of keys, of users and plugins together. This excludes the strings
+     * of the keys, and V8's own overhead.
+     */
     readonly memoryBytes: number
-    /** The part of it that the values take. */
+    /** The part of `memoryBytes` that the values take. */
     readonly valueBytes: number
   }
   /** The estimated memory of the data, and the quotas of the smallest member. */
@@ -115,13 +131,16 @@ export interface NodeFigures {
   readonly log: {
     /** Entries that can be sent to members that are behind. */
     readonly entries: number
-    /** What they take in memory; the data of older ones is only on disk. */
+    /** The bytes that these entries take in memory. The data of older entries is only on disk. */
     readonly memoryBytes: number
-    /** Entries on disk, in bytes; null with `storage: 'memory'`, as the rest of this. */
+    /** The bytes of the entries on disk. With `storage: 'memory'`, this field and the three below are null. */
     readonly diskBytes: number | null
-    /** The newest snapshot; 0 without one. */
+    /** The size of the newest snapshot in bytes, or 0 if there is none. */
     readonly snapshotBytes: number | null
-    /** The volume of `storage.dir`, as measured by this call or an earlier one. Both are null if it reports no sizes. */
+    /**
+     * The free and the total bytes of the volume that holds `storage.dir`, as measured by this call or an earlier one.
+     * Both are null if the volume reports no sizes.
+     */
     readonly volumeFreeBytes: number | null
     readonly volumeBytes: number | null
   }
@@ -133,12 +152,15 @@ export interface NodeFigures {
   } | null
   /** Calls of all operations at this node, open streams included. */
   readonly calls: {
-    /** Calls that have not ended, of those that began while call events had listeners. */
+    /** Calls that have not ended. A call is counted only if call events had listeners when it began. */
     readonly underWay: number
   }
-  /** Of calls made at this node: a transaction function of a client runs in the client. */
+  /** Transactions that run on this node. A client's transaction function runs in the client, and is not counted. */
   readonly transactions: {
-    /** Total: runs of transactions and conditional writes that had to be repeated, since another call had changed what they read. */
+    /**
+     * Total: how often a transaction or a conditional write had to run again, because another call had changed what it
+     * had read.
+     */
     readonly reruns: number
     /** Transactions that wait for their turn at a key. */
     readonly waiting: number

@@ -1,7 +1,15 @@
 /**
- * The record of a running node as its parts see it, and what a node is made from: initial state, ports, limits and
- * listener. `NodeState` does not expose Raft's state, so the parts that depend on it alone (proposals, apply, expiry,
- * snapshots, figures) work with any replicated log. `Node` in node.ts implements it.
+ * The interfaces between a running node and its parts. Concord keeps its replicated log either with Raft or in
+ * PostgreSQL. Parts such as proposals, apply, expiry and snapshots must work with both, so they see the node only as a
+ * `NodeState`, which hides Raft's state. `Node` in node.ts implements it.
+ *
+ * A node is made from four things, which are also defined here: what it found at its start (`NodeStart`), its
+ * interfaces to the outside, such as clock and disk (`NodePorts`), its `NodeLimits`, and a `NodeListener` for its
+ * events.
+ *
+ * The machine is the node's copy of the replicated state, and a slice is a plugin's part of it. The change log is the
+ * history that watches read. A turn is one pass of the node's main loop. A node drains before it closes: it refuses new
+ * commands, and lets the waiting calls finish. To replay means to apply again the entries found at the start.
  */
 import type { MemoryLimits, MemoryStatus } from '../../core/api/types.ts'
 import type { NodeChangeLog } from '../change-log/change-log.ts'
@@ -48,7 +56,7 @@ export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow
     Partial<Pick<NodePorts, 'log' | 'snapshots' | 'network'>>
   readonly limits: NodeLimits
   readonly events: NodeListener
-  /** Replaced by a restore, and by a snapshot from the leader. */
+  /** The replicated state. A restore, or a snapshot from the leader, replaces this object. */
   machine: Machine
 
   readonly proposals: Proposals
@@ -63,28 +71,40 @@ export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow
   readonly sliceFailures: SliceFailures
 
   readonly leader: Pick<LeaderView, 'changes'>
-  /** This node does the work that only one should do. Under Raft: it leads, and its term is established. */
+  /**
+   * Whether this node does the work that only one member should do. Under Raft, this means that it is the leader and is
+   * established, that is, it has committed an entry of its own term.
+   */
   readonly leads: boolean
-  /** Why all calls are refused; undefined while the node runs. */
+  /** The error with which a stopped node refuses all calls. Undefined while the node runs. */
   readonly refusal: ConcordError | undefined
-  /** Why commands are refused: unlike other calls, also while the node drains. */
+  /** The error with which commands are refused. Unlike `refusal`, it is also set while the node drains. */
   readonly commandRefusal: ConcordError | undefined
-  /** The log's volume is full. False while the log only waits for a file descriptor: deleting files does not help then. */
+  /**
+   * Whether the log's volume is full. This is false if the log only waits for a file descriptor, because deleting files
+   * would not help then.
+   */
   readonly lacksSpace: boolean
-  /** The bytes of log after which a snapshot should free space: 0 on a full volume, Infinity if there is enough. */
+  /**
+   * After this many bytes of log, a snapshot should be taken early, to free disk space. It is 0 on a full volume, and
+   * Infinity if there is enough space.
+   */
   readonly earlySnapshotBytes: number
   /** Index of the newest snapshot that the log knows. */
   readonly snapshotIndex: Index
 
-  /** Whether this many bytes of commands fit on this node's disk, and on the disks that must store them for a commit. */
+  /** Whether this many bytes of commands fit on this node's disk, and on the other disks that a commit needs. */
   hasSpaceFor(bytes: number): boolean
   /** Schedules a turn of the loop, because there may be more to do. Default cause: `call`. */
   schedule(cause?: TurnCause): void
-  /** Proposes a command of the node itself, which may use the reserved space. Default timeout: 5 seconds. */
+  /**
+   * Proposes a command for the node's own work, such as expiring keys. Unlike a user's command, it may use the reserved
+   * space. Default timeout: 5 seconds.
+   */
   proposeInternal<R = unknown>(encode: (writer: Writer) => void, timeoutMs?: number): Promise<R>
   /** Describes the snapshot of the state at an applied index. */
   snapshotMeta(index: Index): SnapshotMeta
-  /** A snapshot is durable: the log may drop the entries that it covers. */
+  /** Called when a snapshot is durable. The log may then drop the entries that the snapshot covers. */
   snapshotTaken(done: SnapshotDone): void
   /** Stops the node with this error. */
   fail(error: Error): void
@@ -92,13 +112,13 @@ export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow
 
 /** The leader, as far as this node knows. */
 export interface LeaderView {
-  /** It may be this node; null when unknown. */
+  /** The leader's id, which may be this node's own. Null if no leader is known. */
   readonly id: NodeId | null
   /** The leader's id, if it is another node. */
   readonly otherId: NodeId | null
   /**
-   * This node's term as an established leader, in which a command that it decides now must be applied; undefined
-   * when it does not lead.
+   * This node's term while it is an established leader (see `NodeState.leads`), and otherwise undefined. A command that
+   * the leader decides on by itself carries this term, and must not be applied in another.
    */
   readonly ownTerm: Term | undefined
   /** How often this node has learned of a leader other than the last known one. */
@@ -113,21 +133,27 @@ export interface NodeStart {
   readonly recoveredIndex: number
   /** Term of that entry. Absent for a log whose entries are all committed. */
   readonly recoveredTerm?: Term | undefined
-  /** How the calls of slices in those entries have ended before the restart. */
+  /** Tells which calls of slices in those entries failed, and which succeeded, before the restart. */
   readonly sliceHistory?: RecordedHistory | undefined
   /** Replicated settings that this node's config requests. */
   readonly wanted?: SettingValues | undefined
-  /** The settings that it requests for slices, as JSON text, by their names. */
+  /** The settings that the config requests for each slice, as JSON text, by the slice's name. */
   readonly sliceSettings?: ReadonlyMap<string, string> | undefined
-  /** Why the other processes that share this node object to the settings that it requests for a slice; empty if none does. */
+  /**
+   * Asks the standbys, which are the other processes that share this node, about the settings that this node requests
+   * for a slice. Returns the reason why one of them objects, or `''` if none does.
+   */
   readonly objectionOfStandbys?: ((slice: string) => string) | undefined
   /** See `MemberState.plugins`. */
   readonly plugins?: readonly string[] | undefined
   /** See `MemberState.valuePlugins`. */
   readonly valuePlugins?: readonly string[] | undefined
-  /** Where clients reach the plugins of this node, by their names; more may come while it runs. */
+  /** The URL at which clients reach each plugin, by the plugin's name. More may be added while the node runs. */
   readonly urls?: ReadonlyMap<string, string> | undefined
-  /** Return the data that plugins report to the other members, by their names; more may come while it runs. */
+  /**
+   * By plugin name, a function that returns the data which the plugin reports to the other members. More may be added
+   * while the node runs.
+   */
   readonly reports?: ReadonlyMap<string, () => object | undefined> | undefined
 }
 
@@ -138,7 +164,10 @@ export interface NodeLimits {
   readonly snapshotLogBytes: number
   /** Default: none. */
   readonly memory?: MemoryLimits | undefined
-  /** The records of plugins among the users' keys, which have a reserve beyond `memory`. Default: none. */
+  /**
+   * The records that plugins keep among the users' keys. They have a reserve, which is memory that they may use beyond
+   * the limits in `memory`. Default: none.
+   */
   readonly records?: readonly DeclaredRecords[] | undefined
   /** The intended number of voters. */
   readonly voters: number
@@ -156,13 +185,16 @@ export interface NodePorts {
   readonly runId: string
   /** The node's data directory, for commands in messages; undefined if it stores nothing. */
   readonly dataDir?: string | undefined
-  /** Absent when no plugin reads it. */
+  /** Absent if no plugin reads the change log. */
   readonly changeLog?: NodeChangeLog | undefined
-  /** Stores the commit index and the starts of the terms now. Never rejects. Absent on a node without peers or disk. */
+  /**
+   * Stores the commit index now, together with the index at which each term starts. Never rejects. Absent on a node
+   * that has no peers or no disk.
+   */
   readonly recordCommit?: (() => Promise<void>) | undefined
-  /** Records that a leader has restored what the log may have lost. Absent if the log was complete. */
+  /** Present if the log may have lost entries before this start. Called to record that a leader has restored them. */
   readonly settle?: (() => Promise<void>) | undefined
-  /** Whether the node joins again if it learns of its removal now. Absent: it never does. */
+  /** Whether the node would join the cluster again if it learned now that it was removed. If absent, it never does. */
   readonly mayRejoin?: (() => boolean) | undefined
 }
 
@@ -174,17 +206,17 @@ export interface RestoredKeys extends RestoreDone {
 
 /** Receives the events of a node. Its methods are synchronous, and must not throw. */
 export interface NodeListener {
-  /** Whether there are watchers: building changes has a cost. */
+  /** Whether anyone watches. The node asks because building the `changes` for `applied` has a cost. */
   wantsChanges(): boolean
   applied(entry: Entry, revision: number, changes: readonly Change[], replay: boolean): void
-  /** Keys that had changed, so that transactions of an entry did not succeed, whichever node they came from. */
+  /** Transactions in an entry have failed because these keys had changed. The transactions may come from any node. */
   conflicts?(keys: readonly string[]): void
   leadership(leadership: Leadership): void
   stall(durationMs: number): void
   snapshot(done: SnapshotDone): void
   /**
-   * The log cannot grow any more, because the volume is full or too many files are open; or it can grow
-   * again.
+   * If `isFull` is true, the log cannot grow, because the volume is full or too many files are open (`isOutOfFiles`).
+   * If it is false, the log can grow again.
    */
   space(isFull: boolean, isOutOfFiles?: boolean): void
   /** The data has come near the memory quota, has reached it, or has shrunk again. */
@@ -195,9 +227,15 @@ export interface NodeListener {
   unreadableLog?(error: Error): void
   /** The state was replaced by a leader's snapshot: changes up to it were not seen one by one. */
   installed(installed: Installed): void
-  /** A backup has replaced keys: their changes are not reported one by one. `isSkip`: only revisions were skipped. */
+  /**
+   * A restore from a backup has replaced keys. Their changes are not reported one by one. If `isSkip` is true, the
+   * restore has only skipped revisions.
+   */
   restored?(restored: RestoredKeys, isSkip?: boolean): void
-  /** A slice has failed, and the node continues. `count`: the failures of that slice since the start, with this one. */
+  /**
+   * A slice has failed, and the node continues. `count` is the number of that slice's failures since the start,
+   * including this one.
+   */
   sliceFailed?(failure: SliceFailure, count: number): void
   /** The membership has changed; also called once at the start. */
   membership(membership: Membership): void
@@ -205,7 +243,9 @@ export interface NodeListener {
   differing(comparison: Comparison): void
   /** Settings in this node's config are not in effect, and why. */
   disagreed(values: SettingValues, why: string): void
-  /** The same for the settings of a plugin's slice. */
+  /**
+   * The settings that this node's config requests for a plugin's slice are not in effect, and `why` gives the reason.
+   */
   sliceDisagreed?(plugin: string, why: string): void
   /** A plugin that every member must run cannot become active. */
   pluginInactive?(plugin: string, why: string): void

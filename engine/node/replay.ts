@@ -1,6 +1,14 @@
 /**
- * The replay of the log that a node has found at its start. Until it is over, the machine may be older than it was before
- * the node stopped, so it must decide neither a caller's rights nor where a stream from "now" begins.
+ * Tells when a restarted node has finished its replay. At its start, a node loads a snapshot, and then replays (applies
+ * again) the log entries that it has found after that snapshot. Meanwhile the machine, which is the node's copy of the
+ * replicated state, may be older than it was before the node stopped.
+ *
+ * Two things must not rely on that older state. A check of a caller's rights could accept a token that was revoked, so
+ * it consults `mayBeOlder`. A stream that begins "now", such as a watch, would report old writes as new, so it begins
+ * at `finalRevision`.
+ *
+ * Normally the replay ends when the last entry that was found has been applied. It ends earlier if a new leader has
+ * replaced the end of the log (`committed`). A snapshot from the leader can end it too (`installed`).
  */
 import type { Revision } from '../../core/api/types.ts'
 import { AbortError } from '../../core/errors.ts'
@@ -11,11 +19,14 @@ import { addAbortListener, removeAbortListener } from '../../core/base/abort-lis
 /** What the store knows of the replay. */
 export interface ReplayProgress {
   readonly isOver: boolean
-  /** The machine may be older than before the stop. After a power failure, that can outlast the replay of what is left. */
+  /**
+   * Whether the machine may be older than before the node stopped. This is true during the replay. If a power failure
+   * has cost the log some entries, it stays true afterwards, for as long as those entries may still be missing.
+   */
   readonly mayBeOlder: boolean
   /**
-   * The revision at which the replay has ended. Every write that is called after the start has a later one. It has no
-   * deadline: on a member of a cluster, the replay needs a leader.
+   * Resolves with the revision at which the replay has ended. Every write that is called after the start gets a later
+   * revision. The wait has no deadline, because a member of a cluster needs a leader to finish its replay.
    *
    * @throws `AbortError`.
    */
@@ -30,8 +41,9 @@ export class Replay implements ReplayProgress {
   readonly #waiting = new Set<(revision: Revision) => void>()
 
   /**
-   * @param last the last entry that was found.
-   * @param lacksLostEntries whether entries that a power failure has taken may still be missing. Not called again once false.
+   * @param last the last entry that was found in the log at the start.
+   * @param lacksLostEntries tells whether entries that were lost in a power failure may still be missing. Once it has
+   *   returned false, it is not called again.
    */
   constructor(last: EntryId, machine: Machine, lacksLostEntries?: () => boolean) {
     this.#lacksLostEntries = lacksLostEntries
@@ -49,14 +61,17 @@ export class Replay implements ReplayProgress {
     return !this.isOver || this.#lacksLostEntries !== undefined
   }
 
-  /** Committed entries up to this index are replayed. */
+  /** The index at which the replay ends. `committed` and `installed` may lower it. */
   get lastIndex(): number {
     return this.#lastIndex
   }
 
   /**
-   * Called for each committed entry, in order. The end of the log that was found may never have been committed: an entry of
-   * a later term has then replaced it, and the log may stay shorter than it was.
+   * Shortens the replay if a new leader has replaced the end of the log. Called for each committed entry, in order.
+   *
+   * For example, the node finds entries up to 100, the last of term 3, but only those up to 90 were committed. If entry
+   * 91 now arrives with term 4, the replay ends at 90. Waiting for entry 100 would be wrong, because the log may not
+   * grow that long again.
    */
   committed({ index, term }: EntryId, machine: Machine): void {
     if (term <= this.#lastTerm || index > this.#lastIndex) return
@@ -65,10 +80,12 @@ export class Replay implements ReplayProgress {
   }
 
   /**
-   * Called when a snapshot from the leader replaces the machine.
+   * Called when a snapshot from the leader replaces the machine. Ends the replay if the snapshot reaches `lastIndex`. A
+   * snapshot of a later term also ends it, because any entries found beyond that snapshot were never committed.
    *
-   * @param revision where streams begin: that of the snapshot, or that of the replaced machine if the snapshot may contain
-   *   writes that were called after the start.
+   * @param revision the final revision, if the replay ends here. It is the snapshot's revision, unless the snapshot may
+   *   contain writes that were called after the start. Streams must not miss those, so it is then the revision of the
+   *   replaced machine.
    */
   installed({ index, term }: EntryId, revision: Revision): void {
     if (term > this.#lastTerm) this.#lastIndex = Math.min(this.#lastIndex, index)

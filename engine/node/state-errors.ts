@@ -1,6 +1,13 @@
 /**
- * Explains to users why a node cannot continue with its log or snapshot: a plugin that is missing or too old
- * here, damaged bytes, or a bug.
+ * Builds the errors that tell users why a node cannot go on, and what they can do about it.
+ *
+ * `unusableStateError` explains why the node cannot use its log or snapshot: a plugin is missing or too old, the data
+ * needs a newer Concord, bytes are damaged, or there is a bug. A slice is a plugin's part of the replicated state. To
+ * retire a plugin means to remove its slice from that state.
+ *
+ * The other functions concern a node that has stopped. Its calls get `STOPPED`, unless a new node is started in its
+ * place. Two causes of a stop require a new incarnation, which means a node with a new id and without the old data.
+ * Either the cluster has removed the node while it was away, or the whole cluster has ended.
  */
 import { MalformedError, NEEDS_NEWER_VERSION, NewerFormatError } from '../../core/codec/bytes.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
@@ -8,12 +15,14 @@ import { UnsupportedByThisNode } from '../../core/machine/index.ts'
 import { retireCommand } from '../../core/base/hints.ts'
 
 /**
- * @param where what was being read: `snapshot at index 7`, `entry 12`.
+ * Turns an error from reading a snapshot or applying an entry into the error that the user sees.
+ *
+ * @param where what was being read, such as `snapshot at index 7` or `entry 12`.
  * @param dataDir the node's data directory, for the command that the message suggests.
  */
 export function unusableStateError(error: unknown, where: string, dataDir?: string): Error {
   const message = `${where}: ${messageOf(error)}`
-  // The error of a plugin names the plugin, but not the entry that it fails on.
+  // Pass a `ConcordError` on. Only add the place to `PLUGIN_FAILED`, which names the plugin but not the entry.
   if (ConcordError.is(error))
     return error.code === 'PLUGIN_FAILED'
       ? new ConcordError('PLUGIN_FAILED', message, { cause: error, details: error.details })
@@ -37,13 +46,13 @@ export function unusableStateError(error: unknown, where: string, dataDir?: stri
   return new ConcordError('INTERNAL', message, { cause: error })
 }
 
-/** The state contains data of a plugin, which is needed until that data has been removed. */
+/** Tells the user how to start a node that lacks a plugin. The node needs it until the plugin's data is removed. */
 const adviceFor = (plugin: string, dataDir: string | undefined): string =>
   `Turn the plugin on, in that version or a later one: plugins: { '${plugin}': true }. To remove the plugin, start the node with it, run "${retireCommand(plugin, dataDir)}", and turn it off. If it has been retired already, one start with the plugin is enough: the node then removes it from its own files`
 
 /**
- * For calls that a node refuses because it has stopped, or is about to. The message and `details.reason` repeat the failure,
- * because `cause` reaches neither a client nor most logs.
+ * The error for calls that a node refuses because it has stopped, or is about to. If a failure has stopped the node,
+ * the message and `details.reason` repeat that failure, because `cause` reaches neither a client nor most logs.
  */
 export function stoppedError(cause: unknown): ConcordError {
   const reason = ConcordError.is(cause) ? cause.details?.['reason'] : undefined
@@ -51,7 +60,11 @@ export function stoppedError(cause: unknown): ConcordError {
   return new ConcordError('STOPPED', `this node has stopped${failureText(cause)}`, { cause, details })
 }
 
-/** Replaces `STOPPED`, which tells a caller to give up, if another node follows the one that has failed with `cause`. */
+/**
+ * The error for a call whose node has failed with `cause`, and is being started again. It replaces `STOPPED`, which
+ * would tell the caller to give up. `stopped` is the error that the call has got, if any. The result is
+ * `CONNECTION_LOST` if the call may have taken effect, and otherwise `NOT_READY`.
+ */
 export function restartingError(
   cause: Error,
   stopped?: Pick<ConcordError, 'outcome' | 'retryable'>,
@@ -66,11 +79,17 @@ export function restartingError(
   })
 }
 
-/** Whether the node was removed while it was away. The next one has the same history, so streams continue there. */
+/**
+ * Whether the error says that the node was removed while it was away. The node that replaces it joins the same cluster,
+ * and so has the same history. Streams, such as watches, can therefore continue on the new node.
+ */
 export const isRejoining = (error: unknown): boolean =>
   ConcordError.is(error) && error.details?.['reason'] === 'removed'
 
-/** Stops a node whose cluster has ended. The next one belongs to another cluster, so streams end. */
+/**
+ * The error that stops a node whose cluster has ended. The node that replaces it belongs to another cluster, so streams
+ * cannot continue there, and they end.
+ */
 export function endedError(clusterId: string): ConcordError {
   const text = `cluster ${clusterId} has ended with an orderly stop, and a new cluster continues from its last backup`
   return new ConcordError('NOT_READY', text, { details: { reason: 'ended' } })
@@ -81,7 +100,10 @@ export const hasEnded = (error: unknown): boolean =>
 
 export const needsNewIncarnation = (error: unknown): boolean => isRejoining(error) || hasEnded(error)
 
-/** Empty for a node that was closed. The message of an unexpected error may contain anything, so it stays in the log. */
+/**
+ * Returns the words that follow "this node has stopped", or `''` if the node was simply closed. The message of an
+ * unexpected error may contain anything, so the text only points to the node's log.
+ */
 export function failureText(cause: unknown): string {
   if (!ConcordError.is(cause)) return cause === undefined ? '' : ' with an unexpected error: see its log'
   return cause.code === 'STOPPED' ? '' : ` with ${cause.code}: ${cause.message}`

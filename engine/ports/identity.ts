@@ -1,4 +1,17 @@
-/** What a node stores about itself and its cluster, besides the log. */
+/**
+ * The types of a node's identity: the facts about itself and its cluster that a node stores besides the log. A
+ * restarted node needs them to know who it is and which cluster it belongs to, before it talks to any peer.
+ * runtime/storage/file/identity.ts has their form on disk. These terms recur:
+ *
+ * - An incarnation is the life of one data directory. A node that starts on an empty directory keeps its name, but is a
+ *   new incarnation, and so a different member.
+ * - A run lasts from one start of the node to its stop.
+ * - A founding is one attempt to create a cluster. Its coordinator is the node that proposes it to the other first
+ *   voters (engine/raft-driver/cluster/bootstrap.ts).
+ * - A cluster whose members a plugin manages can "end". Its nodes all stop in order, and the last voter saves the
+ *   state. A new cluster can then continue from that state (runtime/lifecycle/managed/end-watch.ts).
+ * - A slice is a plugin's part of the replicated state machine.
+ */
 import type { EntryId, NodeId, Term } from '../../core/raft/types.ts'
 
 /** A node by its name, its incarnation, and the address (`host:port`) at which its peers reach it. */
@@ -40,14 +53,17 @@ export interface ConfirmedVersions {
   readonly slices: readonly (readonly [name: string, version: number])[]
 }
 
-/** What is known of a member's data, which stays true for good. */
+/**
+ * What a member is known to have had on its disk. With this record, a node recognizes a member that returns with an
+ * older copy of its data (engine/raft-driver/cluster/member-history.ts). The entry and the runs stay true for good.
+ */
 export interface MemberRecord {
   readonly id: NodeId
   /** The last committed entry that it is known to have had on its disk. */
   readonly entry: EntryId
   /** The run in which it had that entry. */
   readonly run: string
-  /** The second run was started from the data of the first. The latest are last; at most 8. */
+  /** Pairs of runs, in which `after` was started on the data that `before` left. At most 8, with the latest last. */
   readonly runs: readonly (readonly [before: string, after: string])[]
   /** The versions that `run` has confirmed. Absent if they are unknown, or the member has started again since. */
   readonly versions?: ConfirmedVersions | undefined
@@ -56,47 +72,64 @@ export interface MemberRecord {
 /** The identity of a node, on stable storage. */
 export interface IdentityStore {
   readonly name: string
-  /** Generated with the data directory, and never used again: votes count per incarnation. */
+  /**
+   * Generated with the data directory, and never used again. Votes count per incarnation, so a node that has lost its
+   * data, and with it the memory of its vote, cannot vote a second time as the same member.
+   */
   readonly incarnation: string
   /** Empty until the node has founded or joined a cluster; then the id of `founding`. */
   readonly clusterId: string
   /** The attempt that the node has accepted, and later the one that founded its cluster. */
   readonly founding: Founding | null
-  /** The cluster that removed the previous incarnation while it was away. This one joins no other, and founds none. */
+  /**
+   * The cluster that removed this node's previous incarnation while it was away. If this is set, the node joins only
+   * that cluster, and does not found one.
+   */
   readonly formerClusterId?: string | undefined
-  /** The ended cluster whose data an earlier incarnation has set aside; absent once this node has been ready in the next one. */
+  /**
+   * The id of a cluster that has ended, and whose data an earlier incarnation of this node has set aside. It is removed
+   * once this node has been ready in the next cluster.
+   */
   readonly endedClusterId?: string | undefined
-  /** The term in which this node, as the last voter, marked the end of its cluster. Relevant until the log has a later term. */
+  /**
+   * The term in which this node, as the last voter, recorded the end of its cluster. It matters only until the log has
+   * an entry of a later term.
+   */
   readonly endTerm?: Term | undefined
   /**
-   * The id of a cluster that started empty because it found no backup. A restarted node needs this before it has applied its
-   * log.
+   * Set to the cluster's id if the cluster started empty because it found no backup. It is stored here because a
+   * restarted node needs to know this before it has applied its log.
    */
   readonly unaskedClusterId?: string | undefined
   /** `cluster.name`; absent until the node has known a leader, and on a single node. */
   readonly clusterName?: string | undefined
   /**
-   * The term in which the log ended when acknowledged entries might have been missing, and an operator accepted the
-   * loss. Relevant until the log has an entry of a later term.
+   * Set when an operator accepts that the log may have lost acknowledged entries. It is the term of the log's last
+   * entry at that moment. It matters only until the log has an entry of a later term.
    */
   readonly lossTerm?: Term | undefined
-  /** The run that recorded `lossTerm`: what the node has acknowledged in that run is not part of the loss. */
+  /** The run that recorded `lossTerm`. Entries that the node acknowledged in that run are not part of the loss. */
   readonly lossRun?: string | undefined
   /** What this node knew of the members' data when it was last stopped. */
   readonly history?: readonly MemberRecord[] | undefined
   /** The last failure, in this run or an earlier one. */
   readonly failure?: Failure | undefined
-  /** The longest lease that it may have promised, in ms: see `RaftConfig.promisedMs`. */
+  /**
+   * The longest lease that this node may have confirmed to a leader, in ms. After a restart, the node grants no votes
+   * for that long, because the lease may still be running. See `RaftConfig.promisedMs`.
+   */
   readonly promisedMs?: number | undefined
   /**
-   * Resolves when the change is durable. One call at a time. Rejects with `STORAGE_FAILED`, and then the node stops.
+   * Stores a change, and resolves when it is durable. Make only one call at a time. Rejects with `STORAGE_FAILED`, and
+   * then the node stops.
    *
-   * With `mayDefer`, the call also resolves if the volume is full, and the node writes the change when there is space. Use it
-   * only for a change that is safe to lose in a restart.
+   * With `mayDefer`, the call also resolves if the volume is full, and the node writes the change when there is space.
+   * Use it only for a change that is safe to lose in a restart.
    */
   update(change: IdentityChange, options?: { readonly mayDefer?: boolean }): Promise<void>
 }
 
+/** The fields that `update` can set. A field without a comment is described in `IdentityStore`. */
 export interface IdentityChange {
   readonly clusterId?: string
   readonly founding?: Founding | null

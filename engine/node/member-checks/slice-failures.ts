@@ -1,9 +1,16 @@
 /**
- * Reports and counts the failures of slices on this node, and writes records of them to the log
- * (core/machine/slices/slice-records.ts). A record of a failure also makes the voters compare their states (engine/raft-driver/divergence.ts).
+ * Writes to the log where plugin code has failed, so that a restart does not change the outcome of a write. A slice is
+ * a plugin's part of the replicated state machine. If a slice fails, for example by throwing, its command is refused.
+ * After a restart, the node applies the log again, possibly with another version of the plugin. A fixed plugin must not
+ * accept a write that was refused, and a plugin with a new bug must not drop an acknowledged write.
  *
- * The leader also records entries in which no slice has failed: if the code of a plugin fails in one of them after a
- * restart, the node stops instead of dropping an acknowledged write.
+ * So the node writes "records" (core/machine/slices/slice-records.ts). A record names a range of entries that this node
+ * has applied, and the failures in that range. For example, a record for the entries 10 to 20 may list one failure, in
+ * entry 20. After a restart, that call fails again without being run. If the slice now fails in entry 15, the node
+ * stops instead of dropping that write.
+ *
+ * Every node records its own failures at once, and also counts and reports them. A record of a failure makes the voters
+ * compare their states (engine/raft-driver/divergence.ts). Only the leader also records ranges without failures.
  */
 import type { Writer } from '../../../core/codec/bytes.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -16,32 +23,37 @@ import {
 import type { Index } from '../../../core/raft/index.ts'
 import type { NodeState } from '../node-state.ts'
 
-/** Delay of a record without failures, and of the next attempt to write a record. */
+/** The delay before a record without failures is written, and between attempts. Also the timeout of one attempt. */
 const RECORD_MS = 1000
-/** Records that wait for another attempt; older ones are dropped, which only leaves their entries unknown. */
+/**
+ * The most records that may wait for another attempt. Beyond that, the oldest are dropped. The only effect is that a
+ * restart does not learn from them how their entries ended.
+ */
 const MAX_UNWRITTEN = 256
 
 export interface SliceFailuresPorts {
-  /** Writes a command to the log, also while the node drains. */
+  /** Writes a command to the log. This also works while the node drains (refuses new commands before it closes). */
   log(encode: (writer: Writer) => void, timeoutMs: number): Promise<unknown>
   /** @param count failures of this plugin's slice since the start, including this one. */
   report(failure: SliceFailure, count: number): void
 }
 
 export class SliceFailures {
-  /** By plugin, since the start of the node. */
+  /** The number of failures of each plugin since the node started. */
   readonly counts = new Map<string, number>()
   readonly #node: NodeState
   readonly #ports: SliceFailuresPorts
+  /** The records that the log already had when the node started. */
   readonly #history: RecordedHistory | undefined
   /** The first entry of the next record. */
   #from: Index
-  /** The last entry in which a slice was called, if no record has it yet. */
+  /** The last entry in which a slice was called. Undefined if no such entry is waiting for a record. */
   #through: Index | undefined
+  /** Records with failures whose write has failed. `maybeRecord` tries them again. */
   #unwritten: SliceRecord[] = []
   #notBeforeMs = -Infinity
 
-  /** @param appliedIndex of the state with which the node starts. */
+  /** @param appliedIndex the index of the last entry that the node's initial state contains. */
   constructor(
     node: NodeState,
     ports: SliceFailuresPorts,
@@ -54,8 +66,10 @@ export class SliceFailures {
     this.#history = history
   }
 
-  /** An entry in which slices were called has been applied. */
+  /** Called after an entry in which slices ran has been applied. `all` lists the calls that failed in it. */
   applied(index: Index, all: readonly SliceFailure[]): void {
+    // Leave out failures that were only repeated from a record. An entry that has no new failure, and that a record
+    // already covers, needs no second record.
     const failures = all.filter(({ isRecorded }) => !isRecorded)
     if (failures.length === 0 && this.#history?.covers(index) === true) return
     if (this.#through === undefined) this.#notBeforeMs = this.#node.nowMs() + RECORD_MS
@@ -69,13 +83,19 @@ export class SliceFailures {
     }
   }
 
-  /** The entries up to `index` were not applied here, so no record of this node may cover them. */
+  /**
+   * Called when a snapshot up to `index` has replaced the state. The next record begins after it, because this node has
+   * not applied all those entries itself, and so cannot tell how they ended.
+   */
   installed(index: Index): void {
     this.#from = index + 1
     this.#through = undefined
   }
 
-  /** Called at every tick. */
+  /**
+   * Retries the unwritten records. On the leader, also records the entries since the last record. Called at every tick
+   * of the node's timer, but acts at most once in `RECORD_MS`.
+   */
   maybeRecord(): void {
     const isDue = this.#unwritten.length > 0 || (this.#through !== undefined && this.#node.leads)
     if (!isDue || this.#node.nowMs() < this.#notBeforeMs) return
@@ -96,6 +116,7 @@ export class SliceFailures {
     this.#ports
       .log((writer) => encodeSliceRecord(writer, record), RECORD_MS)
       .catch((error: unknown) => {
+        // Keep the record for another attempt only if it has failures, and is not too large for the log.
         if (ConcordError.is(error) && error.code === 'BATCH_TOO_LARGE') return
         if (record.failures.length > 0) this.#unwritten = [...this.#unwritten, record].slice(-MAX_UNWRITTEN)
       })

@@ -1,8 +1,12 @@
 /**
- * Finds members that are not at their address in the log. Address changes go through the log, but when most
- * members have moved at once, no leader can record them. This node then queries the addresses from the
- * config and from discovery. It connects to a member at the address in that member's response, until the log has
- * this address too (peer-addresses.ts). While all members are connected, no questions are sent.
+ * Finds members of the cluster that have moved to another address. Normally the leader writes a member's new address to
+ * the log, and all nodes learn it from there. But if most members move at once, they cannot reach each other, so there
+ * is no leader to do that.
+ *
+ * So this node searches at regular intervals. A member is "missing" if this node has no connection to it. The
+ * "candidates" are the addresses from the config and from discovery. A search asks the candidates who is there. If a
+ * missing member answers, this node dials it at the address in its answer, until the log has a new address for that
+ * member (peer-addresses.ts). While no member is missing, the search sends no questions.
  */
 import type { Clock, Timer } from '../../ports.ts'
 import type { NodeId } from '../../../core/raft/index.ts'
@@ -11,7 +15,7 @@ import { decodeNodeInfo, encodeJoinRequest } from './join-messages.ts'
 import type { CallDeadline } from '../../node/replicated-log.ts'
 import type { PeerAddresses } from './peer-addresses.ts'
 
-/** Between two searches: without a leader, and with one. */
+/** The pause between two searches: `LEADERLESS_MS` while no leader is known, and `LED_MS` otherwise. */
 const LEADERLESS_MS = 2000
 const LED_MS = 15_000
 /** A node that does not answer within this time is taken to be absent. */
@@ -22,7 +26,7 @@ export interface PeerFinderParts {
   /** Addresses at which members may be found; this node's own may be among them. */
   readonly candidates: () => readonly string[]
   readonly call: (address: string, request: Uint8Array, deadline: CallDeadline) => Promise<Uint8Array>
-  /** Empty while this node belongs to none. */
+  /** Returns the id of this node's cluster, or `''` while the node belongs to no cluster. */
   readonly clusterId: () => string
   readonly hasLeader: () => boolean
   readonly addresses: Pick<PeerAddresses, 'reached' | 'missing' | 'dialAt'>
@@ -39,6 +43,7 @@ export class PeerFinder {
     this.#parts = parts
   }
 
+  /** Schedules the next search. Each search calls this again when it ends. */
   start(): void {
     const { clock, hasLeader } = this.#parts
     if (this.#stopped) return
@@ -58,14 +63,16 @@ export class PeerFinder {
     const found = await this.#queryCandidates()
     if (this.#stopped) return
     for (const { id, dialled, recorded, announced = recorded } of addresses.missing) {
-      // Not found: the address that it gave last and the one in the log are tried in turn.
+      // If the member was not found, alternate between the address that it gave when it was last connected
+      // (`announced`) and its address in the log (`recorded`). `dialled` is the address that is being tried now.
       addresses.dialAt(id, found.get(id) ?? (dialled === announced ? recorded : announced))
     }
   }
 
   /**
-   * The members that respond at the configured and discovered addresses, and the address that each gives. A refusal, or
-   * an answer that cannot be decoded, counts as no answer.
+   * Asks the candidates who is there, except for this node's own address and the addresses of connected members.
+   * Returns the id and address of each node that answers and belongs to this cluster. A refusal, or an answer that
+   * cannot be decoded, counts as no answer.
    */
   async #queryCandidates(): Promise<ReadonlyMap<NodeId, string>> {
     const { clock, addresses, call, candidates, clusterId } = this.#parts

@@ -1,6 +1,12 @@
 /**
- * Answers the calls of peers. Most of them need the leader; any other node refuses them, and the calling node
- * looks for the leader itself (one hop, so that no call goes in circles).
+ * Answers the calls that other nodes make to this one, apart from Raft's own messages. For example, a follower asks the
+ * leader to append its commands to the log (`place`), or to tell it which state a read must wait for (`read`). `serve`
+ * decodes a call, passes it to the responsible part of the node, and encodes the result. peer-calls.ts describes each
+ * kind of call.
+ *
+ * Any member answers questions about itself, and requests for its change log (the history that watches read). The other
+ * calls need the leader. A node that does not lead refuses them with `NOT_LEADER`, and the calling node looks for the
+ * leader itself. A call is not forwarded, so it cannot go round in circles.
  */
 import type { NodeChangeLog } from '../../change-log/change-log.ts'
 import { storedBlock } from '../../change-log/restores.ts'
@@ -28,22 +34,26 @@ import type { MemberQueries } from '../../node/member-checks/member-queries.ts'
 import type { Pacing } from '../../node/pacing.ts'
 import type { Divergence } from '../divergence.ts'
 
-/** The asking node does not send its own deadline: its callers time out by themselves. */
+/**
+ * How long this node works on a call. A call carries no deadline, because the calling node times out its callers
+ * itself.
+ */
 const TIMEOUT_MS = 10_000
 /** Most bytes of a block of the change log in one answer. */
 const PIECE_BYTES = 1024 * 1024
-/** The calling node repeats a read after a second (read.ts): it waits here no longer than that. */
+/** The timeout of a `read` call. It is short because the calling node asks again after a second anyway (../read.ts). */
 const READ_TIMEOUT_MS = 1000
 
+/** The parts of the node that are needed to answer calls. */
 export interface ServingNode {
   nowMs(): number
   readonly leads: boolean
-  /** See `Network.isBelowFloor`. */
-  readonly isBelowFloor?: boolean
   /**
-   * Appends entries of commands; throws the reason when that is not possible, and then none of them is
-   * appended.
+   * Whether the node's next revisions may already have been used by an earlier cluster of the same name. The leader
+   * then refuses `place` and `read`, until it has skipped those revisions. See `Network.isBelowFloor`.
    */
+  readonly isBelowFloor?: boolean
+  /** Appends entries of commands to the log, and returns the id of the first. If it throws, none has been appended. */
   append(datas: readonly Uint8Array[]): EntryId
   readonly forwardedCalls: ForwardedCalls
   readonly pacing: Pick<Pacing, 'ownLag'>
@@ -53,13 +63,13 @@ export interface ServingNode {
   readonly changes: Pick<ClusterChanges, 'operateHere'>
   /** Absent unless a plugin manages the members. */
   readonly managed?: Pick<ManagedMembers, 'judge' | 'answerPresenceRequest'> | undefined
-  /** Absent when no plugin reads it. */
+  /** Absent if no plugin reads the change log. */
   readonly changeLog?: Pick<NodeChangeLog, 'blockWith'> | undefined
   readonly memberQueries: Pick<MemberQueries, 'state' | 'objectionTo'>
   readonly divergence: Pick<Divergence, 'reported'>
 }
 
-/** Never rejects: a refusal is an answer, too. */
+/** Answers one encoded call. Never rejects, because an error is encoded as a refusal and returned as the answer. */
 export async function serve(node: ServingNode, request: Uint8Array): Promise<Uint8Array> {
   try {
     return await answer(node, decodeCall(request))
@@ -90,6 +100,8 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
   switch (call.kind) {
     case 'place': {
       const append = (): EntryId => node.append(call.datas)
+      // `forwardedCalls` remembers a call that has an id. If the answer is lost, the follower can then ask with
+      // `findPlaced` whether its entries were appended.
       return encodePlaced(call.id === undefined ? append() : node.forwardedCalls.place(call.id, append))
     }
     case 'findPlaced':
@@ -109,6 +121,7 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
       return encodePresenceAnswer(managedOf(node).judge(call.presence))
     case 'hash':
       node.divergence.reported(call.member, call.index, call.hash)
+      // This call has no result, so the answer is an empty text.
       return encodeObjection('')
   }
 }
@@ -118,6 +131,10 @@ function managedOf({ managed }: ServingNode): NonNullable<ServingNode['managed']
   return managed
 }
 
+/**
+ * Answers a member that fetches changes which its own change log lacks. Finds the block with the last change up to the
+ * revision `through`, and returns at most `PIECE_BYTES` of that block, from the byte `offset` on.
+ */
 async function changes(
   { changeLog }: ServingNode,
   { through, offset }: PeerCall & { readonly kind: 'changes' },
