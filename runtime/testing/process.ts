@@ -1,9 +1,13 @@
 /**
- * A simulated process: it can be killed, and it can be paused, like one that gets SIGSTOP or whose event loop is
- * blocked. All of its events pass through here.
+ * Lets a test kill or pause one node, although all simulated nodes run in the same real process.
  *
- * Events that are due while it is paused wait, and run afterwards in the order of a real event loop: timers first, then
- * network and disk.
+ * A simulated node does its work in callbacks: its timers fire, and results arrive from the network and the disk. Each
+ * such event passes through the node's `SimulatedProcess`, which decides whether the callback runs.
+ *
+ * - If the process is alive and not paused, the callback runs at once.
+ * - If the process was killed, the callback is dropped. So the node simply stops, without any cleanup.
+ * - If the process is paused, as by SIGSTOP or a blocked event loop, the callback waits. When the process resumes, the
+ *   waiting callbacks run in the order of a real event loop: timers first, then network and disk.
  */
 import type { Clock, Entropy } from '../../engine/ports.ts'
 import { type Clocks, readClocks } from './clocks.ts'
@@ -11,14 +15,22 @@ import type { Stream } from './prng.ts'
 import { type Event, type Simulation, callOff } from './simulation.ts'
 
 export class SimulatedProcess {
+  /** The time and the timers for the node in this process. */
   readonly clock: Clock
+  /** Random numbers and ids for the node. They come from a seeded generator, so a run can be repeated. */
   readonly entropy: Entropy
   isAlive = true
   isPaused = false
   readonly #simulation: Simulation
+  /** The callbacks of timers that became due during a pause. */
   #timers: (() => void)[] = []
+  /** All other callbacks that became due during a pause. */
   #arrivals: (() => void)[] = []
 
+  /**
+   * @param clocks the clocks of the simulated computer, which can differ from the time of the simulation.
+   * @param chance the seeded random numbers behind `entropy`.
+   */
   constructor(simulation: Simulation, clocks: Clocks, chance: Stream) {
     this.#simulation = simulation
     this.clock = this.#clockOver(clocks)
@@ -33,6 +45,7 @@ export class SimulatedProcess {
     this.isPaused = true
   }
 
+  /** Ends a pause. Each waiting callback becomes an event of its own, so its promise callbacks run before the next. */
   resume(): void {
     this.isPaused = false
     for (const run of [...this.#timers.splice(0), ...this.#arrivals.splice(0)]) {
@@ -40,11 +53,12 @@ export class SimulatedProcess {
     }
   }
 
-  /** Delivers an event: now, when the process resumes, or never if it has ended by then. */
+  /** Delivers an event to the process. `run` is called now, or after a pause, or never if the process was killed. */
   reach(run: () => void): void {
     this.#meet(run, this.#arrivals)
   }
 
+  /** Calls `run`, or adds it to `waiting` if the process is paused, or drops it if the process was killed. */
   #meet(run: () => void, waiting: (() => void)[]): void {
     if (!this.isAlive) return
     if (this.isPaused) waiting.push(run)
@@ -61,6 +75,7 @@ export class SimulatedProcess {
           timer.run?.()
           timer.run = undefined
         }
+        // The delay is measured on this computer's clock, which runs `rate` times as fast as the simulation's time.
         const event = simulation.after(delayMs / clocks.rate, () => this.#meet(fire, this.#timers))
         const timer: SimulatedTimer = { event, run }
         return timer
@@ -69,7 +84,8 @@ export class SimulatedProcess {
         if (timer === undefined) return
         const { event } = timer as SimulatedTimer
         callOff(event)
-        // The timer may be due already, and wait for the process to resume.
+        // Cancelling the event is not enough. The timer may have become due during a pause, and be waiting in
+        // `#timers`. Without its callback, it will do nothing when the process resumes.
         ;(timer as SimulatedTimer).run = undefined
       },
       soon: (run) => void simulation.after(0, () => this.#meet(run, this.#arrivals)),
@@ -79,12 +95,15 @@ export class SimulatedProcess {
 }
 
 interface SimulatedTimer {
+  /** The event in the simulation at which the timer becomes due. */
   readonly event: Event
+  /** Undefined once the timer has fired or was cancelled. */
   run: (() => void) | undefined
 }
 
 const LETTERS = 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_'
 
+/** Returns a random id of 21 URL-safe characters. */
 function idFrom(chance: Stream): string {
   let id = ''
   for (let at = 0; at < 21; at++) id += LETTERS[chance.below(64)]

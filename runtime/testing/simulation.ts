@@ -1,22 +1,29 @@
 /**
- * A discrete event simulation: processes one event after another, in the order of simulated time.
+ * Provides simulated time, so that tests of a cluster need not wait for real timers and can be repeated exactly.
  *
- * All promise callbacks that an event causes run before the next event. Nodes interact with the outside only through
- * their ports, so the same seed always gives the same run.
+ * Everything that happens later, such as a timer or the arrival of a message, is an event in one queue that is ordered
+ * by time. `step` takes the earliest event, sets the time to that event's time, and runs it. For example, if the only
+ * event is a timer in one hour, one step lets the hour pass.
+ *
+ * All promise callbacks that an event causes run before the next event. Nodes reach the outside only through objects
+ * that are passed to them (clock, random numbers, network and disk), and tests pass simulated ones. So the same seed
+ * gives the same run.
  */
 import type { Clock } from '../../engine/ports.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { EventQueue, type QueuedEvent } from './event-queue.ts'
 import { Stream } from './prng.ts'
 
+/** A callback in the queue. It is due at the time `at`. The queue sets `sequence` to order events of equal time. */
 export interface Event extends QueuedEvent {
-  /** Undefined: the event was cancelled, or has been processed. */
+  /** Undefined once the event was cancelled or has been processed. */
   run: (() => void) | undefined
 }
 
 /**
- * Shortest delay of a timer. A shorter one is lost when it is added to the time, and code that sets the rest of a delay
- * again would do so for ever.
+ * A positive delay is raised to at least this value. A smaller delay could be lost to floating-point rounding when it
+ * is added to `now`. The timer would then fire without any time having passed, and code that sets a new timer for the
+ * remaining delay would loop forever.
  */
 const SHORTEST_MS = 1e-6
 
@@ -24,7 +31,7 @@ export class Simulation {
   readonly seed: number
   /** The clock of the simulation itself, for the network between nodes. */
   readonly clock: Clock
-  /** Simulated milliseconds since the start, fractional. Nodes do not see it: each has its own clock. */
+  /** The simulated time since the start, in fractional ms. Nodes do not see it, because each has its own clock. */
   now = 0
   /** Number of processed events. */
   events = 0
@@ -32,8 +39,8 @@ export class Simulation {
   readonly #queue = new EventQueue<Event>()
 
   /**
-   * @param settle calls back when all microtasks have run. By default in the next macrotask, so that real I/O, such as a
-   *   plugin that reads a file, makes progress between two events.
+   * @param settle a function that calls `done` when all promise callbacks have run. By default it waits for the next
+   * turn of the real event loop. Real I/O, such as a plugin that reads a file, can then progress between two events.
    */
   constructor(seed: number, settle: (done: () => void) => void = (done) => systemPorts.clock.soon(done)) {
     this.seed = seed
@@ -48,23 +55,24 @@ export class Simulation {
     }
   }
 
-  /** The random numbers for one purpose, independent of all others. */
+  /** Returns a seeded random generator for one purpose, such as `dns`. Drawing from it affects no other generator. */
   stream(purpose: string): Stream {
     return new Stream(this.seed, purpose)
   }
 
+  /** Schedules `run` for `delayMs` from now. Pass the result to `callOff` to cancel it. */
   after(delayMs: number, run: () => void): Event {
     const event = { at: this.now + (delayMs > 0 ? Math.max(SHORTEST_MS, delayMs) : 0), sequence: 0, run }
     this.#queue.add(event)
     return event
   }
 
-  /** Continues the current event: `run` is called after its promise callbacks, before all other events. */
+  /** Schedules `run` directly after the current event and its promise callbacks, ahead of the events from `after`. */
   ahead(run: () => void): void {
     this.#queue.addAhead({ at: this.now, sequence: 0, run })
   }
 
-  /** Time of the next event; undefined if there is none. */
+  /** The time of the next event, or undefined if there is none. Drops cancelled events from the front of the queue. */
   get nextAt(): number | undefined {
     let next = this.#queue.first
     while (next !== undefined && next.run === undefined) {
@@ -74,7 +82,7 @@ export class Simulation {
     return next?.at
   }
 
-  /** Processes the next event and its promise callbacks. False if there is none. */
+  /** Processes the next event and its promise callbacks. Returns false if there is no event. */
   async step(): Promise<boolean> {
     if (this.nextAt === undefined) return false
     const event = this.#queue.next()!
@@ -93,6 +101,7 @@ export class Simulation {
   }
 }
 
+/** Cancels an event. It stays in the queue, and is dropped when it reaches the front. */
 export function callOff(event: Event): void {
   event.run = undefined
 }

@@ -1,6 +1,11 @@
 /**
- * Advances simulated time only while a caller waits: calls on simulated nodes complete, and between its calls a
- * test finds everything unchanged.
+ * Lets a test simply `await` its calls on simulated nodes.
+ *
+ * Simulated time does not pass by itself. It moves when someone processes the next event of the simulation, such as a
+ * timer or a message. Without that, `await db.put(…)` would hang. `Waiting` therefore processes events while the test
+ * waits for a call or for a time, and stops when nobody waits. So the cluster stands still between the test's calls.
+ *
+ * `held` wraps a node's `db` in a proxy that passes the promise of each call to `Waiting`, so the test need not do so.
  */
 import { sleep } from '../../core/base/time.ts'
 import { handleMethodOf } from '../../engine/calls/handle-methods.ts'
@@ -11,6 +16,7 @@ import type { ProcessEnd } from './process-end.ts'
 /** Real milliseconds between checks for work outside of the simulation, such as that of a thread. */
 const OUTSIDE_MS = 1
 
+/** A simulated time that a caller of `advance` waits for. `reached` resolves the promise of that caller. */
 interface Target {
   readonly atMs: number
   readonly reached: () => void
@@ -19,6 +25,7 @@ interface Target {
 export class Waiting {
   readonly #simulation: Simulation
   readonly #targets = new Set<Target>()
+  /** The number of promises that `for` is waiting for. */
   #calls = 0
   #isRunning = false
 
@@ -37,7 +44,7 @@ export class Waiting {
     }
   }
 
-  /** Advances time by `ms`, and processes all events that are due; other waits continue. */
+  /** Lets `ms` of simulated time pass, and processes the events that become due. Other waits progress meanwhile. */
   advance(ms: number): Promise<void> {
     return new Promise((reached) => {
       this.#targets.add({ atMs: this.#simulation.now + ms, reached })
@@ -45,19 +52,23 @@ export class Waiting {
     })
   }
 
+  /** Starts the loop, unless it is running already. */
   #run(): void {
     if (this.#isRunning) return
     this.#isRunning = true
     void this.#loop()
   }
 
+  /** Processes events until nobody waits for a promise or for a time. */
   async #loop(): Promise<void> {
     const simulation = this.#simulation
-    // The caller may make further calls in the same tick.
+    // Let the caller finish its synchronous code first. It may make further calls, which should begin at the same time.
     await Promise.resolve()
     for (;;) {
       const target = this.#nextTarget()
       const { nextAt } = simulation
+      // If a target comes before the next event, go to the target. If a call is pending but there is no event, the call
+      // depends on work outside the simulation, so wait for a moment of real time.
       if (target !== undefined && (nextAt === undefined || nextAt > target.atMs)) await this.#reach(target)
       else if (target === undefined && this.#calls === 0) break
       else if (nextAt === undefined) await outside()
@@ -66,13 +77,14 @@ export class Waiting {
     this.#isRunning = false
   }
 
+  /** Returns the earliest target. */
   #nextTarget(): Target | undefined {
     let next: Target | undefined
     for (const target of this.#targets) if (next === undefined || target.atMs < next.atMs) next = target
     return next
   }
 
-  /** Resumes the callers that wait for this time, before the next event. */
+  /** Moves the time to the target, and lets the caller of `advance` continue before the next event is processed. */
   #reach(target: Target): Promise<void> {
     this.#targets.delete(target)
     this.#simulation.now = Math.max(this.#simulation.now, target.atMs)
@@ -85,15 +97,21 @@ const outside = (): Promise<void> => sleep(systemPorts.clock, OUTSIDE_MS, { keep
 
 interface Holding {
   readonly waiting: Waiting
+  /**
+   * Knows when the node's process is killed. It then rejects the pending calls, and removes the node's listeners from
+   * the `AbortSignal`s that the test has passed in.
+   */
   readonly end: ProcessEnd
 }
 
 /**
- * Wraps a node for a test: simulated time passes while a call is in progress, and when the process is killed, its calls
- * reject with `STOPPED` and an unknown outcome. Objects that its methods return are wrapped too.
+ * Wraps a node's `db`, or an object that belongs to it, for a test. Simulated time passes while a call on the wrapper
+ * is pending. If the process is killed, the call rejects with `STOPPED` and an unknown outcome. Objects that offer
+ * further calls, such as `db.cluster` or a lock, are wrapped too.
  */
 export function held<T extends object>(target: T, holding: Holding): T {
-  // Not `target` itself: a proxy of a frozen object, such as a plugin's service, must return the original methods.
+  // The proxy stands on an empty object with the same prototype. `target` may be frozen, as a plugin's service can be,
+  // and JavaScript does not allow the proxy of a frozen object to return wrappers in place of its methods.
   const shape = Object.create(Object.getPrototypeOf(target) as object | null) as T
   return new Proxy(shape, {
     has: (_, property) => Reflect.has(target, property),
@@ -104,7 +122,8 @@ export function held<T extends object>(target: T, holding: Holding): T {
           const given = args.map((one) => holding.end.argument(one))
           return answer(property, Reflect.apply(value, target, given), holding)
         }
-        // A method is also a group if one plugin has `cache`, and another `cache.get`.
+        // A function can have methods of its own: one plugin may add `db.cache()` and another `db.cache.get()`. Put
+        // wrapped versions of those methods on the wrapper.
         for (const name of Object.keys(value))
           Object.defineProperty(call, name, {
             value: Reflect.get(held(value, holding), name),
@@ -117,24 +136,29 @@ export function held<T extends object>(target: T, holding: Holding): T {
   })
 }
 
-/** Methods that return an object with methods. */
+/** `db.with()` and `db.plugin()` return objects with further methods, which must be wrapped too. */
 const RETURNS_METHODS: ReadonlySet<string | symbol> = new Set(['with', 'plugin'])
 
+/**
+ * Turns the return value of a method into what the test gets. For a promise, time passes until it settles or the
+ * process is killed. An object that offers further calls is wrapped. Any other value is returned as it is.
+ */
 function answer(method: string | symbol, value: unknown, holding: Holding): unknown {
   if (typeof value !== 'object' || value === null) return value
   if (isPromise(value)) {
     const result = holding.end.race(value)
     return holding.waiting.for(result.then((found) => (isHandle(found) ? held(found, holding) : found)))
   }
+  // `handleMethodOf` knows the methods of built-in plugins that return such an object directly, without a promise.
   const hasMethods = RETURNS_METHODS.has(method) || handleMethodOf(String(method)) !== undefined
   return hasMethods || Symbol.asyncIterator in value ? held(value, holding) : value
 }
 
-/** A live object that a method of a plugin has resolved to, such as a mirror or a lock. */
+/** Whether a result is an object that stays in use until it is disposed of, such as a lock. */
 const isHandle = (value: unknown): value is object =>
   typeof value === 'object' && value !== null && Symbol.asyncDispose in value
 
-/** An object that groups methods, such as `db.cluster` and `db.tokens`. */
+/** Whether the value is a plain object that holds nothing but methods, such as `db.cluster` or `db.tokens`. */
 function isGroup(value: unknown): value is object {
   if (typeof value !== 'object' || value === null || Object.getPrototypeOf(value) !== Object.prototype)
     return false

@@ -1,7 +1,15 @@
 /**
- * Runs a plugin on real in-memory nodes in this process, with the system's clock: opens, uses and closes it, then does so on
- * two nodes at a time, one of which continues after the other has closed. Last, opens it on the first node of a simulated
- * cluster.
+ * Checks that a plugin can be opened, used and closed cleanly. This is part of `pluginConformance`, the test that
+ * plugin authors run. Each broken rule is added to `findings` under the rule's name.
+ *
+ * The plugin runs on real in-memory nodes in this process, with the system's clock:
+ *
+ * 1. One node is opened, used and closed.
+ * 2. Two nodes are opened side by side, and the second is used after the first has closed. This reveals state that the
+ * plugin keeps in its module instead of per node.
+ * 3. The process is searched for timers, sockets and other resources that the plugin has left behind.
+ *
+ * If nothing was found, the plugin is finally started on the first node of a simulated cluster, which has no leader.
  */
 import { openResolved } from '../../lifecycle/open.ts'
 import { type Config, resolveConfig } from '../../config/index.ts'
@@ -15,27 +23,33 @@ import type { ConformanceRule, Findings } from './findings.ts'
 import { Inventory } from './left-behind.ts'
 import { type Observed, observe } from './observed.ts'
 
+/** The plugin under test, and everything that is needed to open a node with it. */
 export interface LifecycleTest {
   readonly definition: AnyDefinition
-  /** Under the plugin's name in the config. */
+  /** The plugin's options, as they appear under its name in `plugins` of a config. `true` selects its defaults. */
   readonly options: object | true
-  /** Everything else that the config says. */
+  /** The rest of the config. */
   readonly config: Config
   readonly builtins: BuiltinPlugins
+  /** The author's function that uses the plugin as an application would. `service` is the result of `db.plugin`. */
   readonly exercise: (service: never, db: Concord, node: { readonly metric: MetricValue }) => unknown
 }
 
-/** Any key, so that the plugin's hooks have something to do. */
+/** An arbitrary key that the test writes, reads and deletes, so that the plugin's hooks are called. */
 const KEY = 'conformance'
 
-/** A node, and the record of the plugin on it. */
+/** An open node, and a record of what the plugin has done on it, such as the timers that it has set. */
 interface Node {
   readonly db: Concord
   readonly observed: Observed
 }
 
-/** The record from the first node on which the plugin was set up; undefined if it never was. */
+/**
+ * Runs all the checks. Returns the record of what the plugin did on the first node on which its `setup` was called, or
+ * undefined if `setup` was never called.
+ */
 export async function runLifecycle(life: LifecycleTest, findings: Findings): Promise<Observed | undefined> {
+  // `watched` is the plugin in a wrapper, which adds a record to `nodes` at each call of `setup`.
   const { watched, nodes } = observe(life.definition, findings)
   const openWith = async (config: Config, builtins: BuiltinPlugins): Promise<Concord> =>
     openResolved(await resolveConfig(config, { builtins }), { openEndpoint: undefined })
@@ -43,7 +57,8 @@ export async function runLifecycle(life: LifecycleTest, findings: Findings): Pro
     const db = await openWith(configWith(life, watched), builtinsWith(life, watched))
     return { db, observed: nodes.at(-1)! }
   }
-  // Resources that the first node of a process leaves behind are not the plugin's.
+  // Open and close a node without adding the plugin, before `Inventory` notes the resources of the process. The first
+  // node of a process may leave resources behind, and the plugin must not be blamed for them.
   await openWith(life.config, life.builtins).then(
     (db) => db.close(),
     () => {},
@@ -55,7 +70,10 @@ export async function runLifecycle(life: LifecycleTest, findings: Findings): Pro
   return nodes[0]
 }
 
-/** The first node of a cluster has no leader until the others have started. */
+/**
+ * Starts only one node of a cluster of three. It has no leader until others have started, so this finds a plugin whose
+ * `onReady` function cannot finish without a leader.
+ */
 async function testFirstMember(life: LifecycleTest, findings: Findings): Promise<void> {
   const { definition } = life
   const config = configWith(life, definition)
@@ -64,7 +82,8 @@ async function testFirstMember(life: LifecycleTest, findings: Findings): Promise
     await cluster.start('n1')
     await cluster.stop('n1')
   } catch (error) {
-    // A simulated node may be unsuitable for other reasons; those of `setup` have been tested on real ones.
+    // Report only a failure of `onReady`. The plugin may be unable to run on a simulated node for other reasons, and
+    // its `setup` has been tested on real nodes already.
     if (ConcordError.is(error) && error.details?.['step'] === 'ready')
       findings.add('lifecycle', `on the first node of a cluster: ${error.message}`)
   } finally {
@@ -72,13 +91,15 @@ async function testFirstMember(life: LifecycleTest, findings: Findings): Promise
   }
 }
 
+/** Opens, uses and closes one node. Returns false if the node could not be opened. */
 async function testOneNode(
   life: LifecycleTest,
   open: () => Promise<Node>,
   findings: Findings,
 ): Promise<boolean> {
   const node = await open().catch((error: unknown) => {
-    // A mistake in the test's config, not in the plugin, unless the plugin's own options are invalid.
+    // An invalid config is a mistake in the test, so throw. But if an earlier check has found a fault in the schema of
+    // the plugin's options, that may be the cause, so report the error as a finding.
     if (isOfConfig(error) && !findings.all.some(({ rule }) => rule === 'options')) throw error
     findings.add(ruleOf(error), messageOf(error))
   })
@@ -90,11 +111,13 @@ async function testOneNode(
 
 const isOfConfig = (error: unknown): boolean => ConcordError.is(error) && error.code === 'CONFIG_INVALID'
 
+/** Returns the rule under which a failure to open the node is reported. */
 function ruleOf(error: unknown): ConformanceRule {
   if (!ConcordError.is(error) || error.code !== 'PLUGIN_INVALID') return 'lifecycle'
   return error.details?.['route'] === undefined ? 'definition' : 'routes'
 }
 
+/** Checks that the plugin can be opened again (rule `again`), and that two nodes share no state (rule `shared`). */
 async function testTwoNodes(
   life: LifecycleTest,
   open: () => Promise<Node>,
@@ -121,12 +144,14 @@ async function testTwoNodes(
   await end(two, findings)
 }
 
+/** Whether `db.plugin` returns the very same object on both nodes. Equal primitive values do not count. */
 function haveOneService({ definition }: LifecycleTest, one: Concord, two: Concord): boolean {
   const [service, other] = [one, two].map((db) => db.plugin(definition.name as never) as unknown)
   const isObject = typeof service === 'function' || (typeof service === 'object' && service !== null)
   return isObject && service === other
 }
 
+/** Makes some basic calls, and then runs `exercise`. A failure is reported under `rule`, with `when` as its prefix. */
 async function use(
   { definition, exercise }: LifecycleTest,
   { db, observed }: Node,
@@ -141,13 +166,15 @@ async function use(
       await call().catch(() => {})
     }
     await exercise(db.plugin(definition.name as never), db, { metric: metricValueIn(observed.metrics) })
-    // Like a scrape: a `collect` that fails is reported as a failure of the plugin.
+    // Read each metric, as a monitoring system would. If a metric's `collect` function throws, the node emits
+    // `plugin.failed`, which the wrapper around the plugin turns into a finding.
     for (const metric of observed.metrics) metric.read()
   } catch (error) {
     findings.add(rule, `${when}${messageOf(error)}`)
   }
 }
 
+/** Closes the node. Then reports the plugin's lifecycle functions that are still running, and its pending timers. */
 async function end({ db, observed }: Node, findings: Findings): Promise<void> {
   await db.close()
   for (const step of observed.running.values()) findings.add('lifecycle', `${step} does not end in time`)
@@ -155,9 +182,14 @@ async function end({ db, observed }: Node, findings: Findings): Promise<void> {
   findings.add('left-behind', `after the close there is a timer of ctx.clock: cancel it in onClose`)
 }
 
+/** Whether the plugin has the name of a built-in plugin that cannot be replaced through `use` in a config. */
 const isBuiltin = ({ builtins, definition }: LifecycleTest): boolean =>
   Object.hasOwn(builtins, definition.name) && builtins[definition.name]!.isReplaceable !== true
 
+/**
+ * Returns the config that turns the plugin on. `watched` is the definition to run, usually a wrapped one. If its name
+ * belongs to a built-in plugin, it is left out of `use`, and `builtinsWith` supplies it instead.
+ */
 export function configWith(life: LifecycleTest, watched: AnyDefinition): Config {
   const { config, definition, options } = life
   return {
@@ -167,7 +199,10 @@ export function configWith(life: LifecycleTest, watched: AnyDefinition): Config 
   }
 }
 
-/** The name of a built-in plugin is taken, so the recorded one replaces it. */
+/**
+ * Returns the table of built-in plugins to go with `configWith`. If the plugin under test is built in, `use` would
+ * refuse its name as taken. So its entry in the table is replaced by one that loads `watched`.
+ */
 export function builtinsWith(life: LifecycleTest, watched: AnyDefinition): BuiltinPlugins {
   const { builtins } = life
   if (!isBuiltin(life)) return builtins

@@ -1,6 +1,14 @@
 /**
- * Wraps the definition of a plugin so that its `setup` gets a context which records the plugin's calls, in an `Observed`
- * for each node. The plugin behaves as without it.
+ * Records what a plugin does while `pluginConformance` runs it, so that the checks can look at that afterwards. For
+ * example, a timer that is still on record after the node has closed is a leak.
+ *
+ * `observe` wraps the plugin's definition. The plugin's `setup` then gets a context (`ctx`) that notes calls and passes
+ * them on to the real context, so the plugin behaves as usual. Each node gets its own record, an `Observed`. Failing or
+ * slow functions of the plugin are reported straight to `findings`, the list of broken rules.
+ *
+ * A plugin may have a slice, which is code that every node runs to keep the plugin's replicated state. A slice gets the
+ * commands that the plugin proposes to it, and can also see writes of the application's keys. Both are recorded, so
+ * that a later check can replay them.
  */
 import { copyArgument } from '../../../core/codec/copy-argument.ts'
 import { messageOf } from '../../../core/errors.ts'
@@ -20,26 +28,30 @@ type Handler = () => void | Promise<void>
 
 const MAX_HISTORY = 1000
 
-/** A write of a user's key, or a command of the slice. */
+/** Something that can reach a slice: a write of an application's key, or a command. */
 export type SliceInput = Write | { readonly command: unknown }
 
-/** The record of one node. */
+/** What the plugin has done on one node. */
 export interface Observed {
   /** The plugin's options, as `setup` got them. */
   readonly options: object
+  /** The HTTP routes that the plugin has added. */
   readonly routes: Route[]
   readonly metrics: readonly DeclaredMetric[]
   /** Commands that were proposed to the slice. */
   readonly commands: unknown[]
-  /** The first commands and writes, in their order. Writes are recorded only on the first node. */
+  /** The first `MAX_HISTORY` commands and writes, in order. Writes are recorded only on the first node. */
   readonly history: SliceInput[]
   /** Timers of `ctx.clock` that have neither fired nor been cancelled. */
   readonly timers: Set<Timer>
-  /** Functions of `onReady`, `onDrain` and `onClose` that have begun and have not ended. */
+  /** The functions for `onReady`, `onDrain` and `onClose` that are running now, each with the name of its step. */
   readonly running: Map<Handler, string>
 }
 
-/** The definition, and the records of the nodes it is set up on, in that order. */
+/**
+ * Returns the wrapped definition as `watched`, and the list `nodes`, which gets a record at each call of `setup`.
+ * Commands that the plugin's operations propose all go into the first record, whichever node runs the operation.
+ */
 export function observe(definition: AnyDefinition, findings: Findings) {
   const nodes: Observed[] = []
   const slowHooks = new Set<string>()
@@ -67,6 +79,7 @@ export function observe(definition: AnyDefinition, findings: Findings) {
   return { watched, nodes }
 }
 
+/** Adds an input to the history. The input is copied, because its owner may change it later. */
 function record({ history }: Observed, input: SliceInput): void {
   if (history.length < MAX_HISTORY) history.push(copyArgument(input))
 }
@@ -76,7 +89,10 @@ function recordCommand(observed: Observed, command: unknown): void {
   record(observed, { command })
 }
 
-/** Taps the last stage, where the values are those that the slice gets. */
+/**
+ * Records each write with a `write` hook. The highest `stage` makes this hook run after the others. They may transform
+ * a value, and the record must hold the value that the slice gets.
+ */
 function recordWrites(ctx: Context<unknown, unknown>, observed: Observed): void {
   ctx.hooks.write.tap(
     ({ writes }) => {
@@ -86,7 +102,10 @@ function recordWrites(ctx: Context<unknown, unknown>, observed: Observed): void 
   )
 }
 
-/** The operations, which report each command that they pass to `call.propose`. */
+/**
+ * Wraps the plugin's operations, which are the calls that it offers to applications. An operation can propose a command
+ * through `call.propose`, which bypasses the wrapped context. The wrappers pass each such command to `proposed`.
+ */
 function observedOperations(
   operations: Readonly<Record<string, Operation>>,
   proposed: (command: unknown) => void,
@@ -106,21 +125,29 @@ function observedOperations(
   )
 }
 
-/** @param slowHooks hooks of the plugin that were slow once, on any node. */
+/**
+ * Listens for the node's reports that a hook of the plugin has failed or was slow. They become findings under the rule
+ * `window`, which says that a hook that observes the node must neither fail nor hold the node up.
+ *
+ * @param slowHooks the hooks that have been slow before, on any node.
+ */
 function reportFailures(ctx: Context<unknown, unknown>, findings: Findings, slowHooks: Set<string>): void {
   ctx.telemetry.on('plugin.failed', ({ plugin, hook, message }) => {
     if (plugin === ctx.name) findings.add('window', `${hook}: ${message}`)
   })
   ctx.telemetry.on('plugin.slow', ({ plugin, hook }) => {
     if (plugin !== ctx.name) return
-    // A single delay may have another cause: the system can suspend this process in the middle of a hook.
+    // Report a hook only when it is slow for the second time. A single delay may have another cause, because the
+    // operating system can suspend this process in the middle of a hook.
     if (slowHooks.has(hook))
       findings.add('window', `${hook}: holds up the node; hand work over, with a bound`)
     slowHooks.add(hook)
   })
 }
 
+/** Returns a copy of the context that records timers, commands, routes and lifecycle functions in `observed`. */
 function contextOf(ctx: Context<unknown, unknown>, observed: Observed, findings: Findings) {
+  // Wraps a lifecycle function, so that it is listed in `running` while it runs, and its failure is reported.
   const followed = (step: 'ready' | 'drain' | 'close', fn: Handler): Handler => {
     const run = async (): Promise<void> => {
       observed.running.set(run, step)
@@ -163,6 +190,7 @@ function contextOf(ctx: Context<unknown, unknown>, observed: Observed, findings:
   }) as Context<unknown, unknown>
 }
 
+/** Wraps a clock so that `timers` holds the timers that are pending. */
 function clockOver(clock: Clock, timers: Set<Timer>): Clock {
   return {
     monotonicMs: () => clock.monotonicMs(),

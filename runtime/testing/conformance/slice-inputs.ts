@@ -1,15 +1,24 @@
 /**
- * Inputs that a slice may not expect: writes with every type of value and with extreme keys, for its `change`; and invalid
- * commands: values of every type, and valid commands with missing, wrong or additional fields.
+ * Supplies awkward inputs with which `pluginConformance` tries to make a plugin's slice throw.
+ *
+ * A slice is the code that every node runs to keep a plugin's replicated state. Its function `apply` gets the plugin's
+ * commands, and its optional function `change` gets the writes of the application's keys. Both must return a result for
+ * any input, but authors tend to test only the inputs that they expect.
+ *
+ * For `change`, this file offers values of many types and unusual keys. For `apply`, it offers values that are no
+ * commands at all, and valid commands with one field missing, replaced or added. For example, `{ add: 1 }` leads to
+ * `{}` and to `{ add: null }`, among others.
  */
 import { isNonArrayObject } from '../../../engine/plugin-host/definition-checks.ts'
 
-/** The most valid commands, or fields of a value, that are modified. */
+/** Limits how many valid commands are varied, and how many fields of a written value. */
 const MAX_MODIFIED = 20
 
+/** The store's limit for the length of a key in UTF-8. */
 const MAX_KEY_BYTES = 1024
+/** The store's limit for the nesting of a value. */
 const MAX_DEPTH = 64
-/** Just below the default of `limits.valueBytes`. */
+/** Just below the default size limit for a value, `limits.valueBytes`. */
 const LARGE_VALUE_BYTES = 1024 * 1024 - 16
 
 const SCALARS: readonly unknown[] = [
@@ -27,6 +36,7 @@ const SCALARS: readonly unknown[] = [
   'lone surrogate \ud800',
 ]
 
+/** Returns objects of various types. The last has fields whose names have a special meaning in JavaScript. */
 const containers = (): unknown[] => [
   [],
   {},
@@ -38,7 +48,10 @@ const containers = (): unknown[] => [
   JSON.parse('{ "__proto__": 1, "constructor": 2, "toString": 3, "toJSON": 4, "length": -1 }'),
 ]
 
-/** Each type as the value, as a field and as an item; then the deepest and the largest value. */
+/**
+ * Returns each sample value on its own, as a field of an object, and as an item of an array. A very deep value and a
+ * very large value follow.
+ */
 export function extremeValues(): unknown[] {
   const all = [...SCALARS, ...containers()]
   let deep: unknown = 1
@@ -47,16 +60,17 @@ export function extremeValues(): unknown[] {
   return [...all, ...nested, all, deep, 'x'.repeat(LARGE_VALUE_BYTES)]
 }
 
-/** Copies of an object in which one field has another type or an extreme value. None for other values. */
+/** Returns copies of an object, each with one field replaced by an odd value. Returns none for arrays and scalars. */
 export function withExtremeFields(value: unknown): unknown[] {
   if (!isNonArrayObject(value)) return []
   const fields = Object.keys(value).slice(0, MAX_MODIFIED)
   return fields.flatMap((field) => REPLACEMENTS.map((other) => ({ ...value, [field]: other })))
 }
 
-/** Valid keys that begin with `prefix`. */
+/** Returns valid but unusual keys that begin with `prefix`, including keys of the maximum length. */
 export function extremeKeys(prefix: string): string[] {
   const room = MAX_KEY_BYTES - Buffer.byteLength(prefix)
+  // The emoji takes 4 bytes in UTF-8, so a quarter as many fit.
   const longest = ['k'.repeat(Math.max(0, room)), '😀'.repeat(Math.max(0, room >> 2))]
   const odd = ['', 'a', '/', '/a', 'a/', 'a//b', ' ', '\0', '\n', '%', '(*', '..', '__proto__', 'constructor']
   return [...new Set([...odd, ...longest].map((rest) => prefix + rest))].filter(
@@ -84,9 +98,10 @@ const INVALID_COMMANDS: readonly unknown[] = [
   new Set([1]),
   new Uint8Array(3),
 ]
+/** The values that are tried in place of a field of a valid command or value. */
 const REPLACEMENTS: readonly unknown[] = [undefined, null, -1, 12n, 'odd', '', 'k'.repeat(1024), {}, []]
 
-/** Generates all of them; `commands` are valid ones. */
+/** Yields `INVALID_COMMANDS`, and then variations of the valid `commands` that are objects. */
 export function* unexpectedCommands(commands: readonly unknown[]): Generator<unknown> {
   yield* INVALID_COMMANDS
   for (const command of commands.slice(0, MAX_MODIFIED)) {

@@ -1,4 +1,14 @@
-/** Runs a slice on a state machine without a node: each command or write is one entry. */
+/**
+ * Lets the checks of `pluginConformance` run a plugin's slice directly, without a node, a log or a network.
+ *
+ * A slice is the code that every node runs to keep a plugin's replicated state. Its function `apply` gets the plugin's
+ * commands, and its optional function `change` gets the writes of the application's keys. A slice runs inside the state
+ * machine (`Machine`), which holds the store's data and applies the entries of the log one after another.
+ *
+ * The functions here make up such entries, one for each command or write, and apply them at once. An entry's time
+ * depends only on its position. So two machines that get the same inputs must end in the same state, and if they do
+ * not, the slice has used something else. `atDate` provokes that by faking the system date and `Math.random`.
+ */
 import { inspect } from 'node:util'
 import { Writer } from '../../../core/codec/bytes.ts'
 import { messageOf } from '../../../core/errors.ts'
@@ -23,29 +33,33 @@ import {
 } from '../../../core/machine/index.ts'
 import type { Entry } from '../../../core/raft/types.ts'
 
+/** The system dates of two runs that are compared. They differ in every part, from the year to the millisecond. */
 export const FIRST_DATE = Date.UTC(2001, 0, 1)
 export const SECOND_DATE = Date.UTC(2031, 5, 15, 13, 27, 41, 503)
-/** Time between two entries. */
+/** How far the store's time advances with each entry. */
 const STEP_MS = 1000
+/** The size of the pieces in which a snapshot is read. */
 const SNAPSHOT_BYTES = 64 * 1024
 
 export interface Slice extends SliceCode {
-  /** The settings as JSON text; undefined if the slice has none. */
+  /** The settings, which are the replicated part of the plugin's options, as JSON text. Undefined if it has none. */
   readonly settings: string | undefined
 }
 
-/** The result of one command. */
+/** What one command led to: the result that the slice returned, and a hash of the whole state afterwards. */
 export interface Outcome {
   readonly answer: unknown
   readonly hash: string
 }
 
+/** Returns a new machine in which the slice is active. */
 export function begin(slice: Slice): Machine {
   const machine = createMachine([slice])
   activate(machine, slice)
   return machine
 }
 
+/** Applies the entry that turns the slice on, with its settings if it has any. Until then the slice is not called. */
 export function activate(machine: Machine, { name, version, settings }: Slice): void {
   commit(machine, (writer) =>
     settings === undefined
@@ -54,11 +68,13 @@ export function activate(machine: Machine, { name, version, settings }: Slice): 
   )
 }
 
+/** A write of an application's key. `what` describes it in messages, and `encode` writes it in the log's format. */
 export interface Write {
   readonly what: string
   readonly encode: (writer: Writer) => void
 }
 
+/** Addresses a write to the application's keys. Each plugin has a separate set of keys, which is called its space. */
 export const HEADER = { space: USERS }
 
 export const putOf = (key: string, value: unknown, ttlMs?: number): Write => ({
@@ -71,7 +87,11 @@ export const deleteOf = (key: string, what = 'a delete'): Write => ({
   encode: (writer) => encodeDelete(writer, HEADER, key),
 })
 
-/** Creates, changes and removes the key in every way. Each write is an entry, so the TTL ends before the last one. */
+/**
+ * Returns writes that create a key, overwrite it, set its TTL, delete it, create it again and let it expire. The last
+ * put has a TTL of half the time between two entries. So the key expires when the final entry is applied, before that
+ * entry's delete, which is there only to advance the time.
+ */
 export const lifeOf = (key: string, value: unknown): Write[] => [
   putOf(key, value),
   putOf(key, value),
@@ -84,6 +104,7 @@ export const lifeOf = (key: string, value: unknown): Write[] => [
   deleteOf(key, 'the expiry'),
 ]
 
+/** Applies a write and returns its results. If the slice fails, throws an error with advice for the author. */
 export function write(machine: Machine, { what, encode }: Write): unknown {
   try {
     return commit(machine, encode)
@@ -93,6 +114,7 @@ export function write(machine: Machine, { what, encode }: Write): unknown {
   }
 }
 
+/** Passes a command to the machine's only slice. If the slice fails, throws an error with advice for the author. */
 export function send(machine: Machine, command: unknown): Outcome {
   const [slice] = machine.slices.values()
   const { name, version } = slice!
@@ -109,7 +131,10 @@ export function send(machine: Machine, command: unknown): Outcome {
   }
 }
 
-/** Throws the error of a slice that fails. */
+/**
+ * Applies whatever `encode` writes as the next entry of the log, and returns the results. The machine catches and lists
+ * the failures of a slice, so this function throws the first of them.
+ */
 export function commit(machine: Machine, encode: (writer: Writer) => void) {
   const command = new Writer(256)
   encode(command)
@@ -124,6 +149,7 @@ export function commit(machine: Machine, encode: (writer: Writer) => void) {
   return results
 }
 
+/** Takes a snapshot of the machine, as a list of pieces that `load` accepts. */
 export function bytesOf(machine: Machine): Uint8Array[] {
   const source = snapshotSource(machine)
   const pieces: Uint8Array[] = []
@@ -133,24 +159,29 @@ export function bytesOf(machine: Machine): Uint8Array[] {
   return pieces
 }
 
+/** Creates a machine from a snapshot, as a node does when it restarts. */
 export function load(slice: Slice, snapshot: readonly Uint8Array[]): Machine {
   const loader = snapshotLoader([slice])
   for (const bytes of snapshot) loader.push(bytes)
   return loader.finish()
 }
 
+/** Formats a value for a message, shortened and on one line. */
 export const shown = (command: unknown): string =>
   inspect(command, { depth: 2, breakLength: Infinity, maxStringLength: 60, maxArrayLength: 5 })
 
 /**
- * Runs `work` while `new Date()` returns `date`, in ms since 1970. `Math.random()` is near 0 at the first date and near 1 at the
- * second, so that even a rare chance shows.
+ * Runs the synchronous function `work` while `Date` reports `date`, in ms since 1970.
+ *
+ * Also makes `Math.random()` return numbers near 0 for `FIRST_DATE`, and near 1 for any other date. So even a rare
+ * branch, such as `Math.random() < 0.001`, is taken in one run and not in the other.
  */
 export function atDate<T>(date: number, work: () => T): T {
   const RealDate = Date
   const { random } = Math
   let draws = 0
-  // Only the first draws stay near 0 or 1, because a loop may draw until it gets another number.
+  // From the 10,000th draw on, the numbers spread between 0 and 1. Otherwise a loop that draws until it gets a number
+  // in some other range would never end.
   const fixed = (): number =>
     ++draws < 10_000 ? draws * 1e-10 + (date === FIRST_DATE ? 0 : 0.999_998) : (draws * Math.SQRT2) % 1
   Object.assign(Math, { random: fixed })

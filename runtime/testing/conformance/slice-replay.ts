@@ -1,6 +1,14 @@
 /**
- * Replays the writes and commands of `exercise` in their order: on two state machines with different system dates, and on one
- * that is loaded from a snapshot. This reaches code of a slice that runs only for certain keys, values or states.
+ * Tests a plugin's slice with the inputs of a realistic run, for `pluginConformance`.
+ *
+ * A slice is the code that every node runs to keep a plugin's replicated state. Its function `apply` gets the plugin's
+ * commands, and its optional function `change` gets the writes of the application's keys. Invented inputs miss code
+ * that runs only for certain keys, values or states. So this file replays the history: the writes and commands that
+ * were recorded while the author's function `exercise` used the plugin.
+ *
+ * Each replay runs on three state machines, which are copies of the store without a node around them. The second has
+ * another system date than the first, and the third starts from a snapshot that the first took halfway. All three must
+ * give the same answers and reach the same states, and the slice must not throw.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { Writer } from '../../../core/codec/bytes.ts'
@@ -35,20 +43,21 @@ import {
   write,
 } from './slice-machine.ts'
 
-/** Extreme values are tried in place of at most this many writes. */
+/** At most this many writes of the history get a replay of their own, which tries extreme values at their key. */
 const MAX_VARIED = 16
 
-/** One entry of a replay. */
+/** One step of a replay. `what` describes it in messages. */
 interface Action {
   readonly what: string
-  /** Returns the answer; throws if the slice does. */
+  /** Applies the step and returns its answer. Throws if the slice throws. */
   readonly run: (machine: Machine) => unknown
 }
 
 /**
- * Checks the replays, and reports only the first violation, because it may cause all later ones.
+ * Runs the replays. Adds only the first violation to `findings`, because it may be the cause of all later ones.
  *
- * @param listed the option `commands`.
+ * @param listed the commands that the author gave in the option `commands`. If there are any, the history is replayed
+ * both alone and after these commands.
  */
 export function checkReplay(
   slice: Slice,
@@ -72,22 +81,25 @@ export function checkReplay(
 }
 
 /**
- * Returns the replays to run. The first is the whole history. The others follow it up to a write, and then try other values
- * at that key.
+ * Returns the replays to run. The first is the whole history. Each of the others follows the history up to and
+ * including one write, and then tries other values at the key of that write.
  */
 function replaysOf(slice: Slice, history: readonly SliceInput[]): Action[][] {
-  // A slice without settings sees no change before its first command.
+  // Find the point at which a real node would turn the slice on. A slice with settings (replicated options) is on from
+  // the start. Any other slice is turned on by its first command, and does not see earlier writes.
   const activeAt = slice.settings === undefined ? history.findIndex((input) => 'command' in input) : 0
   if (activeAt < 0) return []
   const activation: Action = { what: 'the activation', run: (machine) => activate(machine, slice) }
   const actions = history.map(actionOf)
   const upTo = (end: number): Action[] => actions.slice(0, end).toSpliced(activeAt, 0, activation)
   const prefixes = slice.change === undefined ? [] : [slice.prefix ?? ''].flat()
+  // The writes that reach `change`: those after the activation whose key has one of the slice's prefixes.
   const seen = history.flatMap((input, at) =>
     at >= activeAt && 'key' in input && prefixes.some((prefix) => input.key.startsWith(prefix))
       ? [{ input, at }]
       : [],
   )
+  // Pick evenly spaced writes, counting back from the last. Of 40 writes, for example, every third is picked.
   const stride = Math.ceil(seen.length / MAX_VARIED)
   const varied = seen.filter((_, at) => (seen.length - 1 - at) % stride === 0)
   return [
@@ -96,6 +108,10 @@ function replaysOf(slice: Slice, history: readonly SliceInput[]): Action[][] {
   ]
 }
 
+/**
+ * Returns the writes to try at the key of `input`. First come puts of its value with one field replaced. Then the key
+ * is created, changed and removed (`lifeOf`) with its own value and with each extreme value.
+ */
 function variationsOf(input: UserWrite): Write[] {
   const { key } = input
   const own = input.op === 'put' ? [input.value] : []
@@ -106,6 +122,7 @@ function variationsOf(input: UserWrite): Write[] {
   ]
 }
 
+/** Runs one replay on the three machines, and describes the first difference. Returns undefined if they agree. */
 function differenceIn(slice: Slice, actions: readonly Action[]): Finding | undefined {
   const half = Math.floor(actions.length / 2)
   const machine = createMachine([slice])
@@ -130,6 +147,7 @@ function differenceIn(slice: Slice, actions: readonly Action[]): Finding | undef
   )
 }
 
+/** Runs the actions under a faked system date. Returns the answer of each, and a hash of the state after it. */
 const outcomesOf = (machine: Machine, actions: readonly Action[], date: number): Outcome[] =>
   atDate(date, () => actions.map(({ run }) => ({ answer: run(machine), hash: stateHash(machine) })))
 
@@ -140,6 +158,7 @@ const actionOf = (input: SliceInput): Action =>
 
 const writing = (one: Write): Action => ({ what: one.what, run: (machine) => write(machine, one) })
 
+/** Converts a recorded write into one that can be applied to a machine. */
 function writeOf(input: UserWrite): Write {
   const { key } = input
   if (input.op === 'put') return putOf(key, input.value, input.ttlMs)
@@ -153,7 +172,7 @@ function writeOf(input: UserWrite): Write {
   }
 }
 
-/** False for a write that the store refuses before a slice sees it, such as one of a function. */
+/** Returns false for a write that the store refuses before a slice can see it, such as a put of a function. */
 function isEncodable(input: SliceInput): boolean {
   try {
     if ('op' in input) writeOf(input).encode(new Writer(256))

@@ -1,22 +1,36 @@
 /**
- * Repeats each call of a slice at once, with the same arguments and the same results of its reads. A replay cannot find a
- * variable of the module that only the first call changes, such as a set of seen ids: all replays come after that call.
+ * Finds a plugin's slice that keeps state in a variable of its module, for `pluginConformance`.
+ *
+ * A slice is the code that every node runs to keep a plugin's replicated state. It must keep that state in `space`, its
+ * first argument, through which it reads and writes the plugin's keys. Suppose that it instead remembers the ids of
+ * commands in a module-level `Set`. Replaying the commands later does not reveal that. The original run has already
+ * filled the set, so all replays agree with each other.
+ *
+ * So this file repeats each call of the slice immediately, during the original run. The first call uses the real
+ * `space`, and its uses of `space` are recorded. The second call gets a stand-in that plays back the recorded results
+ * and changes nothing. A correct slice uses `space` in the same way both times, and returns the same result.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { copyArgument } from '../../../core/codec/copy-argument.ts'
 import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
 import { shown } from './slice-machine.ts'
 
-/** One call of a function of the space. The result of a scan is the list of the records that were read. */
+/** One recorded call of a function of `space`, with its result or its error. */
 interface Use {
+  /** The name of the function, followed by its arguments. */
   readonly call: readonly unknown[]
+  /** A copy of the result. For `scan`, it is the list of the records that the slice took from the iterator. */
   result?: unknown
   error?: unknown
 }
 
+/** Answers a call of a function of `space`. It can use `run` to call the real function. */
 type Handler = (call: readonly unknown[], run: () => unknown) => unknown
 
-/** Returns a definition whose slice repeats each call, and a function that describes the first call whose repetition differed. */
+/**
+ * Returns `repeating`, a version of the plugin whose slice runs each call twice. `difference` returns a description of
+ * the first call whose repetition differed, or undefined if there has been none.
+ */
 export function callTwice(definition: AnyDefinition): {
   repeating: AnyDefinition
   difference: () => string | undefined
@@ -26,13 +40,16 @@ export function callTwice(definition: AnyDefinition): {
   const twice =
     <S extends object, Given extends unknown[], R>(name: string, run: (space: S, ...given: Given) => R) =>
     (space: S, ...given: Given): R => {
+      // Copy the arguments now, because the first call may change them.
       const again = copyArgument(given)
       const uses: Use[] = []
       const result = run(intercepted(space, recorder(uses)), ...given)
-      // An asynchronous call is not repeated: such a slice fails anyway, and a second promise would have no handler.
+      // Do not repeat an asynchronous call. A slice that returns a promise fails anyway, and nothing would handle a
+      // rejection of the second promise.
       if (result instanceof Promise) return result
       try {
         const second = run(intercepted(space, player(uses.reverse())), ...again)
+        // The player removes each use that it plays back. If any is left, the second call did less than the first.
         if (uses.length === 0 && isDeepStrictEqual(result, second)) return result
       } catch {
         // An error is a difference too, because the first call has not thrown.
@@ -56,7 +73,7 @@ export function callTwice(definition: AnyDefinition): {
   return { repeating, difference: () => difference }
 }
 
-/** Passes the calls of all functions of `target`, at any depth, to `handle`. */
+/** Wraps `target` so that calls of its functions go to `handle`. That includes nested objects, such as `indexes`. */
 function intercepted<T extends object>(target: T, handle: Handler): T {
   return new Proxy(
     { ...target },
@@ -72,6 +89,7 @@ function intercepted<T extends object>(target: T, handle: Handler): T {
   )
 }
 
+/** Returns a handler that makes each call for real, and appends it to `uses`. */
 const recorder =
   (uses: Use[]): Handler =>
   (call, run) => {
@@ -88,6 +106,7 @@ const recorder =
     }
   }
 
+/** Passes on the records of a scan, and adds a copy of each to `copies`. The slice may stop the scan early. */
 function* recorded(records: Iterable<unknown>, copies: unknown[]): Generator<unknown> {
   for (const record of records) {
     copies.push(copyArgument(record))
@@ -95,7 +114,10 @@ function* recorded(records: Iterable<unknown>, copies: unknown[]): Generator<unk
   }
 }
 
-/** Returns a handler that answers with the recorded results. `uses` is in reverse order. */
+/**
+ * Returns a handler that answers with the recorded results, and throws if a call differs from the recorded one. `uses`
+ * is in reverse order, so that the next use can be popped off its end.
+ */
 const player =
   (uses: Use[]): Handler =>
   (call) => {

@@ -1,6 +1,15 @@
 /**
- * Tests a slice on state machines without a node: runs the same commands on two of them and on one that is loaded from a
- * snapshot halfway, then malformed commands and extreme writes. The system dates of the two runs are thirty years apart.
+ * Checks that a plugin's slice cannot make the nodes of a cluster disagree, and does not throw. This is part of
+ * `pluginConformance`, which collects the broken rules in `findings`.
+ *
+ * A slice is the code that every node runs to keep a plugin's replicated state. Its function `apply` gets the plugin's
+ * commands, and its optional function `change` gets the writes of the application's keys. The checks run the slice on
+ * state machines, which are copies of the store without a node around them. There are three main rules:
+ *
+ * - `slice-deterministic`: The same commands give the same answers and states on two machines, although their system
+ *   dates are thirty years apart.
+ * - `slice-snapshot`: So does a third machine, which starts from a snapshot that the first took halfway.
+ * - `slice-total`: The slice does not throw, even for malformed commands and for extreme keys and values.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
@@ -41,15 +50,21 @@ import {
 } from './slice-machine.ts'
 import { checkReplay } from './slice-replay.ts'
 
-/** A message that quotes its input differs for each one. */
+/**
+ * The most failures that one call of `reportFailures` reports. Failures with the same message count as one, but a
+ * slice's message may quote the input, and then differs each time.
+ */
 const MAX_REPORTED = 10
 
-/** Takes the place of a command: the settings take effect again, while the store has keys. */
+/** Stands in the list of commands for a special step, `configureAgain`. */
 const CONFIGURE = Symbol('configure')
 
 /**
- * @param listed the option `commands`.
- * @param observed undefined if no node could be opened.
+ * Checks the three rules. Does nothing if the plugin has no slice.
+ *
+ * @param listed the commands that the author gave in the option `commands`.
+ * @param observed what the plugin did on a real node: its options, the commands that it proposed, and the history of
+ * commands and writes. Undefined if no node got as far as the plugin's `setup`.
  */
 export function checkSliceRules(
   definition: AnyDefinition,
@@ -60,6 +75,8 @@ export function checkSliceRules(
   const { options, commands: proposed = [], history = [] } = observed ?? {}
   const given = [...listed, ...proposed]
   const [code] = slicesOf([definition])
+  // A slice's settings are the replicated part of the plugin's options. If the slice needs settings and the options are
+  // unknown, it cannot be run.
   if (code === undefined || (options === undefined && definition.slice?.settings !== undefined)) return
   const slice = { ...code, settings: options && wantedSettingsOf(definition, options) }
   const commands = slice.settings === undefined ? given : [...given, CONFIGURE]
@@ -74,7 +91,8 @@ export function checkSliceRules(
     const snapshot = bytesOf(machine)
     const first = [...begun, ...run(machine, commands.slice(half), FIRST_DATE)]
     compare(first, run(begin(slice), commands, SECOND_DATE), 'slice-deterministic', commands, findings)
-    // State that the slice illegally keeps outside of its space is now that of the end, not of the snapshot.
+    // Resume from the snapshot only now. If the slice wrongly keeps state in its own variables, these hold the values
+    // from the end of the runs above. They no longer match the snapshot, which can make the outcomes differ.
     const rest = run(load(slice, snapshot), commands.slice(half), FIRST_DATE)
     const resumed = [...begun, ...rest]
     compare(first, resumed, 'slice-snapshot', commands, findings)
@@ -84,18 +102,22 @@ export function checkSliceRules(
   }
   checkUnexpectedCommands(slice, given, findings)
   checkExtremeWrites(slice, given, findings)
-  // The replay would report the same bug again.
+  // Replay the real node's history only if the slice has passed so far. Otherwise the same bug would be reported again.
   if (!findings.all.some(({ rule }) => rule.startsWith('slice-')))
     checkReplay(slice, listed, history, findings)
 }
 
+/** Returns a prefix of keys whose writes reach the slice's `change`. A slice without `prefix` sees all keys. */
 const firstPrefixOf = ({
   prefix = '',
 }: {
   readonly prefix?: string | readonly string[] | undefined
 }): string => [prefix].flat()[0]!
 
-/** Properties that code reads from any object, as `JSON.stringify` and the codec do. They do not count as fields. */
+/**
+ * Properties that generic code, such as `JSON.stringify` or the store's encoder, reads from any object. Reading one of
+ * them does not count as reading a field in `checkStoredValues`.
+ */
 const PROTOCOL_PROPERTIES: ReadonlySet<string> = new Set([
   'constructor',
   'toJSON',
@@ -104,7 +126,13 @@ const PROTOCOL_PROPERTIES: ReadonlySet<string> = new Set([
   'byteLength',
 ])
 
-/** A stored value may be ciphertext, so a slice that declares `storedValues` must not ask it for a field by name. */
+/**
+ * Checks a slice that declares `storedValues`. With that flag, it promises to work on values that another plugin has
+ * transformed, for example encrypted. So it must not read a field of a value by name.
+ *
+ * The check passes the values to `change` in proxies that note such reads. It writes to the keys in `steps`, which are
+ * the recorded calls of the author's function `exercise`, and to one key of its own.
+ */
 export function checkStoredValues(
   definition: AnyDefinition,
   commands: readonly unknown[],
@@ -117,7 +145,8 @@ export function checkStoredValues(
   const fields = new Set<string>()
   const spied = (value: unknown): unknown => {
     if (!isNonArrayObject(value)) return value
-    // Code that lists the fields, to copy or to measure the value, works with any.
+    // Stop noting reads once the slice has listed the value's fields. Code that lists them, to copy or to measure the
+    // value, does not depend on particular names.
     let isListed = false
     return new Proxy(value, {
       ownKeys: (target) => {
@@ -154,6 +183,10 @@ export function checkStoredValues(
   )
 }
 
+/**
+ * Makes the slice's settings take effect in a store that already has keys, as when a plugin is added to an existing
+ * application. Turns the slice off, writes some keys that it does not see, and turns it on with the same settings.
+ */
 function configureAgain(machine: Machine): Outcome {
   const [slice] = machine.slices.values()
   const { name, version, settings } = activeSlice(machine, slice!.name)!
@@ -164,6 +197,10 @@ function configureAgain(machine: Machine): Outcome {
   return { answer: undefined, hash: stateHash(machine) }
 }
 
+/**
+ * Applies the commands under a faked system date. Each command is followed by some writes, so that `change` is compared
+ * too. Returns for each command the answers, and a hash of the state afterwards.
+ */
 const run = (machine: Machine, commands: readonly unknown[], date: number): Outcome[] =>
   commands.map((command) =>
     atDate(date, () => {
@@ -173,10 +210,10 @@ const run = (machine: Machine, commands: readonly unknown[], date: number): Outc
     }),
   )
 
-/** Typical values of applications. A slice with `change` must accept them all. */
+/** Typical values of applications. `change` must not throw for any of them. */
 const USERS_VALUES: readonly unknown[] = ['text', 5, null, { name: 'a', list: [1] }, [], { name: undefined }]
 
-/** Makes some changes of the users' keys for a slice with `change`, and returns their results. */
+/** If the slice has `change`, puts each typical value at one key and deletes the key. Returns the results. */
 function writeAsUser(machine: Machine): unknown {
   const [slice] = machine.slices.values()
   if (slice?.change === undefined) return undefined
@@ -202,7 +239,7 @@ function checkExtremeWrites(slice: Slice, commands: readonly unknown[], findings
   reportFailures(slice, commands, findings, writes, write)
 }
 
-/** Reports only the first difference, because it may cause all later ones. */
+/** Compares the outcomes of two runs. Reports only the first difference, because it may cause all later ones. */
 function compare(
   first: readonly Outcome[],
   second: readonly Outcome[],
@@ -222,12 +259,15 @@ function compare(
   findings.add(rule, `${command}, leads to ${what} ${where}: ${why}`)
 }
 
-/** A command of another version, of another program or of random content must have a result. */
+/** Sends malformed commands. They could come from another version or program, and `apply` must not throw for them. */
 function checkUnexpectedCommands(slice: Slice, commands: readonly unknown[], findings: Findings): void {
   reportFailures(slice, commands, findings, unexpectedCommands(commands), send)
 }
 
-/** Tries each input on the state that `commands` lead to. */
+/**
+ * Applies the valid `commands` to a new machine, and then tries the inputs on it one after another. Reports the inputs
+ * for which the slice throws.
+ */
 function reportFailures<Input>(
   slice: Slice,
   commands: readonly unknown[],
@@ -239,10 +279,13 @@ function reportFailures<Input>(
   const reported = new Set<string>()
   for (const input of inputs) {
     try {
+      // Index 1 is the entry that turned the slice on, so the commands have not been applied yet.
       if (machine.appliedIndex === 1) run(machine, commands, FIRST_DATE)
       attempt(machine, input)
     } catch (error) {
-      // The same bug fails with many inputs, and is reported once.
+      // One bug fails for many inputs, so report each distinct reason once. The outer error names the input. Its cause
+      // is the machine's error, whose cause in turn is what the slice threw. The reason is the code of that innermost
+      // error if it is a `ConcordError`, and otherwise its message.
       const { cause: failure } = error as Error
       const thrown = (failure as Error | undefined)?.cause ?? failure
       const why = ConcordError.is(thrown) && thrown !== failure ? thrown.code : messageOf(thrown)

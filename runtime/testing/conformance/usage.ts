@@ -1,11 +1,20 @@
 /**
- * Records how `exercise` uses a plugin. A plugin may concern only some keys, and may refuse other values than those of its
- * application, so later checks repeat these calls instead of inventing their own.
+ * Records how a plugin is meant to be used, so that the later checks of `pluginConformance` can repeat that use.
+ *
+ * The checks cannot invent suitable calls. A plugin may act only on certain keys, or refuse values of the wrong shape.
+ * So the plugin's author supplies a function, `exercise`, which uses the plugin as an application would. While that
+ * runs on the first node, a wrapper around the plugin records four things:
+ *
+ * - The application's puts.
+ * - Calls of the plugin's operations, which are functions that it adds to `db` and that run on a node.
+ * - Calls of the plugin's methods, which it also adds to `db`, but which run in the caller's process.
+ * - Commands that the plugin proposes through `ctx.slice`. A slice is the code that keeps a plugin's replicated state.
  */
 import { copyArgument } from '../../../core/codec/copy-argument.ts'
 import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
 import type { ClientMethods, Operation } from '../../../engine/plugin.ts'
 
+/** The most steps that are recorded. The same limit applies separately to calls of methods. */
 const MAX_STEPS = 100
 
 export interface Put {
@@ -17,28 +26,36 @@ export interface Put {
 export interface OperationUse {
   readonly operation: string
   readonly input: unknown
-  /** The operation declares `timeoutMs`, so it may wait for another caller. */
+  /** True if the operation declares its own `timeoutMs`, as one that waits for another caller should. */
   readonly mayWait: boolean
 }
 
 /** A call of one of the plugin's methods that has succeeded. */
 export interface MethodUse {
   readonly method: string
+  /** The arguments. */
   readonly given: readonly unknown[]
-  /** Its result has functions, as an object has that lives until it is closed. */
+  /** True if the result is a function, has functions or is disposable. It may then live until it is closed. */
   readonly isLive: boolean
   /** Whether an operation that may wait was called while the method ran. */
   readonly mayWait: boolean
 }
 
-/** A command for the plugin's slice. A slice sees no changes before its first one. */
+/**
+ * A command for the plugin's slice. Commands have to be repeated along with the puts, because a slice without settings
+ * is not told about any write until it has had its first command.
+ */
 export interface Proposal {
   readonly command: unknown
 }
 
+/** One recorded action that a later check can repeat. */
 export type Step = Put | OperationUse | Proposal
 
-/** The definition, and the steps that the application has made on the first node with it, including refused ones. */
+/**
+ * Returns the wrapped definition as `recorded`, and two lists that fill while the first node runs with it. `steps`
+ * includes calls that were refused. `methodUses` has only calls that succeeded.
+ */
 export function recordUsage(definition: AnyDefinition): {
   recorded: AnyDefinition
   steps: Step[]
@@ -46,12 +63,15 @@ export function recordUsage(definition: AnyDefinition): {
 } {
   const methodUses: MethodUse[] = []
   const steps: Step[] = []
+  // How often `setup` has been called. Recording stops when the second node is set up.
   let nodes = 0
+  // Counts the calls of operations that may wait. If the count rises while a method runs, the method may wait too.
   let waits = 0
   const add = (step: Step): void => {
     if (nodes === 1 && steps.length < MAX_STEPS) steps.push(copyArgument(step))
   }
   const recording = ([name, operation]: [string, Operation]): [string, Operation] => {
+    // Operations that return a stream are not recorded.
     if (operation.stream === true) return [name, operation]
     const run: Operation['run'] = (call, input) => {
       const mayWait = operation.timeoutMs !== undefined
@@ -66,9 +86,10 @@ export function recordUsage(definition: AnyDefinition): {
     ClientMethods[string],
   ] => [
     name,
-    // Copies the symbol of a fallback method.
+    // `Object.assign` copies the properties of the method to the wrapper. One may be the symbol that marks the method
+    // as a fallback, which gives way if another plugin declares the same name.
     Object.assign<ClientMethods[string], object>(async (ctx, ...given) => {
-      // A callback belongs to `exercise`, which does not expect further calls.
+      // Do not record a call with a callback. Repeating it would call back into `exercise`, which does not expect that.
       const copied = nodes === 1 && !given.some(hasFunction) ? given.map(copyArgument) : undefined
       const earlierWaits = waits
       const result = await method.call(methods, ctx, ...given)
@@ -93,6 +114,7 @@ export function recordUsage(definition: AnyDefinition): {
     }),
     setup: (ctx, options) => {
       if (++nodes === 1) {
+        // The lowest `stage` makes this hook run first, so it sees the values before other hooks transform them.
         ctx.hooks.write.tap(
           ({ caller, writes }) => {
             if (caller !== 'application') return
@@ -115,5 +137,6 @@ export function recordUsage(definition: AnyDefinition): {
   return { recorded, steps, methodUses }
 }
 
+/** Whether the value is a function, or has a function as one of its own fields. */
 const hasFunction = (value: unknown): boolean =>
   [value, ...Object.values(Object(value) as object)].some((one) => typeof one === 'function')
