@@ -1,50 +1,81 @@
-/** The Raft log on disk. */
+/**
+ * The interface through which a node keeps its Raft log, so that the node need not know whether the log is in files or
+ * in memory.
+ *
+ * The log is the numbered list of entries on which the nodes of a cluster agree. Most entries hold commands, which are
+ * the writes that callers ask for. The log also keeps Raft's "hard state", which includes the current term (the number
+ * of the election period) and the node's vote in that term.
+ *
+ * On disk, the log consists of files called segments. Old segments can be deleted only after the node has written a
+ * snapshot, which is a complete copy of its data. If the log filled the disk volume, no snapshot would fit, and the log
+ * could not shrink again. So about half of this interface is about space. It tells the node when to take a snapshot
+ * early, when to slow writes down, and when to refuse them.
+ */
 import type { Entry, HardState, Index, SnapshotMeta, Term } from '../../core/raft/types.ts'
 
-/** One durable step of the log: applied in the order truncate, entries, hard state; all or none. */
+/**
+ * One write to the log. Its parts take effect in this order: the truncation, the entries, the hard state. After a
+ * crash, the log has either all of them or none.
+ */
 export interface LogBatch {
-  /** Entries from this index on are dropped first (a conflict with the leader's log, 3.5). */
+  /**
+   * Entries from this index on are dropped first, because they conflict with the leader's log (section 3.5 of the Raft
+   * thesis).
+   */
   readonly truncateFrom?: Index | undefined
   readonly entries: readonly Entry[]
   readonly hardState?: HardState | undefined
   /**
-   * True for changes that are fsynced in every mode: term, vote, membership, truncation. False for entries that
-   * contain only commands, which follow `storage.fsync`.
+   * Whether the batch must be fsynced whatever the config option `storage.fsync` says. True if it changes the term, the
+   * vote or the cluster's members, or truncates the log. False for entries that contain only commands.
    */
   readonly mustSync: boolean
 }
 
+/** What `recover` finds in the log when a node starts. */
 export interface RecoveredLog {
   readonly hardState: HardState
   /** Contiguous, ascending. Recovery fails if there is a gap between the newest snapshot and the first one. */
   readonly entries: readonly Entry[]
-  /** The log ended with a closing mark: the last stop was clean. */
+  /**
+   * Whether the node last stopped cleanly. A clean `close` writes a closing mark at the end of the log to show this.
+   */
   readonly cleanStop: boolean
-  /** An incomplete end of the log, never acknowledged, that recovery removed. */
+  /** Set if the log ended with an incomplete write, which recovery has removed. That write was never acknowledged. */
   readonly cut?: { readonly file: string; readonly offset: number; readonly bytes: number } | undefined
 }
 
-/** Free space for entries, in bytes; `Infinity` if it is unlimited. */
+/** Free space for entries, in bytes. `Infinity` means unlimited, and a negative number means no space at all. */
 export interface LogRoom {
-  /** For new commands, in batches of any size; a single command may find more, as `hasRoom` says. */
+  /**
+   * The space for new commands, however they are divided into batches. The figure is cautious, so `hasRoom` may accept
+   * a single command that is larger.
+   */
   readonly commandBytes: number
   /**
-   * For entries that must be written, including the reserve: all free space except what term and vote need. Infinity
-   * while the volume is not full and no snapshot is short of space; an
-   * append may then have to wait until a file has been created.
+   * The space for entries that cannot simply be refused, such as those that the leader has already accepted. On a full
+   * volume they may use the reserve, which is a small spare segment. Only the space for recording a term and a vote is
+   * kept from them.
+   *
+   * Infinity while the volume is not full and no snapshot is short of space. An append may then still have to wait
+   * until the next segment has been created.
    */
   readonly entryBytes: number
 }
 
 /**
- * The log on disk. It has one caller, with one call in flight at a time; only `compact`, `readEntries` and `close` may
- * be called during an `append`.
+ * The log of one node. It has one caller, which waits for each asynchronous call before it makes the next. The
+ * exceptions are `compact`, `readEntries` and `close`, which may be called during an `append`.
  *
- * Every promise that rejects does so with a `ConcordError`: `CORRUPTED` (names file and offset) or
- * `IDENTITY_MISMATCH` from `recover`; `STORAGE_FULL` from an `append` or a `reset` that found no space on a full
- * volume, which changed nothing and can be tried again, in smaller pieces or when there is space, and from an
- * `append` that was waiting for space when the log was closed. Anything else is `STORAGE_FAILED`, after which the
- * store refuses all further calls, because the state that a failed fsync leaves behind is unknown.
+ * Every promise that rejects does so with a `ConcordError`:
+ *
+ * - `CORRUPTED`, from `recover`: a file is damaged. The error names the file and the offset.
+ * - `IDENTITY_MISMATCH`, from `recover`: the files do not belong to this node.
+ * - `STORAGE_FULL`, from `append` or `reset`: the volume is full. The call has changed nothing, and can be tried again
+ *   in smaller pieces or when there is space. An `append` also rejects with this code if the log is closed while it
+ *   waits for space.
+ * - `STORAGE_FAILED`: any other failure. The store then refuses all further calls, because nobody knows what a failed
+ *   fsync has left on the disk. A failure of `readEntries` is the exception.
  */
 export interface LogStore {
   /**
@@ -53,10 +84,12 @@ export interface LogStore {
    */
   readonly failed: Promise<Error>
   /**
-   * Reads the whole log, once, before any other call, and durably removes an incomplete end. A log that ends before
-   * the snapshot, or has another term at its index, is older than the installed snapshot, and is dropped.
+   * Reads the whole log, and durably removes an incomplete write at its end. Called once, before any other call.
    *
-   * @param check gets the entries of a log on disk before any file changes; if it rejects, so does the recovery.
+   * `snapshotIndex` and `snapshotTerm` identify the last entry that the node's newest snapshot includes. If the log
+   * ends before that index, or has an entry of another term there, the log is older than the snapshot, and is dropped.
+   *
+   * @param check gets the entries of a log on disk before any file changes. If it rejects, so does the recovery.
    */
   recover(
     snapshotIndex: Index,
@@ -64,39 +97,55 @@ export interface LogStore {
     check?: (entries: readonly Entry[]) => Promise<void>,
   ): Promise<RecoveredLog>
   /**
-   * Resolves when the batch is as durable as the mode and `mustSync` require. The data of its entries is valid only until
-   * then.
+   * Writes a batch. Resolves when the batch is as durable as `storage.fsync` and `mustSync` require. The store must not
+   * use the bytes of the entries after that, because their memory may be reused.
    */
   append(batch: LogBatch): Promise<void>
   /**
-   * Reads committed entries whose `append` has resolved, from `from` through `through`, or only the first ones of them.
-   * Empty if `from` has been deleted. Calls may overlap. Rejects with `CORRUPTED` or `STORAGE_FAILED`, which do not break
-   * the store. Absent in stores that keep no entries.
+   * Reads the entries with the indexes `from` through `through`. They must be committed, and their `append` must have
+   * resolved. The result may have only the first few of them, and is empty if the entry `from` has been deleted. Calls
+   * may overlap.
+   *
+   * Rejects with `CORRUPTED` or `STORAGE_FAILED`, but the store stays usable. Absent in stores that keep no entries.
    */
   readonly readEntries?: ((from: Index, through: Index) => Promise<readonly Entry[]>) | undefined
   /**
-   * Whether space for about `bytes` more has been allocated. If not, new commands must be refused until there is
-   * space again. Synchronous and cheap: called before each proposal. True for a store that has failed, whose next
-   * append reports the error.
+   * Whether the log can take about `bytes` more. If not, the node must refuse new commands until there is space again.
+   * The node asks before it proposes each command, so this must be cheap. A store that has failed returns true, so that
+   * its next `append` reports the real error.
    */
   hasRoom(bytes: number): boolean
-  /** Whether writes fail because the process has too many open files, and not because the volume is full. Default false. */
+  /**
+   * Whether writes fail because the process has too many open files, and not because the volume is full. Default false.
+   */
   readonly isOutOfFiles?: boolean
   /**
-   * Tells the store about how large a snapshot of the present data is. The change log leaves it that space, and so do new
-   * commands. Synchronous and cheap: called in every turn. Absent in stores without a disk.
+   * Tells the store roughly how large a snapshot of the present data would be, and whether one is being written. The
+   * store then keeps that space free of new commands, and of the change log (the history of changes that watches read),
+   * which is on the same volume.
+   *
+   * Called in every round of the node's main loop, so it must be cheap. Absent in stores without a disk.
    */
   expectSnapshot?(bytes: number, isRunning: boolean): void
-  /** On a volume that is nearly full, the bytes of log after which a snapshot should free it; otherwise Infinity. */
+  /**
+   * On a volume that is nearly full, the node should take a snapshot once the log has grown by this many bytes, so that
+   * old segments can be deleted. Infinity if space is not short.
+   */
   readonly earlySnapshotBytes?: number
-  /** From 0 to 1: how near writes are to taking the space of a running snapshot, at which they are refused. Default 0. */
+  /**
+   * How close new commands are to using up the space that the snapshot in progress needs. The node slows writes down as
+   * this rises from 0 to 1, because it has to refuse them when they reach that space. Default 0.
+   */
   readonly spaceLag?: number
   /**
-   * The most data of which a snapshot can still be taken, in bytes: on the whole volume, and beside the other files on it. Called
-   * at every tick, which keeps the measurement up to date. Absent in stores without a disk.
+   * Returns the most data, in bytes, that the node can hold and still have space for a snapshot. `quotaBytes` assumes
+   * that the node has the volume to itself. `quotaBesideOthersBytes` counts only the space that other files leave.
+   *
+   * The node calls this at every tick of its timer, which keeps the measurement up to date. Absent in stores without a
+   * disk.
    */
   volumeQuota?(): { readonly quotaBytes: number; readonly quotaBesideOthersBytes: number }
-  /** How much could be appended right now. Synchronous and cheap: called in every turn. */
+  /** How much could be appended right now. Called in every round of the node's main loop, so it must be cheap. */
   room(): LogRoom
   /**
    * The current size on disk, in bytes, with the sizes of the volume and the newest snapshot as of the last check. A
@@ -111,11 +160,15 @@ export interface LogStore {
   }
   /** Deletes whole segments that only contain entries at or below `index`. */
   compact(index: Index): Promise<void>
-  /** Drops all entries and starts after a snapshot that was installed from a leader (Figure 5.3). */
+  /**
+   * Drops all entries, so that the log continues after the snapshot that `meta` describes. The node calls this when it
+   * installs a snapshot from the leader (Figure 5.3 of the Raft thesis).
+   */
   reset(meta: SnapshotMeta, hardState: HardState): Promise<void>
   /**
-   * Ends an `append` that waits for space, waits for one that is being written, writes the closing mark if `clean` is
-   * set and no write was refused, and closes the files.
+   * Closes the files. First it rejects an `append` that waits for space, or waits for an `append` that is being
+   * written. If `clean` is true and no write was refused, it also writes the closing mark that `RecoveredLog.cleanStop`
+   * reports.
    */
   close(clean: boolean): Promise<void>
 }

@@ -1,4 +1,17 @@
-/** Connections to the other nodes: messages of Raft, and calls. */
+/**
+ * The interface through which a node talks to the other nodes, its peers. It hides the network, so that the same node
+ * can run over real sockets or in a simulation. There are two kinds of traffic:
+ *
+ * - A message belongs to Raft, the protocol by which the nodes agree. It is sent one way, and may be dropped, because
+ *   Raft copes with lost messages.
+ * - A call is a request that gets one answer, or else fails with an error.
+ *
+ * A connection begins with a handshake. Each side sends a `Hello`, which says who it is, which cluster it belongs to,
+ * and how far its log goes. Each side then refuses the other, or admits it as a member of the cluster or as a guest. A
+ * guest can make calls, but its messages do not reach Raft.
+ *
+ * The node calls the methods of `Transport`, and the transport calls back through `TransportHandlers`.
+ */
 import type { Message } from '../../core/raft/message.ts'
 import type { NodeId } from '../../core/raft/types.ts'
 import type { Deadline } from './system.ts'
@@ -11,13 +24,16 @@ import type {
   AdmissionResult,
 } from './handshake.ts'
 
-/** A peer, and the address (`host:port`) at which it can be dialled. */
+/**
+ * A peer, and the address (`host:port`) at which it can be dialled, which means that this node opens a connection to
+ * it.
+ */
 export interface PeerAddress {
   readonly id: NodeId
   readonly address: string
 }
 
-/** The PEM texts of `cluster.tls`. */
+/** The certificates and the private key of the config option `cluster.tls`, as PEM texts. */
 export type PeerCertificates = Readonly<Record<'ca' | 'cert' | 'key', string>>
 
 /** The node that makes a call. */
@@ -32,8 +48,9 @@ export interface TransportNotice {
   readonly kind:
     | 'connected'
     | 'disconnected'
-    /** This node has refused the peer; the peer has refused this node. */
+    /** This node has refused the peer. */
     | 'refused'
+    /** The peer has refused this node. */
     | 'refusedBy'
     /** The peer cannot be reached, or its secret, certificate or protocol does not match. */
     | 'failed'
@@ -49,18 +66,22 @@ export interface TransportNotice {
 
 /** What a transport requires of its node, and reports to it. All but `answer` are synchronous and must not throw. */
 export interface TransportHandlers {
-  /** The current identity of this node; called for each handshake. */
+  /** Returns this node's `Hello` as it is now. Called for each handshake. */
   hello(): Hello
-  /** The current state; called when this node requests a peer's hello. */
+  /**
+   * Returns how much of the log each peer is known to have acknowledged. The transport calls this when it asks a peer
+   * for its hello, and later passes the result to `admit`. If the hello shows a shorter log, the peer has lost data.
+   */
   acknowledged(): Acknowledged
+  /** Decides whether a peer is admitted as a member, admitted as a guest, or refused. */
   admit(info: HandshakeInfo): AdmissionResult
-  /** A message from a peer that was accepted as a member. */
+  /** Delivers a Raft message from a peer that was admitted as a member. */
   message(from: NodeId, message: Message): void
   /** Answers a call. If it rejects, the caller only learns that this node has failed. */
   answer(from: Caller, request: Uint8Array): Promise<Uint8Array>
   /**
-   * A connection to this peer was reset, and dialling it again immediately was refused: no process listens there any
-   * more. Not reported when the peer is merely silent; once for each lost connection.
+   * Reports that the peer's process has ended: a connection to it was reset, and an immediate attempt to dial it again
+   * found nothing listening. Called once for each lost connection. Not called for a peer that is merely silent.
    */
   peerLost(id: NodeId): void
   report(notice: TransportNotice): void
@@ -83,15 +104,15 @@ export interface PeerStats extends PeerAddress {
 
 export interface TransportStats {
   readonly peers: readonly PeerStats[]
-  /** Connections to identified peers; and those whose peer has not identified itself yet. */
+  /** The number of open connections whose peer has identified itself. */
   readonly connections: number
+  /** The number of open connections whose peer has not identified itself yet. */
   readonly unauthenticated: number
-  /**
-   * Connections since the start that were closed because of invalid data; closed because there were too many, or they
-   * were too slow; refused, by either side.
-   */
+  /** How many connections were closed because of invalid data, since the start. */
   readonly malformed: number
+  /** How many connections were closed because there were too many or they were too slow, since the start. */
   readonly evicted: number
+  /** How many connections were refused by either side, since the start. */
   readonly refused: number
 }
 
@@ -107,25 +128,33 @@ export interface Transport {
   /** Replaces the list of nodes to stay connected to. It may contain this node. */
   setPeers(peers: readonly PeerAddress[]): void
   /**
-   * Closes the connections with this node, or with all, when the calls on them have ended (at most 5 s). Both sides
-   * then introduce themselves, and admit each other, again. An admission lasts as long as its connection, so this is
-   * needed after a node has founded or joined a cluster, or has learned that another node became a member or was
-   * removed.
+   * Closes the connections to the peer `id`, or to all peers, so that new ones are made with a new handshake. First
+   * waits up to 5 s for the calls on them to end.
+   *
+   * A peer keeps its status as a member or guest for as long as its connection lasts. So a node must reconnect after it
+   * has created or joined a cluster, or has learned that another node became a member or was removed.
    */
   reconnect(id?: NodeId): void
   /**
-   * Sends the message immediately, or drops it: without a connection, or when the queue is full. Never blocks, never
-   * throws. Messages on one connection stay in order. The data of entries must be copied or held (core/codec/slabs.ts) before
-   * this returns.
+   * Sends a Raft message immediately. Drops it if there is no connection or the queue is full. Never blocks, and never
+   * throws. Messages on one connection stay in order.
+   *
+   * The bytes of the log entries in a message lie in pooled buffers, which may be reused once this returns. A transport
+   * that needs the bytes for longer must copy them, or keep the buffer with `holdSlab` (core/codec/slabs.ts).
    */
   send(to: NodeId, message: Message): void
   /**
-   * Calls a member by its id, or the node that answers at an address.
+   * Sends a request to a member by its id, or to whichever node is at an address, and resolves with the answer. If the
+   * call fails, the `outcome` of the error says whether the peer may have acted on it.
    *
-   * @throws outcome `not-applied`: the call certainly did not arrive. `CANNOT_CONNECT` - no connection, or refused.
-   * `OVERLOADED` - the queue of this node is full, or the peer is processing too many calls. `BATCH_TOO_LARGE`,
-   * `STOPPED`.
-   * @throws outcome `unknown`: the call was sent. `CONNECTION_LOST`. `INTERNAL` - the peer's handler has failed.
+   * @throws with the outcome `not-applied` if the call certainly did not arrive:
+   * - `CANNOT_CONNECT` - there is no connection, or it was refused.
+   * - `OVERLOADED` - the queue of this node is full, or the peer is processing too many calls.
+   * - `BATCH_TOO_LARGE` - the request is too large.
+   * - `STOPPED` - the transport is closed.
+   * @throws with the outcome `unknown` if the call was sent:
+   * - `CONNECTION_LOST` - the connection ended before the answer came.
+   * - `INTERNAL` - the peer's handler has failed.
    * @throws `TIMEOUT`, `AbortError` - with either outcome.
    */
   call(
@@ -133,13 +162,16 @@ export interface Transport {
     request: Uint8Array,
     deadline: Deadline,
   ): Promise<Uint8Array>
-  /** Uses these for new connections; the present ones stay open. */
+  /** Uses these certificates for new connections. Existing connections stay open. */
   renewCertificates?(certificates: PeerCertificates): void
-  /** For measurements: nothing in core depends on it. */
+  /** Returns figures for monitoring. Nothing in core/ depends on them. */
   stats(): TransportStats
   /**
-   * Ends every call (`STOPPED` if it was not sent, else `CONNECTION_LOST`) and closes every socket. The peers get the answers that
-   * were given, and learn which of their calls have not arrived. Waits for them for at most a second.
+   * Closes every socket. This node's pending calls reject with `STOPPED` if they were not sent yet, and otherwise with
+   * `CONNECTION_LOST`.
+   *
+   * The peers still get the answers that this node has already given, and learn which of their calls have not arrived.
+   * The transport waits at most a second for that.
    */
   close(): Promise<void>
 }

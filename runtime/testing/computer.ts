@@ -1,6 +1,13 @@
 /**
- * A simulated computer: clocks, a disk, and at most one process, in which a node runs. As on a real one, the disk
- * outlives the process, and each can be replaced separately.
+ * A simulated computer, on which a test can kill a node or cut its power without real processes or files. A test
+ * cluster (cluster.ts) has one computer for each node.
+ *
+ * A computer has clocks, a disk in memory, and at most one simulated process. The process runs the real code of a node.
+ * Only the node's "ports" are replaced, which are the objects through which it reaches time, randomness, storage, the
+ * network and DNS.
+ *
+ * As on a real computer, the disk outlives the process. For example, after `kill()` and `start()`, the node finds all
+ * that it had written. After `cutPower()` and `start()`, it can count only on what it had fsynced.
  */
 import type { Clock } from '../../engine/ports.ts'
 import type { StartAct } from '../lifecycle/accept-loss.ts'
@@ -23,24 +30,29 @@ import { type SystemPorts, systemPorts } from '../system/system-ports.ts'
 export const DIRECTORY = '/data'
 
 /**
- * Time limits of plugins use the real clock: loading a package takes real time, during which simulated time could pass
- * quickly.
+ * The real clock, which measures the time limits of plugins, such as the limit for `setup`. A plugin may load a
+ * package, which takes real time. Simulated time could race ahead meanwhile, and the plugin would seem to be late.
  */
 const stepClock: Clock = {
   ...systemPorts.clock,
   after: (delayMs, run) => systemPorts.clock.after(delayMs, run),
 }
 
+/** The simulated world around a computer, and the settings of its simulation. */
 export interface SimulatedEnvironment {
+  /** Keeps the simulated time, runs timed events, and supplies repeatable random numbers. */
   readonly simulation: Simulation
   readonly network: MemoryNetwork
-  /** Lists the computer while a process runs on it. */
+  /** The cluster's DNS name, which resolves to this computer, among others, while a process runs on it. */
   readonly dns?: SimulatedDns | undefined
-  /** Set if a removed computer has had the same name, so that this one does not repeat its ids. */
+  /**
+   * The simulated time at which this computer was added. Set only if a removed computer had the same name. Random
+   * numbers are derived from the name, so without this time the new computer would generate the same ids as the old.
+   */
   readonly builtAtMs?: number | undefined
-  /** No plugin waits for anything real, so their time limits use simulated time too. */
+  /** True if no plugin waits for anything real. The time limits of plugins then use simulated time too. */
   readonly arePluginsSimulated?: boolean | undefined
-  /** Size of the segments of the log. */
+  /** The size of the files into which the node's Raft log is divided. */
   readonly segmentBytes: number
   /** Duration of a disk operation, in milliseconds. */
   readonly diskMs: (work: Work) => number
@@ -55,7 +67,9 @@ export class Computer {
   disk: CrashDisk
   process: SimulatedProcess | undefined
   readonly #around: SimulatedEnvironment
+  /** This computer's own sequence of random numbers. */
   readonly #chance: Stream
+  /** Rises with each power cut. The node gets it as the boot id, which tells a reboot from a crash of the process. */
   #boots = 1
 
   constructor(name: string, address: string, clocks: Clocks, around: SimulatedEnvironment) {
@@ -68,7 +82,10 @@ export class Computer {
     this.disk = new CrashDisk(this.#scheduler())
   }
 
-  /** The disk keeps working while the process is paused; its results are delivered when the process resumes. */
+  /**
+   * Makes each disk operation take simulated time. The disk keeps working while the process is paused, but the process
+   * gets the results only when it resumes.
+   */
   #scheduler(): DiskScheduler {
     const { simulation, diskMs } = this.#around
     return {
@@ -84,7 +101,12 @@ export class Computer {
     return this.process?.isPaused === true
   }
 
-  /** Starts a process, and opens a node in it; `over` may wrap its storage. */
+  /**
+   * Starts a process, and opens a node in it.
+   *
+   * @param over lets a test wrap the node's storage.
+   * @param act the options for this one start, which are the second argument of the public `open()`.
+   */
   start(
     config: ResolvedConfig,
     over = (storage: NodeStorage) => storage,
@@ -93,7 +115,10 @@ export class Computer {
     return openResolved(config, this.#portsOf(this.#spawn(), over), act)
   }
 
-  /** Like `start`, but as `open()` does it: a node that starts again by itself does so behind the same handle. */
+  /**
+   * Like `start`, but returns what the public `open()` returns. If the config lets a failed node be replaced by a new
+   * one in the same process, that is a handle which passes each call to the current node.
+   */
   open(config: ResolvedConfig, act: StartAct, over = (storage: NodeStorage) => storage): Promise<NodeHandle> {
     return openNode(config, act, this.#portsOf(this.#spawn(), over))
   }
@@ -118,12 +143,14 @@ export class Computer {
     }
   }
 
+  /** Opens the node's files on the simulated disk. A config without a data directory gets its usual storage. */
   #openStorage(config: ResolvedConfig, system: SystemPorts): Promise<NodeStorage> {
     const storage = filesIn(config)
     if (storage === undefined) return openStorage(config, system)
     const { segmentBytes } = this.#around
     return filesOf({ ...config, storage: { ...storage, segmentBytes } }, system, {
       disk: this.disk,
+      // The directory needs no lock, because a computer has at most one process.
       lock: async () => ({ release: async () => {} }),
       prepare: async (dir) => {
         if (await this.disk.makeDir(dir)) await this.disk.syncDir('/')
@@ -139,6 +166,8 @@ export class Computer {
     this.process = undefined
     this.#around.network.abandon(this.address)
     this.#around.dns?.unlist(hostOf(this.address))
+    // Stop the old disk object, so that the dead process cannot write. The next process gets a new one with the same
+    // files.
     this.disk.crash(() => this.#chance.float())
     this.disk = this.disk.processCrash()
   }
@@ -150,7 +179,7 @@ export class Computer {
     this.#boots++
   }
 
-  /** An empty disk, as on a new machine. */
+  /** Replaces the disk by an empty one, as on a new machine. */
   replaceDisk(): void {
     this.disk = new CrashDisk(this.#scheduler())
   }

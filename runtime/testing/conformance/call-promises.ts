@@ -1,29 +1,48 @@
 /**
- * Checks the four promises of every call: a stall delays it, `close()` finishes it, its writes keep their order, and a full
- * store still serves it. `pluginConformance` and the tests of the built-in plugins both run these checks, on their own samples.
+ * Concord makes four promises about every call of a store, including the calls that plugins add. This file has one
+ * check for each promise:
+ *
+ * - `checkStall`: a blocked event loop delays a call, but does not make it fail.
+ * - `checkClose`: `close()` lets the calls that were made before it finish.
+ * - `checkOrder`: a caller's writes are applied in the order of its calls, even if it does not await each one.
+ * - `checkFullStore`: the call still works when the application's keys have filled the store's memory quota.
+ *
+ * Each check takes a list of `CallSample`s, which describe the calls to make, and returns a `Breach` for each call that
+ * has broken the promise. `pluginConformance`, the test for plugin authors, runs these checks on a plugin's calls. The
+ * tests of the built-in plugins run them too, with samples of their own.
  */
 import { randomBytes } from 'node:crypto'
 import type { Store } from '../../../engine/api/store.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 
-/** Longer than the time after which a node takes silence for a loss of contact. */
+/** How long the event loop is blocked. This is long enough for a node to take the silence for a loss of contact. */
 const STALL_MS = 1500
+/** The key that `checkOrder` writes to learn the store's current revision. */
 const MARK_KEY = 'conformance-order'
 /** The sizes of the values that fill a store, largest first. */
 const FILLER_BYTES = [50_000, 2000, 100, 1]
 
-/** One call that is ready to be made. What it resolves with is disposed of, if it can be. */
+/** Makes one call. If the result has `Symbol.asyncDispose`, as a lock does, the check disposes of it afterwards. */
 export type PreparedCall = () => Promise<unknown>
 
-/** A way to call one operation or method. */
+/**
+ * Describes how to make one call. A plugin can add two sorts of call to a store: an operation runs on the node, and a
+ * method runs in the caller's process.
+ */
 export interface CallSample {
   readonly name: string
-  /** Calls of one kind are made together before a `close()`. `live`: it opens something that `close()` ends, such as a stream or a lock. */
+  /**
+   * `checkClose` tests each kind on a store of its own. A `live` call opens something that `close()` is meant to end,
+   * such as a stream or a lock.
+   */
   readonly kind: 'operation' | 'method' | 'live'
-  /** Whether its writes have a place in the order. */
+  /** Whether the promise about the order of writes applies to this call. If not, `checkOrder` leaves it out. */
   readonly isOrdered: boolean
-  /** Writes what the call needs. Called once for each call, which must not depend on any other. */
+  /**
+   * Writes any data that the call needs, and returns the call. It runs once before each call. The call must not depend
+   * on any other call, because the checks make many at once.
+   */
   readonly prepare: (db: Store) => PreparedCall | Promise<PreparedCall>
 }
 
@@ -44,19 +63,26 @@ export interface Breach {
 
 type Prepared = readonly (readonly [CallSample, PreparedCall])[]
 
-/** Blocks this thread once, while all calls are in progress on all stores. */
+/** Starts every call on every store, blocks this thread once for `STALL_MS`, and reports the calls that reject. */
 export async function checkStall(
   subjects: readonly Subject[],
   samples: readonly CallSample[],
 ): Promise<Breach[]> {
   const prepared = await Promise.all(subjects.map(({ db }) => prepareAll(db, samples)))
   const calls = subjects.map(({ name }, at) => callAll(prepared[at]!, `on ${name}, after a stall`))
+  // Let the calls get under way. `Atomics.wait` then blocks for its whole timeout, because nothing wakes it.
   await new Promise<void>((resolve) => systemPorts.clock.soon(resolve))
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, STALL_MS)
   return (await Promise.all(calls)).flat()
 }
 
-/** Closes a new store for each kind of call: while `close()` waits for one kind, another would end by chance. */
+/**
+ * Starts calls, closes the store at once, and reports the calls that reject. A `live` call may reject with `STOPPED` or
+ * `CONNECTION_LOST`, because `close()` is meant to end it.
+ *
+ * Each kind of call gets a new store. Otherwise a `close()` that forgets to wait for methods could pass, because the
+ * methods happen to finish while it waits for operations.
+ */
 export async function checkClose(
   open: () => Promise<Subject>,
   samples: readonly CallSample[],
@@ -79,7 +105,14 @@ export async function checkClose(
   return breaches
 }
 
-/** Makes each call between two puts, without waiting. Nothing else may write to the store meanwhile. */
+/**
+ * Makes a put, the call and another put without waiting in between, and checks that the call's writes land between the
+ * two puts. Nothing else may write to the store meanwhile.
+ *
+ * Each write raises the store's revision by one, so two further puts, which are awaited, show where the call has
+ * written. For example, if `start` is 10 and the call writes once, then `before`, `after` and `end` must be 11, 13 and
+ * 14. If `before` is 12, the call wrote too early. If `after` is 12 and `end` is 14, it wrote too late.
+ */
 export async function checkOrder({ name, db }: Subject, samples: readonly CallSample[]): Promise<Breach[]> {
   const breaches: Breach[] = []
   const revisionNow = async (): Promise<number> => (await db.put(MARK_KEY, 0)).revision
@@ -105,7 +138,10 @@ export async function checkOrder({ name, db }: Subject, samples: readonly CallSa
   return breaches
 }
 
-/** Fills the store with keys of the application until it refuses the smallest, so it needs a small `limits.memoryBytes`. */
+/**
+ * Fills the store with ever smaller values until it refuses even one byte, and then makes the calls. The store should
+ * have a small `limits.memoryBytes`, so that it is soon full.
+ */
 export async function checkFullStore(
   { name, db }: Subject,
   samples: readonly CallSample[],
@@ -131,7 +167,10 @@ async function prepareAll(db: Store, samples: readonly CallSample[]): Promise<Pr
   return prepared
 }
 
-/** Makes all calls before it returns. */
+/**
+ * Makes the calls, and returns a breach for each one that rejects. All calls start synchronously, so the caller can
+ * block the thread or close the store while they are in progress.
+ */
 async function callAll(prepared: Prepared, when: string): Promise<Breach[]> {
   const outcomes = await Promise.allSettled(prepared.map(([, call]) => call()))
   await Promise.all(outcomes.map((outcome) => dispose(outcome.status === 'fulfilled' && outcome.value)))

@@ -1,4 +1,18 @@
-/** The three kinds of store whose processes each have a config: a cluster, a shared node, and a store on PostgreSQL. */
+/**
+ * Lets `pluginConformance`, the test for plugin authors, imitate a rolling deployment. During a deployment, some
+ * processes of a store have the old config and some have the new one, and a plugin must cope with that.
+ *
+ * A `Fleet` is the set of processes of one store, and lets the test (release.ts) replace them one at a time. Each
+ * "process" is really just an open store inside the test's own process. There is a fleet for each kind of store in
+ * which processes can have different configs:
+ *
+ * - `clusterFleet`: three nodes of a cluster, in simulated time.
+ * - `sharedFleet`: two processes with the option `shared`. One of them runs the node, and both use it as clients.
+ * - `postgresFleet`: two processes that keep their store in the same PostgreSQL database.
+ *
+ * Each function takes `first`, the config with which all processes begin, and `builtins`, the built-in plugins that a
+ * config may name.
+ */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -13,7 +27,10 @@ import { Participant } from '../../shared-node/participant.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { foundCluster } from '../cluster.ts'
 
-/** Long enough for the leader to record that the calls of slices have succeeded. */
+/**
+ * How long a cluster runs before a node is replaced. This gives the leader time to record that plugins have applied the
+ * recent log entries without an error. A restarted node consults that record when it applies the entries again.
+ */
 const BETWEEN_RESTARTS_MS = 2000
 
 export type Process = Pick<Store, 'get' | 'put'> & Pick<Concord, 'ready' | 'close'>
@@ -21,10 +38,14 @@ export type Process = Pick<Store, 'get' | 'put'> & Pick<Concord, 'ready' | 'clos
 /** The processes of one store. */
 export interface Fleet {
   readonly processes: readonly Process[]
-  /** Replaces a process by one with this config, and waits until that is ready. If it rejects, the other processes still run. */
+  /**
+   * Replaces the process at index `at` by one with this config, and waits until the new one is ready. If this rejects,
+   * the other processes still run.
+   */
   replace(at: number, config: Config): Promise<void>
-  /** Lets the time of the store pass while `work` is pending. */
+  /** Waits for `work`. In a simulated cluster, this also lets simulated time pass, without which `work` could hang. */
   settle<T>(work: Promise<T>): Promise<T>
+  /** Lets `ms` pass on the clock of the store, which is real or simulated. */
   wait(ms: number): Promise<void>
   close(): Promise<void>
 }
@@ -49,7 +70,7 @@ export async function clusterFleet(first: Config, builtins: BuiltinPlugins): Pro
     settle: (work) => cluster.settle(work),
     wait: (ms) => cluster.advance(ms),
     async close() {
-      // A crash would not close the plugins.
+      // Stop the nodes cleanly first. `cluster.close()` ends them as a crash would, which does not close their plugins.
       await Promise.allSettled(names.map((name) => cluster.stop(name)))
       await cluster.close()
     },
@@ -59,7 +80,8 @@ export async function clusterFleet(first: Config, builtins: BuiltinPlugins): Pro
 export async function sharedFleet(first: Config, builtins: BuiltinPlugins): Promise<Fleet> {
   const dir = await mkdtemp(join(tmpdir(), 'concord-conformance-'))
   const storage = { dir, fsync: 'never' } as const
-  // `open` would make one participant for all handles of this process.
+  // A `Participant` represents one process among those that share a node. The public `open()` makes only one for each
+  // directory in a real process. So make one by hand for each store, which then acts as a separate process.
   const open = async (config: Config): Promise<Process> => {
     const resolved = await resolveConfig({ ...config, storage, shared: true }, { builtins })
     return new Handles(new Participant(resolved, { ...systemPorts, act: {} }), builtins).open(resolved)
@@ -77,7 +99,10 @@ export function postgresFleet(
   return realFleet(first, open, async () => undefined)
 }
 
-/** Two processes. Each one ends only when its replacement is ready, as in a rolling reload. */
+/**
+ * Starts a fleet of two processes in real time. `replace` closes the old process only after the new one is ready, as a
+ * rolling reload does.
+ */
 async function realFleet(
   first: Config,
   open: (config: Config) => Promise<Process>,

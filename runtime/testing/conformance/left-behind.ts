@@ -1,26 +1,34 @@
 /**
- * Finds leaks by comparing the resources of the process before and after: timers, sockets and other handles,
- * listeners of `process`, globals. Unrelated changes in the process during that time are counted as well.
+ * Finds what a plugin leaves behind after its node has closed: timers, sockets and other handles, listeners on
+ * `process`, and globals. This is part of `pluginConformance`, the test that authors run on their plugins.
  *
- * Timers are tracked individually, with the code that started them, because one that does not keep the process
- * alive is a leak too. Internal timers of Node.js (such as those of `fetch`) are not counted, and those of
- * `ctx.clock` are counted elsewhere.
+ * The test creates an `Inventory` before it opens a node, and calls `left()` after it has closed the node. Whatever has
+ * been added to the process in between counts as a leak, even if unrelated code has added it.
+ *
+ * Handles, listeners and globals are found by comparing before and after. That would miss some timers, because Node.js
+ * lists only those that keep the process alive, and an `unref()`ed timer is a leak too. So an async hook tracks each
+ * timer, with the line of code that started it. Two kinds of timer are left out: those that Node.js starts itself, as
+ * for `fetch`, and those of the plugin's `ctx.clock`, which observed.ts tracks.
  */
 import { createHook } from 'node:async_hooks'
 import { sleep } from '../../../core/base/time.ts'
 import { stderrLog } from '../../lifecycle/stderr-log.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 
-/** Sockets take a moment to close. */
+/** How long `left()` waits for resources to go away, because sockets take a moment to close. */
 const GRACE_MS = 1000
 const POLL_MS = 10
-/** Timers are tracked separately; the other two always exist for short times. */
+/**
+ * Types of resource that do not count as handles. Timeouts are tracked separately, and the other two are short-lived.
+ */
 const NOT_HANDLES: ReadonlySet<string> = new Set(['Timeout', 'Immediate', 'TickObject'])
-/** Frames between the code that starts a timer and the hook. */
+/** Matches the stack frames inside Node.js that lie between a call such as `setTimeout` and the async hook. */
 const OF_TIMERS = /\(?node:(?:internal\/(?:async_hooks|timers|util|promise_hooks)|timers)\b/
+/** The URL, without its extension, of the module that starts the timers of `ctx.clock`. */
 const OF_CLOCK = new URL('../../system/system-ports', import.meta.url).href
 
 export class Inventory {
+  /** The timers that have not ended yet. Maps the async id of each to the stack frame that started it. */
   readonly #timers = new Map<number, string>()
   readonly #handles = handlesNow()
   readonly #listeners = listenersNow()
@@ -63,8 +71,9 @@ export class Inventory {
   }
 }
 
-/** The line that started a timer; undefined when it was Node.js itself, or `ctx.clock`. */
+/** Returns the stack frame that started a timer. Undefined if Node.js itself or `ctx.clock` started it. */
 function originOf(stack: string): string | undefined {
+  // Skip the line "Error" and the frame of the async hook itself.
   const [, , ...frames] = stack.split('\n')
   const starter = frames.find((frame) => !OF_TIMERS.test(frame))?.trim()
   if (starter === undefined || starter.includes('node:') || starter.includes(OF_CLOCK)) return undefined
@@ -72,7 +81,7 @@ function originOf(stack: string): string | undefined {
 }
 
 function handlesNow(): Map<string, number> {
-  // Node.js opens these two on first access, so that is not the plugin's fault.
+  // Node.js opens these two streams on first access. Open them before counting, so that they do not look like a leak.
   void process.stdout
   void process.stderr
   const counts = new Map<string, number>()
@@ -83,11 +92,13 @@ function handlesNow(): Map<string, number> {
 }
 
 function listenersNow(): Map<string, number> {
-  // The first log of a node adds a listener that stays, which is not the plugin's fault either.
+  // The first use of the log on stderr adds a listener that stays. Cause that before counting, so that the listener
+  // does not look like a leak.
   stderrLog()
   return new Map(process.eventNames().map((event) => [String(event), process.listenerCount(event as string)]))
 }
 
+/** Returns the names whose count has risen, each with the amount by which it has risen. */
 const more = (now: ReadonlyMap<string, number>, before: ReadonlyMap<string, number>): [string, number][] =>
   [...now]
     .map(([name, count]): [string, number] => [name, count - (before.get(name) ?? 0)])

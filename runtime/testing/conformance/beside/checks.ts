@@ -1,4 +1,19 @@
-/** Runs one check of a plugin beside others, and decides whether its failure violates a rule. */
+/**
+ * Decides whether a failed check is the fault of the plugin under test. This is part of `pluginConformance`, the test
+ * that authors run on their plugins.
+ *
+ * A check is a function that uses a store with the plugin, and throws if something is wrong. But not every error is a
+ * fault. For example, a plugin for access control may refuse the test's calls on purpose. So `Checks.run` gives each
+ * check one of three results:
+ *
+ * - It has passed.
+ * - It is skipped, because it could not be made.
+ * - It has failed. That adds a "finding", which tells the author which rule of the plugin API is broken.
+ *
+ * The decision also depends on what the plugin's "taps" did during the check. A tap is a function that a plugin
+ * registers on a hook. An `authorize` tap may refuse a call, a `write` tap may refuse or change a write, and a `read`
+ * tap may change a stored value before the caller gets it. The file ends with helpers for writing checks.
+ */
 import { inspect, isDeepStrictEqual } from 'node:util'
 import { toJson } from '../../../../core/codec/tagged-json.ts'
 import { ConcordError, messageOf } from '../../../../core/errors.ts'
@@ -11,6 +26,7 @@ export const TIMEOUT_MS = 15_000
 export class Checks {
   /** The name of the plugin under test. */
   readonly plugin: string
+  /** What the plugin's taps have done. Wrappers around the taps keep this record up to date. */
   readonly taps: TapRecord
   readonly findings: Findings
   readonly skip: (skipped: Skipped) => void
@@ -23,9 +39,10 @@ export class Checks {
   }
 
   /**
-   * False if the check has failed or was skipped.
+   * Runs a check, and records a finding or a skip if it does not pass. Returns true if it has passed.
    *
-   * @param where follows the plugin's name in a finding: `beside query`, `on a client`.
+   * @param rule the rule that is broken if the check fails.
+   * @param where follows the plugin's name in a finding, such as `beside query` or `on a client`.
    */
   async run(rule: ConformanceRule, where: string, check: () => Promise<void>): Promise<boolean> {
     const { refusedToPlugins, failures } = this.taps
@@ -36,30 +53,42 @@ export class Checks {
       return failures.length === 0
     } catch (error) {
       const isOfAuthorize = this.isRefusal(error) && error.details?.['hook'] === 'authorize'
+      // Plugins make calls of their own to do their work. If the `authorize` tap has refused one of those, it breaks
+      // the calling plugin, so that is a finding.
       const [ownCall] = refusedToPlugins
       if (ownCall !== undefined)
         report(
           `authorize refuses a call of another plugin (${ownCall}, caller "plugin"): ${messageOf(error)}`,
         )
-      // Which calls an application may make is the plugin's decision.
+      // The plugin may refuse the test's own calls, as it may refuse those of any application.
       else if (isOfAuthorize || error instanceof Inconclusive)
         this.skip({ check: where, reason: messageOf(error) })
       else report(messageOf(error))
       return false
     } finally {
+      // A tap that only observes can throw without failing any call, so look for such an error after every check.
       const [failure] = failures.splice(0)
       if (failure !== undefined) report(`a tap fails at ${failure}`)
     }
   }
 
-  /** Whether the plugin has refused a call before it took effect. A `read` tap that fails on a stored value has not. */
+  /**
+   * Whether the error means that the plugin has refused a call before it took effect. An error from its `read` tap is
+   * no refusal, because it means that the tap has failed on a stored value.
+   */
   isRefusal(error: unknown): error is ConcordError {
     return (
       ConcordError.is(error) && error.details?.['plugin'] === this.plugin && error.details['hook'] !== 'read'
     )
   }
 
-  /** Undefined if the write is refused. A plugin may refuse any write of an application, and `exercise` may make invalid ones. */
+  /**
+   * Waits for a write, and returns undefined if it was refused. A refusal is no fault: a plugin may refuse any write of
+   * an application, and the test repeats writes from the author's `exercise` function, which may be invalid.
+   *
+   * Still throws if the write may have been applied, has timed out, or has failed in a `read` tap. Also throws if the
+   * plugin has refused a plugin's own call during this check, so that `run` reports it.
+   */
   async unlessRefused<T>(write: Promise<T>): Promise<T | undefined> {
     try {
       return await write
@@ -75,12 +104,13 @@ export class Checks {
   }
 }
 
-/** A check could not be made, by no fault of the plugin. */
+/** Thrown by a check that could not be made, by no fault of the plugin. The check then counts as skipped. */
 export class Inconclusive extends Error {}
 
-/** Values are compared as a client would get them. */
+/** Compares two values in their JSON encoding, which is how a client would get them. */
 export const isSame = (one: unknown, other: unknown): boolean => isDeepStrictEqual(toJson(one), toJson(other))
 
+/** Formats a value for a message, on one line and shortened. */
 export const shown = (value: unknown): string =>
   inspect(value, { depth: 3, breakLength: Infinity, maxStringLength: 40, maxArrayLength: 5 })
 
@@ -90,7 +120,10 @@ export async function expectValue(what: string, read: () => unknown, expected: u
   if (!isSame(found, expected)) throw new Error(`${what} gave ${shown(found)}, expected ${shown(expected)}`)
 }
 
-/** Adds to an error what was attempted, and keeps its code and details. */
+/**
+ * Runs `attempt`. If it throws, puts `what` in front of the message, as in "a lock failed: ...". The new error keeps
+ * the code and details of a `ConcordError`, because `Checks.run` needs the details to recognise a refusal.
+ */
 export async function withDescription<T>(what: string, attempt: () => T): Promise<Awaited<T>> {
   try {
     return await attempt()

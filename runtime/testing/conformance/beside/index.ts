@@ -1,4 +1,18 @@
-/** Runs a plugin beside all built-in ones: on a node, through a client of it, and on three simulated nodes. */
+/**
+ * Checks that a plugin works together with the built-in plugins. This is part of `pluginConformance`, the test that
+ * authors run on their plugins. A plugin can work alone and still break others. For example, if it encrypts values, a
+ * watch or a query must return the decrypted value, just as `get` does.
+ *
+ * The checks have three stages:
+ *
+ * - Open a real node with the plugin and with every built-in plugin that can run here.
+ * - Write some keys, and try a short "probe" of each built-in plugin's features on them. Do this in the node's process,
+ *   and where possible also through a client (one-node.ts).
+ * - If nothing has failed, do much the same on a simulated cluster of three nodes (three-nodes.ts).
+ *
+ * A broken rule is added to `findings`. A check that cannot be made is listed as skipped, and does not count against
+ * the plugin.
+ */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -17,11 +31,19 @@ import { BUILTINS } from './probes.ts'
 import { recordTaps } from './taps.ts'
 import { runOnThreeNodes } from './three-nodes.ts'
 
+/**
+ * Runs all three stages. Returns the skipped checks, and whether the plugin has registered a function on the `read`
+ * hook, with which it can change stored values before a caller gets them.
+ *
+ * @param life the plugin under test, with its options and the rest of the test's config.
+ * @param steps the puts and other calls that were recorded from the author's example use. The checks repeat them.
+ */
 export async function runBesideBuiltins(
   life: LifecycleTest,
   steps: readonly Step[],
   findings: Findings,
 ): Promise<{ skipped: Skipped[]; hasReadTap: boolean }> {
+  // `recorded` is the plugin with wrappers around its hook functions, which note in `taps` what those functions do.
   const { recorded, taps } = recordTaps(life.definition)
   const skipped: Skipped[] = []
   const checks = new Checks(recorded.name, taps, findings, (each) => skipped.push(each))
@@ -33,12 +55,15 @@ export async function runBesideBuiltins(
     if (node !== undefined) {
       const run = { node, dir: configs.dataDir, builtins: configs.builtins, names, steps, checks }
       const isSound = await runOnNode(run, recorded.everyMember === true)
+      // The probe of a portable plugin needs only a store, so it can run on simulated nodes.
       const portable = names.filter((name) => BUILTINS[name]!.isPortable)
       if (isSound) await runOnThreeNodes(configs.beside(portable), configs.builtins, portable, steps, checks)
     }
   } finally {
     await rm(dir, { recursive: true, force: true })
   }
+  // If the `read` hook has changed any value, the plugin must declare `everyMember`, which keeps a node without the
+  // plugin from running in the cluster.
   const [key] = taps.transformed
   if (key !== undefined && recorded.everyMember !== true) {
     const why = 'a member without it would serve stored values, and store values as they are'
@@ -50,7 +75,7 @@ export async function runBesideBuiltins(
   return { skipped, hasReadTap: taps.hasReadTap }
 }
 
-/** The test's config, with further built-in plugins. */
+/** Builds configs that consist of the test's own config and a chosen set of built-in plugins. */
 class Configs {
   readonly own: Config
   readonly builtins: BuiltinPlugins
@@ -66,6 +91,10 @@ class Configs {
     return join(this.#dir, 'data')
   }
 
+  /**
+   * Returns the test's config with the built-in plugins `names` turned on. Where `BUILTINS` has options for a plugin,
+   * they replace those of the test's config, which could name real ports and directories.
+   */
   beside(names: readonly string[]): Config {
     const plugins: Record<string, unknown> = { ...this.own.plugins }
     for (const [name, { options }] of Object.entries(BUILTINS)) {
@@ -92,18 +121,26 @@ async function usableBuiltins(configs: Configs, checks: Checks): Promise<string[
   return names
 }
 
+/**
+ * Returns why a built-in plugin cannot run in this test, or undefined if no reason is known. Either it needs another
+ * plugin that the config turns off, or a required npm package is not installed in a suitable version.
+ */
 async function obstacleOf(configs: Configs, name: string): Promise<string | undefined> {
-  // The error appears again when the node is opened.
+  // Ignore an invalid config here. `openBeside` meets the same error, and reports it.
   const config = await configs.resolve([name]).catch(() => undefined)
   if (config === undefined) return undefined
   const off = config.definitions[name]?.enables?.find((other) => config.definitions[other] === undefined)
   if (off !== undefined) return `the config turns ${off} off`
+  // Look only at the packages of built-in plugins. `config.use` names the plugins that the test has brought itself.
   const definitions = Object.entries(config.definitions).filter(([each]) => !config.use.includes(each))
   const unmet = unmetPackages({ ...config, definitions: Object.fromEntries(definitions) })
   return reasonsOf(unmet.filter(({ optional }) => optional !== true))[0]
 }
 
-/** If the node does not start, finds the built-in plugins beside which it does not. */
+/**
+ * Opens a node with the plugin under test and the built-in plugins `names`. If the node does not start, tries the
+ * built-in plugins one at a time to find the conflict, reports it, and returns undefined.
+ */
 async function openBeside(
   configs: Configs,
   names: readonly string[],
@@ -122,7 +159,7 @@ async function openBeside(
       try {
         await (await openResolved(await configs.resolve([name]), { openEndpoint: undefined })).close()
       } catch (error) {
-        // A plugin that enables the one at fault fails alike.
+        // Report each message once. A plugin that turns on the conflicting plugin fails with the same message.
         if (!failures.has(messageOf(error))) report(name, error)
         failures.add(messageOf(error))
       }

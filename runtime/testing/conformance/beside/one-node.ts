@@ -1,4 +1,17 @@
-/** The checks on a real node with all built-in plugins, and through a client of its socket. */
+/**
+ * Checks a plugin on one real node that also runs the built-in plugins. This is part of `pluginConformance`, the test
+ * that authors run on their plugins. The checks run in this order:
+ *
+ * - Write a few keys, called samples, and note what `get` returns for them. A second `get` must return the same.
+ * - Read and write the samples through a client that is connected to the node's socket. What works in the node's
+ *   process must also work there, unless the plugin refuses clients on purpose.
+ * - Run the "probe" of each built-in plugin, which is a short test of its features. For example, the probe of `query`
+ *   expects a query to return the same value as `get`. A "portable" probe needs only a store, so it is repeated through
+ *   the client.
+ *
+ * Each check goes through `checks.run`, which records an error as a broken rule or as a skipped check, and returns
+ * whether the check has passed.
+ */
 import type { Store } from '../../../../engine/api/store.ts'
 import type { Value } from '../../../../core/api/types.ts'
 import { succeeds } from '../../../../engine/helpers/succeeds.ts'
@@ -18,11 +31,16 @@ export interface NodeRun {
   readonly builtins: BuiltinPlugins
   /** The built-in plugins that are on. */
   readonly names: readonly string[]
+  /** The puts and other calls that were recorded from the author's example use of the plugin, to be repeated here. */
   readonly steps: readonly Step[]
   readonly checks: Checks
 }
 
-/** Closes the node. False if the plugin has failed, or could not be checked. */
+/**
+ * Runs the checks, and then closes the node. Returns false if the plugin has broken a rule, or could not be checked.
+ *
+ * @param isForEveryMember whether the plugin declares `everyMember`, as a plugin that transforms values must.
+ */
 export async function runOnNode(run: NodeRun, isForEveryMember: boolean): Promise<boolean> {
   try {
     return await runChecks(run, isForEveryMember)
@@ -34,6 +52,8 @@ export async function runOnNode(run: NodeRun, isForEveryMember: boolean): Promis
 async function runChecks(run: NodeRun, isForEveryMember: boolean): Promise<boolean> {
   const { node, dir, builtins, names, steps, checks } = run
   await node.ready()
+  // With the plugin `auth` on, a client needs a token. `bootstrap` creates the first one, which has the rights of an
+  // admin.
   let token: string | undefined
   const bootstrap = async (): Promise<void> => {
     token = (await node.plugin('auth').bootstrap()).token
@@ -55,7 +75,8 @@ async function runChecks(run: NodeRun, isForEveryMember: boolean): Promise<boole
       })
       for (const sample of samples) {
         await sample.expect(db, 'a second get', () => db.get(sample.key))
-        // A plugin without a `read` tap and without `everyMember` may mean to give out what it has stored.
+        // Check that a read undoes any wrapping that the plugin adds to a written value. Skip this for a plugin that
+        // has neither a `read` hook function nor `everyMember`, because it may want callers to see the value as stored.
         if (checks.taps.hasReadTap || isForEveryMember) await checkUnwrapping(db, sample, checks)
       }
     })
@@ -84,12 +105,18 @@ async function runProbes(
   }
 }
 
-/** Codes of a call that has gone wrong. A plugin that means to refuse clients throws a `ConcordError` of another code. */
+/**
+ * The error codes that show that a call has gone wrong by accident. A plugin that refuses clients on purpose throws a
+ * `ConcordError` with another code.
+ */
 const UNINTENDED_CODES: ReadonlySet<string> = new Set(['PLUGIN_FAILED', 'INVALID_VALUE', 'INTERNAL'])
 
 /**
- * Makes the call through the client. Returns false if the plugin refuses it on purpose, or if it also fails in the
- * node's process. Throws if it works only there.
+ * Makes a call through the client, and returns true if it succeeds. Otherwise repeats the call on `db`, which is the
+ * store in the node's process, to find out whether the client is the cause.
+ *
+ * Returns false if the call fails on `db` too, or if the plugin has refused the client on purpose. Throws in the
+ * remaining case, in which the call works only in the node's process by accident.
  */
 async function byClient(
   what: string,
@@ -107,11 +134,15 @@ async function byClient(
   }
 }
 
+/** Repeats a recorded call of one of the plugin's own operations through the client, as a check of its own. */
 const callByClient = (client: Store, db: Store, use: OperationUse, checks: Checks): Promise<boolean> =>
   checks.run('client', 'on a client', async () => {
     await byClient(use.operation, (store) => callOperation(store, use), client, db)
   })
 
+/**
+ * Checks that a client reads the same value for each sample as the node does, and that it can write the sample again.
+ */
 async function checkClient(client: Store, { db, samples }: ProbeContext): Promise<void> {
   for (const sample of samples) {
     const { key, isReadAsWritten } = sample
@@ -124,8 +155,11 @@ async function checkClient(client: Store, { db, samples }: ProbeContext): Promis
     try {
       isWritten = await byClient(`a put of ${shown(key)}`, put, client, db)
     } finally {
+      // Note the key's current state in any case. If the client's put has failed, `byClient` has repeated it on `db`.
       await sample.note(db, written)
     }
+    // Compare only if reads have so far returned exactly what was written. Otherwise the plugin changes values, and may
+    // do so differently each time, as with a timestamp.
     if (isWritten && isReadAsWritten)
       await expectValue(`a get of ${shown(key)} after a put by a client`, () => sample.latest.value, value)
   }

@@ -1,4 +1,19 @@
-/** For each built-in plugin: its options in the test, and a short probe of what it promises. */
+/**
+ * Checks that each built-in plugin still works while the plugin under test is on. This is part of `pluginConformance`,
+ * the test that authors run on their plugins. A "probe" is a short function that uses the features of one built-in
+ * plugin, and throws if a result is wrong. `BUILTINS` lists the probes in the order in which they run.
+ *
+ * Most probes use "samples", which are keys that the test has already written. A sample has a list of versions. Each
+ * version has the value that was `written`, the `value` that `get` then returned, and the `revision`, which is the
+ * number of that write in the store. The plugin under test may change values, so `get` is the reference for all other
+ * ways to read. For example, if it turns 'Ada' into 'ada', a watch, a query and an HTTP GET must all give 'ada'.
+ *
+ * - `sample.expect(db, what, read)` throws unless `read` gives the `value` of the latest version.
+ * - `sample.note(db, written)` adds a version after a probe has written the key.
+ * - `sample.isReadAsWritten` says whether `get` has so far returned exactly what was written.
+ * - `checks.unlessRefused(write)` gives undefined if the write is refused, which a plugin is allowed to do.
+ * - `withDescription(what, call)` makes the call, and adds `what` to the message of its error.
+ */
 import { join } from 'node:path'
 import type { Store } from '../../../../engine/api/store.ts'
 import type { Value } from '../../../../core/api/types.ts'
@@ -23,14 +38,19 @@ export interface ProbeContext {
 }
 
 export interface Builtin {
-  /** Replaces the options that the test's config has: these could name real ports, directories and services. */
+  /**
+   * Returns the plugin's options for this test, given a temporary directory. They replace any options in the test's
+   * config, which could name real ports, directories and services.
+   */
   readonly options?: (dir: string) => object
   readonly probe?: (context: ProbeContext) => Promise<void>
-  /** Its probe needs only the store, so it also runs on a client and on simulated nodes. */
+  /** True if the probe needs only `db`, and not the node. It then also runs on a client and on simulated nodes. */
   readonly isPortable?: true
 }
 
+/** The name of the index, lock, token and other things that the probes create. */
 const NAME = 'conformance'
+/** The lifetime of a lock or a registration, in seconds. */
 const TTL = 600
 
 export const BUILTINS: Readonly<Record<string, Builtin>> = {
@@ -40,16 +60,17 @@ export const BUILTINS: Readonly<Record<string, Builtin>> = {
   compression: { options: () => ({ threshold: 0 }), probe: probeCompression, isPortable: true },
   auth: { options: () => ({ embedded: 'trusted' }), probe: probeAuth, isPortable: true },
   http: { options: () => ({ port: 0, docs: false }), probe: probeHttp },
-  // It sees no keys or values.
+  // No probe, because this plugin sees no keys or values.
   autopilot: {},
-  // Its items are in its own space, which no tap sees.
+  // No probe, because its items are kept apart from the application's keys, where the hooks of other plugins do not see
+  // them.
   cache: {},
-  // Its page shows what the routes of `http` return.
+  // No probe, because its page shows what the routes of `http` return.
   console: {},
   'audit-log': { options: (dir) => ({ dir: join(dir, 'audit') }), probe: probeAuditLog },
   otel: { options: () => ({ exporter: 'none' }), probe: probeOtel },
   prometheus: { options: () => ({ listen: false, process: false }), probe: probePrometheus },
-  // Last: a restore gives the keys new revisions, and ends their history.
+  // This probe must be last. It restores a backup, which gives the keys new revisions and ends their history.
   backup: { options: (dir) => ({ dir: join(dir, 'backups') }), probe: probeBackup },
 }
 
@@ -63,6 +84,7 @@ async function probeEventStream(context: ProbeContext): Promise<void> {
   }
 }
 
+/** Checks that a mirror, which is a live local copy of some keys, has the right value at first and after a write. */
 async function probeMirror({ db, checks }: ProbeContext, sample: Sample): Promise<void> {
   const { key } = sample
   const mirror = await withDescription(`a mirror of ${shown(key)}`, () => db.mirror({ prefix: key }))
@@ -78,6 +100,10 @@ async function probeMirror({ db, checks }: ProbeContext, sample: Sample): Promis
   }
 }
 
+/**
+ * Replays the key's changes with a watch. Each version must appear as the `value` of its own change, and as the
+ * `previous` value of the next change.
+ */
 async function probeWatch({ db }: ProbeContext, { key, versions, latest }: Sample): Promise<void> {
   const changes = new Map<number, { value?: unknown; previous?: unknown }>()
   await withDescription(`a watch of ${shown(key)}`, async () => {
@@ -95,6 +121,7 @@ async function probeWatch({ db }: ProbeContext, { key, versions, latest }: Sampl
   }
 }
 
+/** Checks the values in the key's history, and that a revert to the first version brings its value back. */
 async function probeHistory({ db, checks }: ProbeContext, sample: Sample): Promise<void> {
   const { key, versions } = sample
   const what = `the history of ${shown(key)}`
@@ -103,7 +130,8 @@ async function probeHistory({ db, checks }: ProbeContext, sample: Sample): Promi
     const version = versions.find(({ revision }) => revision === change.revision)
     if (version !== undefined) await expectValue(what, () => change.value, version.value)
   }
-  // A plugin that normalises values may do so again.
+  // A revert writes the old value again. A plugin that changes written values may change it once more, so the result
+  // could not be predicted.
   if (!sample.isReadAsWritten) return
   const { revision, value } = versions[0]!
   const reverted = await withDescription(`a revert of ${shown(key)}`, () =>
@@ -116,6 +144,7 @@ async function probeHistory({ db, checks }: ProbeContext, sample: Sample): Promi
 
 // ---------------------------------------------------------------------------------------------- query
 
+/** Finds each sample by its key, then by a field of its value, and then by that field with an index on it. */
 async function probeQuery(context: ProbeContext): Promise<void> {
   const { db } = context
   for (const sample of context.samples) {
@@ -132,7 +161,9 @@ async function probeQuery(context: ProbeContext): Promise<void> {
       return entries[0]?.key === key ? entries[0].value : undefined
     }
     await sample.expect(db, `a query by ${shown(field)}`, isFound)
-    // An index is refused by name where it would see transformed values: at its creation, at a write, or at a query.
+    // An index works on values as they are stored, so it cannot be used where a plugin transforms them. The store then
+    // refuses with an error that names the plugin, and the probe accepts that. The refusal can come when the index is
+    // created, at a write, or at a query.
     try {
       await db.indexes.create({ name: NAME, prefix: key, path: field.path })
       await sample.expect(db, `a query by an index on ${shown(field.path)}`, isFound)
@@ -144,7 +175,11 @@ async function probeQuery(context: ProbeContext): Promise<void> {
   }
 }
 
-/** A condition that the value meets, and that an index supports. */
+/**
+ * Returns a query condition that the value meets, and that an index supports. For example, `{ id: 1 }` gives
+ * `{ path: ['id'], eq: 1 }`. Undefined if neither the value nor one of its fields is a string, boolean or finite
+ * number.
+ */
 function fieldOf(value: unknown): { path: string[]; eq: string | number | boolean } | undefined {
   const fields: [string[], unknown][] = isNonArrayObject(value)
     ? Object.entries(value).map(([name, item]) => [[name], item])
@@ -158,6 +193,7 @@ function fieldOf(value: unknown): { path: string[]; eq: string | number | boolea
 
 // --------------------------------------------------------------------------------------- coordination
 
+/** Tries a lock, a rate limit and the registration of a service. */
 async function probeCoordination({ db }: ProbeContext): Promise<void> {
   const lock = await withDescription('a lock', () => db.lock(NAME, { ttl: TTL, waitMs: 0 }))
   try {
@@ -192,6 +228,7 @@ async function probeCoordination({ db }: ProbeContext): Promise<void> {
   }
 }
 
+/** Returns a handler for `catch` that turns an error with the expected code into that code, and rethrows others. */
 const codeIf =
   (expected: string) =>
   (error: unknown): string => {
@@ -201,6 +238,7 @@ const codeIf =
 
 // ----------------------------------------------------------------------------------------- the others
 
+/** Writes samples without and with compression, and expects `get` to return the same value both times. */
 async function probeCompression({ db, samples, checks }: ProbeContext): Promise<void> {
   for (const sample of samples.filter(({ isReadAsWritten }) => isReadAsWritten)) {
     const { key, latest } = sample
@@ -217,7 +255,10 @@ async function probeCompression({ db, samples, checks }: ProbeContext): Promise<
   }
 }
 
-/** Values are not compared: a plugin may give each caller its own. */
+/**
+ * Checks that a read-only token can read but not write, and stops working when it is revoked. The value that it reads
+ * is not compared, because a plugin may give each caller a different value.
+ */
 async function probeAuth({ db, samples }: ProbeContext): Promise<void> {
   const { key, latest } = samples[0]!
   const grants = [{ prefix: key, permissions: ['read' as const] }]
@@ -233,13 +274,14 @@ async function probeAuth({ db, samples }: ProbeContext): Promise<void> {
 
 async function probeHttp({ node, db, token, samples, checks }: ProbeContext): Promise<void> {
   const headers = { connection: 'close', ...(token !== undefined && { authorization: `Bearer ${token}` }) }
-  // A URL cannot have the segments `.` and `..`.
+  // Leave out the keys `.` and `..`, because a URL cannot have them as path segments.
   for (const sample of samples.filter(({ key }) => !/^\.\.?$/.test(key))) {
     const response = await fetch(`${node.plugin('http').url!}/api/v1/kv/${encodeURIComponent(sample.key)}`, {
       headers,
     })
     const body = (await response.json()) as { data?: { value?: unknown }; error?: { message: string } }
-    // The plugin may refuse clients. The check on a client decides whether it has meant to.
+    // Accept an error if the plugin is known to refuse calls from other processes. A separate check, through a client
+    // (one-node.ts), decides whether the plugin does so on purpose.
     if (!response.ok && checks.taps.refusesClients) continue
     await sample.expect(db, 'a GET', () => {
       if (!response.ok) throw new Error(`status ${response.status}: ${body.error?.message}`)
@@ -261,6 +303,7 @@ async function probeOtel({ node, db, samples }: ProbeContext): Promise<void> {
   await sample.expect(db, 'a traced get', () => node.plugin('otel').withSpan(NAME, () => db.get(sample.key)))
 }
 
+/** Checks that the metrics can be collected, and that no two of them have the same name. */
 async function probePrometheus({ node }: ProbeContext): Promise<void> {
   const text = await withDescription('a scrape', () => node.plugin('prometheus').text())
   const names = [...text.matchAll(/^# TYPE (\S+)/gm)].map(([, name]) => name)
@@ -268,6 +311,7 @@ async function probePrometheus({ node }: ProbeContext): Promise<void> {
   if (twice !== undefined) throw new Error(`a scrape has two metrics of the name ${twice}`)
 }
 
+/** Takes a backup, overwrites or deletes each sample, and expects a restore to bring the values back. */
 async function probeBackup({ db, samples, checks }: ProbeContext): Promise<void> {
   const { name } = await withDescription('backup.create', () => db.backup.create())
   await expectValue('the problem of a backup', async () => (await db.backup.verify({ name })).problem, null)

@@ -1,4 +1,18 @@
-/** Writes keys that the plugin concerns, and notes what `get` gives for them: the reference for all other reads. */
+/**
+ * Writes the keys on which `pluginConformance`, the test for plugin authors, tries a plugin together with others.
+ *
+ * The test cannot simply invent keys and values, because a plugin may act on only some keys, and may refuse values that
+ * it does not expect. So the author supplies a function `exercise` that uses the plugin, and its calls are recorded as
+ * "steps". `writeSamples` repeats the steps, adds a few writes of its own, and picks some of the written keys as
+ * "samples".
+ *
+ * The test also cannot know what a read should return, because a plugin may change values. It does so with "taps",
+ * which are functions that it registers on the `write` and `read` hooks. So after each write, a `Sample` notes what
+ * `get` returns, and every other way to read must agree with that. For example, if 'Ada' is written and `get` returns
+ * 'ada', then a watch and a query must return 'ada' too.
+ *
+ * A check that cannot be made throws `Inconclusive`, and then counts as skipped instead of failed.
+ */
 import type { Store } from '../../../../engine/api/store.ts'
 import type { Value } from '../../../../core/api/types.ts'
 import { isUint8Array } from 'node:util/types'
@@ -8,9 +22,12 @@ import type { OperationUse, Put, Step } from '../usage.ts'
 import { type Checks, Inconclusive, expectValue, isSame, withDescription, shown } from './checks.ts'
 
 const MAX_SAMPLES = 6
-/** How long a repeated operation may wait. */
+/** How long a repeated call may wait for another caller before it is aborted. */
 const MAX_WAIT_MS = 300
-/** Tried at the keys of declared prefixes, and at one other key. The second is large enough to be compressed. */
+/**
+ * The test's own values. They are written to one key under each prefix that the plugin has declared, and to the key
+ * `conformance`. The second value is large enough to be compressed.
+ */
 const OWN_VALUES: readonly unknown[] = [
   { id: 1, name: 'first', isOn: false },
   { id: 2, name: 'second '.repeat(200), isOn: true },
@@ -18,12 +35,14 @@ const OWN_VALUES: readonly unknown[] = [
 
 /** One write of a key. */
 export interface Version {
+  /** The number that the store has given to this write. */
   readonly revision: number
   readonly written: unknown
   /** What `get` gave. */
   readonly value: unknown
 }
 
+/** One key, with the writes of it that the test has noted. */
 export class Sample {
   readonly key: string
   /** Oldest first; never empty. */
@@ -37,26 +56,32 @@ export class Sample {
     return this.versions.at(-1)!
   }
 
-  /** False if the plugin normalises values, perhaps differently each time. */
+  /**
+   * Whether `get` has returned exactly what was written, for every version. If not, the plugin changes values, and may
+   * do so differently each time, as with a timestamp.
+   */
   get isReadAsWritten(): boolean {
     return this.versions.every(({ written, value }) => isSame(written, value))
   }
 
-  /** False if the plugin refuses the write. */
+  /** Puts a value, and notes the new version. Returns false if the write is refused. */
   async write(db: Store, written: unknown, checks: Checks): Promise<boolean> {
     const done = await checks.unlessRefused(db.put(this.key, written as Value))
     if (done !== undefined) await this.note(db, written)
     return done !== undefined
   }
 
-  /** Notes the version that another call has written. */
+  /** Reads the key, and adds the result as a new version. Call this after the key was written with `written`. */
   async note(db: Store, written: unknown): Promise<void> {
     const entry = await withDescription(`a get of ${shown(this.key)}`, () => db.getEntry(this.key))
     if (entry === undefined) throw new Inconclusive(`the plugin has removed ${shown(this.key)}`)
     this.versions.push({ revision: entry.revision, written, value: entry.value })
   }
 
-  /** Throws unless `read` gives the latest value. The plugin may have changed the key meanwhile, as by a short TTL. */
+  /**
+   * Throws unless `read` gives the latest version's value. If the key has changed or gone since that version, the error
+   * is `Inconclusive`, because a plugin may do that itself, for example by giving keys a short TTL.
+   */
   async expect(db: Store, what: string, read: () => unknown): Promise<void> {
     try {
       await expectValue(`${what} of ${shown(this.key)}`, read, this.latest.value)
@@ -70,6 +95,7 @@ export class Sample {
   }
 }
 
+/** Repeats a recorded call of an operation, which is a function that the plugin adds to the store. */
 export const callOperation = (
   db: Store,
   { operation, input, mayWait }: OperationUse,
@@ -77,8 +103,8 @@ export const callOperation = (
 ): Promise<unknown> => repeatCall(db, operation, [input], mayWait, clock)
 
 /**
- * Repeats a recorded call. A call that waits is aborted and resolves with undefined, because no other caller is there to end
- * it.
+ * Repeats a recorded call. `mayWait` marks a call that can wait for another caller, such as a take from an empty queue.
+ * No other caller exists here, so such a call is aborted after `MAX_WAIT_MS`, and then resolves with undefined.
  */
 export async function repeatCall(
   db: Store,
@@ -100,7 +126,7 @@ export async function repeatCall(
   }
 }
 
-/** Calls an operation or a method, such as `tickets.list`. */
+/** Calls a function of the store by its dotted name. For example, `tickets.list` calls `db.tickets.list(...given)`. */
 export function callByName(db: Store, name: string, given: readonly unknown[]): Promise<unknown> {
   const path = name.split('.')
   const method = path.pop()!
@@ -110,11 +136,16 @@ export function callByName(db: Store, name: string, given: readonly unknown[]): 
 
 /** How the steps of `exercise` are repeated. */
 export interface Repetition {
+  /** Repeats a call of one of the plugin's operations. */
   readonly operation: (use: OperationUse) => Promise<unknown>
+  /** Is called when a repeated put was refused. */
   readonly refused?: (put: Put) => Promise<void>
 }
 
-/** Repeats the steps, and returns a few of the keys, with two versions where the plugin accepts a second write. */
+/**
+ * Repeats the steps, and returns up to `MAX_SAMPLES` of the written keys. Each sample has at least two versions, unless
+ * a second write of its key was refused.
+ */
 export async function writeSamples(
   db: Store,
   steps: readonly Step[],
@@ -130,6 +161,7 @@ export async function writeSamples(
     if (isWritten) written.set(key, sample)
     return isWritten
   }
+  // A step is a call of an operation, a command for the plugin's own replicated state, or a put.
   for (const step of steps) {
     if ('operation' in step) await repeat.operation(step)
     else if ('command' in step) await checks.taps.propose(step.command).catch(() => {})
@@ -137,11 +169,13 @@ export async function writeSamples(
   }
   for (const key of ownKeys) for (const value of OWN_VALUES) await put({ key, value })
 
+  // Prefer the keys whose values the plugin has changed, because those are the most likely to show a fault.
   const concern = (sample: Sample): number => Number(transformed.has(sample.key) || !sample.isReadAsWritten)
   const samples: Sample[] = []
   for (const sample of [...written.values()].sort((a, b) => concern(b) - concern(a))) {
     if (samples.length === MAX_SAMPLES) break
-    // An operation may have changed the key since, and a key needs a previous value.
+    // Write the key once more, for two reasons. An operation may have changed the key since its last noted version, and
+    // the check of a watch needs a previous value. If the write is refused, keep the key only if it has not changed.
     const last = sample.latest
     const isWritten = await sample.write(db, last.written, checks)
     if (isWritten || (await db.getEntry(sample.key))?.revision === last.revision) samples.push(sample)
@@ -152,8 +186,11 @@ export async function writeSamples(
 }
 
 /**
- * A plugin may normalise what is written. If it wraps values and fails to unwrap them, a value grows each time that an
- * application writes back what it has read.
+ * Throws if the plugin wraps a value when it is written, but does not unwrap it when it is read.
+ *
+ * A difference between the written and the read value does not prove this, because a plugin may normalise values on
+ * purpose. So this writes back what it has read, three times, and throws if the value grows each time. For example, 'a'
+ * comes back as `{ data: 'a' }`, and that comes back as `{ data: { data: 'a' } }`.
  */
 export async function checkUnwrapping(db: Store, sample: Sample, checks: Checks): Promise<void> {
   if (sample.isReadAsWritten || !checks.taps.hasWriteTap) return
@@ -169,7 +206,11 @@ export async function checkUnwrapping(db: Store, sample: Sample, checks: Checks)
   )
 }
 
-/** Grows with nesting and with the length of text, but not with the number of items, as of a trail of changes. */
+/**
+ * Measures a value by its depth of nesting and the length of its text or bytes. Of the items in an array or object,
+ * only the largest counts. So a plugin that appends to a list at each write, such as a list of changes, is not taken
+ * for one that wraps.
+ */
 function extentOf(value: unknown): number {
   if (typeof value === 'string' || isUint8Array(value)) return value.length
   if (typeof value !== 'object' || value === null) return 0

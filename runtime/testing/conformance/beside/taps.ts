@@ -1,30 +1,50 @@
-/** Wraps the taps of a plugin to learn what they do. The wrappers do not change its behaviour. */
+/**
+ * Records what a plugin does with its hooks, so that `pluginConformance`, the test for plugin authors, can choose keys
+ * to test and can tell whose fault an error is.
+ *
+ * A "tap" is a function that a plugin registers on a hook, as in `ctx.hooks.read.tap(fn)`. An `authorize` tap refuses a
+ * call by throwing. A `write` tap may refuse or change a write. A `read` tap may change a stored value before the
+ * caller gets it, for example to decrypt it.
+ *
+ * `recordTaps` returns a copy of the plugin whose `setup` gets wrapped hooks. The wrappers fill in a `TapRecord`, and
+ * do not change how the plugin behaves.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import { copyArgument } from '../../../../core/codec/copy-argument.ts'
 import type { AnyDefinition } from '../../../../engine/plugin-host/definition.ts'
 import type { PluginHooks } from '../../../../engine/plugin.ts'
 import type { Clock } from '../../../../engine/ports.ts'
 
-/** What the taps have done, on all nodes. */
+/** What the plugin's taps have done. All nodes that run the wrapped plugin share one record. */
 export interface TapRecord {
   hasReadTap: boolean
   hasWriteTap: boolean
   /** Whether an `authorize` tap has refused a call from another process. */
   refusesClients: boolean
-  /** The prefixes that its `read` taps and its slice have declared. */
+  /**
+   * The key prefixes that the plugin has declared for its `read` taps, or for its slice. A slice is the plugin's own
+   * replicated state, and can follow the changes of keys with given prefixes.
+   */
   readonly prefixes: Set<string>
   /** Keys for which a `read` tap has returned another value than it was given. */
   readonly transformed: Set<string>
-  /** Calls of plugins that an `authorize` tap has refused. Each check empties it. */
+  /**
+   * The names of the operations that an `authorize` tap has refused when the caller was a plugin. Emptied before each
+   * check.
+   */
   readonly refusedToPlugins: string[]
-  /** Failures of taps that only observe. Each check empties it. */
+  /**
+   * The errors that the node has reported for this plugin in the event `plugin.failed`. That is how the test learns of
+   * an error in a tap that only observes, because such an error fails no call. Emptied after each check.
+   */
   readonly failures: string[]
-  /** Proposes a command to the slice, on the node that was set up last. */
+  /** Sends a command to the plugin's slice, on the node that was set up last. */
   propose: (command: unknown) => Promise<unknown>
   /** The clock of the node that was set up last. In a cluster it is simulated. */
   clock?: Clock
 }
 
+/** Returns the wrapped plugin as `recorded`, and the record that it fills in as `taps`. */
 export function recordTaps(definition: AnyDefinition): { recorded: AnyDefinition; taps: TapRecord } {
   const { slice } = definition
   const taps: TapRecord = {
@@ -77,7 +97,8 @@ function hooksOver(hooks: PluginHooks, taps: TapRecord): PluginHooks {
         taps.hasReadTap = true
         for (const prefix of [options?.prefix ?? []].flat()) taps.prefixes.add(prefix)
         hooks.read.tap((value, request) => {
-          // A tap may change the value in place.
+          // Copy the value first, because the tap may change it in place. A tap that returns undefined keeps the value,
+          // with any such changes.
           const given = copyArgument(value)
           const returned = fn(value, request)
           const result = copyArgument(returned === undefined ? value : returned)

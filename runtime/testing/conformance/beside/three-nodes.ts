@@ -1,4 +1,17 @@
-/** The checks on three simulated nodes: each gives the same values and accepts the same writes, also after a restart. */
+/**
+ * Checks a plugin on a simulated cluster of three nodes, called n1, n2 and n3. This is part of `pluginConformance`, the
+ * test that authors run on their plugins. It finds plugins that keep something in the memory of one node which all
+ * nodes need. For example, if each node makes up its own encryption key, n2 cannot read what n1 has written.
+ *
+ * The test repeats the "steps" on n1, which are the calls recorded from the author's example use of the plugin. Some of
+ * the written keys become "samples", for which the test notes what `get` returns on n1. It then checks that:
+ *
+ * - n2 refuses a put that the plugin has refused on n1;
+ * - n2 and n3 return the same values for the samples, and so does n1 after a restart;
+ * - the "probes" pass on a node that is not the leader. A probe is a short test of one built-in plugin's features.
+ *
+ * A check that throws `Inconclusive` counts as skipped instead of failed.
+ */
 import type { Value } from '../../../../core/api/types.ts'
 import { ConcordError, messageOf } from '../../../../core/errors.ts'
 import type { BuiltinPlugins } from '../../../../engine/plugin.ts'
@@ -29,7 +42,7 @@ export async function runOnThreeNodes(
   try {
     await runChecks(cluster, names, steps, checks)
   } finally {
-    // A crash would not close the plugins.
+    // Stop the nodes cleanly first. `cluster.close()` ends them as a crash would, which does not close their plugins.
     await Promise.allSettled(cluster.nodes.map(({ name }) => cluster.stop(name)))
     await cluster.close()
   }
@@ -41,6 +54,7 @@ async function runChecks(
   steps: readonly Step[],
   checks: Checks,
 ): Promise<void> {
+  // Runs one check, and returns whether it has passed. `settle` lets simulated time pass until the check has ended.
   const run = (where: string, check: () => Promise<void>): Promise<boolean> =>
     checks.run('cluster', where, () => cluster.settle(check()).catch(unlessLate))
   const first = cluster.node('n1')
@@ -69,21 +83,29 @@ async function runChecks(
   }
 }
 
-/** Simulated time passes while a tap waits for something real. */
+/**
+ * Rethrows an error, but turns a timeout into `Inconclusive`. Simulated time can race ahead while a hook of the plugin
+ * waits for something real, such as a file. So a timeout here does not show that the plugin is slow.
+ */
 function unlessLate(error: unknown): never {
   const isLate = ConcordError.is(error) && (error.code === 'TIMEOUT' || error.code === 'PLUGIN_TIMEOUT')
   throw isLate ? new Inconclusive(`in simulated time, ${error.message}`) : error
 }
 
-/** n1 has refused the put. A refusal that may be retried, as by a rate limit, may differ between nodes. */
+/**
+ * Called when n1 has refused a put. Throws if n2 accepts the same put. The error advises a slice, which is plugin state
+ * that is replicated to all nodes.
+ */
 async function checkRefusal(cluster: TestCluster, { key, value }: Put, checks: Checks): Promise<void> {
+  // Repeat the put on n1 to get its error.
   const refusal = await cluster
     .node('n1')
     .db.put(key, value as Value)
     .catch((error: unknown) => error)
+  // Compare only lasting refusals by the plugin. A retryable one, as from a rate limit, may differ between nodes.
   if (!checks.isRefusal(refusal) || refusal.retryable) return
   const { db } = cluster.node('n2')
-  // After a linearizable read, the node has applied all earlier writes.
+  // Let n2 catch up. `ttl` is a linearizable read, so it returns only after n2 has applied all earlier writes.
   await db.ttl(key).catch(() => {})
   if ((await checks.unlessRefused(db.put(key, value as Value))) === undefined) return
   const advice = 'state that decides on writes belongs in a slice'
