@@ -47,8 +47,11 @@ export async function readCertificates(files: CertificateFiles, node?: string): 
   }
   const refusal = await refusalOf(texts)
   if (refusal !== undefined && !TIMES.has(refusal)) {
-    const why = `peers would refuse ${files.cert}: ${files.ca} has not signed it (${refusal})`
-    throw wrongFile('cluster.tls.cert', why)
+    const why =
+      refusal === 'INVALID_PURPOSE'
+        ? 'it and its authority must allow both server and client authentication (serverAuth and clientAuth)'
+        : `${files.ca} has not signed it (${refusal})`
+    throw wrongFile('cluster.tls.cert', `peers would refuse ${files.cert}: ${why}`)
   }
   const notNow =
     refusal && `${files.cert} is valid from ${own.validFrom} to ${own.validTo}, and not now (${refusal})`

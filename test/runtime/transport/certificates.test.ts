@@ -77,6 +77,7 @@ test('a certificate that peers would refuse prevents the start', async (t) => {
     /^cluster\.tls\.cert: peers would refuse \S+cert\.pem: \S+ca\.pem has not signed it \([A-Z_]+\)$/
   await refused(t, other.issue('n1'), why)
   await refused(t, { cert: other.cert, key: other.key }, why)
-  await refused(t, authority.issue('n1', ['client']), /^cluster\.tls\.cert: peers would refuse/)
-  await refused(t, authority.issue('n1', ['server']), /^cluster\.tls\.cert: peers would refuse/)
+  const purposes = /^cluster\.tls\.cert: peers would refuse \S+: .* both server and client authentication/
+  await refused(t, authority.issue('n1', ['client']), purposes)
+  await refused(t, authority.issue('n1', ['server']), purposes)
 })
