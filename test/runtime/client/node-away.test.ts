@@ -5,6 +5,8 @@ import { promises } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { ConcordError } from '../../../core/errors.ts'
+import { definePlugin } from '../../../engine/plugin.ts'
 import { type ConnectOptions, type Remote, connect } from '../../../runtime/index.ts'
 import { KIND } from '../../../runtime/protocol/frames.ts'
 import { stopSystemClock } from '../../support/clock.ts'
@@ -65,6 +67,48 @@ for (const lazy of [false, true]) {
     await until('the option is known', () => d.put('k', 1, { compress: true }).catch(() => undefined))
   })
 }
+
+test('watches that are opened between failing calls do not use up the connections of the node', async (t) => {
+  const unready = definePlugin({
+    name: 'unready',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup: () => undefined,
+    operations: (operation) => ({
+      unready: operation({
+        summary: 'Fails as a node that cannot serve calls does',
+        access: 'store',
+        effect: 'read',
+        run: () => Promise.reject(new ConcordError('NOT_READY', 'not now')),
+      }),
+    }),
+  })
+  const dir = await temporary(t)
+  const plugins = { 'event-stream': true, unready: true }
+  const node = await fileNode(t, dir, { use: [unready], plugins, limits: { connections: 8 } })
+  const db = (await clientOf(t, join(dir, 'data'))) as Remote & { unready(): Promise<never> }
+  const seen: unknown[][] = Array.from({ length: 16 }, () => [])
+  const watching: Promise<unknown>[] = []
+  for (const [round, values] of seen.entries()) {
+    const watch = async (): Promise<void> => {
+      for await (const { changes } of db.watch({ key: 'round' }))
+        values.push(...changes.map((change) => ('value' in change ? change.value : undefined)))
+    }
+    watching.push(fails(watch(), 'STOPPED'))
+    await db.put('round', round)
+    await until('the new watch has got the write', () => values.length > 0)
+    await fails(db.unready(), 'NOT_READY')
+  }
+  await node.put('round', seen.length)
+  await until('all watches have got the last write', () => seen.every((one) => one.at(-1) === seen.length))
+  const rounds = [...seen.keys(), seen.length]
+  assert.deepEqual(
+    seen,
+    seen.map((_, first) => rounds.slice(first)),
+  )
+  await db.close()
+  await Promise.all(watching)
+})
 
 test('a call does not fail by an attempt to connect that began before it', async (t) => {
   const dir = await temporary(t)
