@@ -61,7 +61,8 @@ export interface CallRequest {
   decidedBy: { readonly plugin: string; readonly key: Key } | undefined
   /**
    * Limits which keys the caller sees in `entries` and in operations that scan keys. The function returns
-   * whether the caller may see a key. If it is undefined, the caller sees all the keys that it asked for.
+   * whether the caller may see a key, and must be synchronous. If several plugins set a function, the caller sees
+   * only the keys that all of them allow. If none does, the caller sees all the keys that it asked for.
    */
   visible: ((key: Key) => boolean) | undefined
   /**

@@ -32,7 +32,9 @@ export function wrapAuthorize(tap: Tap): (request: CallRequest) => void {
   const fn = tap.fn as (request: CallRequest) => unknown
   return (request) => {
     try {
+      const earlier = request.visible
       const returned = fn(request)
+      if (request.visible !== earlier) request.visible = narrowed(tap, earlier, request.visible)
       if (returned === undefined) return
       if (discardPromise(returned)) throw returnedPromise()
       // A tap that returns false probably means to refuse, so the call must not pass.
@@ -40,6 +42,26 @@ export function wrapAuthorize(tap: Tap): (request: CallRequest) => void {
     } catch (error) {
       throw refusal(tap, error)
     }
+  }
+}
+
+type Visible = CallRequest['visible']
+
+/**
+ * Combines the function `visible` that a tap has set with the one that earlier taps have set. A key must pass both.
+ * Otherwise a plugin that only wants to hide some keys would lift the limits that `auth` has set for the token.
+ */
+function narrowed(tap: Tap, earlier: Visible, own: Visible): Visible {
+  if (own == null) return earlier
+  return (key) => {
+    try {
+      const shown: unknown = own(key)
+      if (discardPromise(shown)) throw new Error('visible: found a promise, expected true or false')
+      if (!shown) return false
+    } catch (error) {
+      throw refusal(tap, error)
+    }
+    return earlier === undefined || earlier(key)
   }
 }
 

@@ -192,3 +192,44 @@ describe('keys that the caller may not read', () => {
     assert.equal((await rejection(db.txn(request, { token: await narrowToken(db) }))).code, 'FORBIDDEN')
   })
 })
+
+describe("a plugin's `visible`", () => {
+  /** A store with a narrow token, on a node where a plugin also limits the keys. */
+  async function narrowStore(
+    t: TestContext,
+    visible: ((key: string) => unknown) | undefined,
+  ): Promise<Store> {
+    const filter = definePlugin({
+      name: 'filter',
+      version: '1.0.0',
+      apiVersion: 1,
+      setup: ({ hooks }) => hooks.authorize.tap((request) => void (request.visible = visible as never)),
+    })
+    const db = await memoryNode(t, {
+      use: [filter],
+      plugins: { ...AUTH, query: true, filter: true } as never,
+    })
+    await db.putMany(['app/internal', 'app/public', 'secret/public'].map((key) => ({ key, value: 1 })))
+    return db.with({ token: await narrowToken(db) })
+  }
+  async function keysIn(entries: AsyncIterable<{ readonly key: string }>): Promise<string[]> {
+    const keys: string[] = []
+    for await (const { key } of entries) keys.push(key)
+    return keys
+  }
+
+  test('shows no key that the token may not read', async (t) => {
+    const store = await narrowStore(t, (key) => key.endsWith('public'))
+    assert.deepEqual(await keysIn(store.entries()), ['app/public'])
+    assert.deepEqual(await keysIn(store.query()), ['app/public'])
+    const unfiltered = await narrowStore(t, undefined)
+    assert.deepEqual(await keysIn(unfiltered.entries()), ['app/internal', 'app/public'])
+  })
+
+  test('hides a key by any falsy result, and must not be asynchronous', async (t) => {
+    const matching = await narrowStore(t, (key) => /public$/.exec(key))
+    assert.deepEqual(await keysIn(matching.entries()), ['app/public'])
+    const late = await narrowStore(t, async () => false)
+    await assert.rejects(keysIn(late.entries()), { code: 'PLUGIN_FAILED', message: /"filter".*promise/ })
+  })
+})
