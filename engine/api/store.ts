@@ -248,6 +248,8 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    *
    * @throws `CONFLICT` - Other calls kept changing the key in `details.key` until the call ran out of time. Nothing was
    *   written, so you can retry.
+   * @throws `VALUE_TOO_LARGE` - A `TxnRequest` with a `requestId` could return more than 64 KiB of values. Concord has to
+   *   keep that result in memory, to answer a retry.
    *
    * @example
    * ```ts
