@@ -1,6 +1,14 @@
 /**
- * Tracks whether the database answers, and explains to callers and to the log why not. For the rest of the node the
- * database takes the place of the leader: one is known while it answers.
+ * Tracks whether PostgreSQL answers. During an outage, this file tells the operator the cause without flooding the log,
+ * and creates the errors for the calls that time out.
+ *
+ * A process reaches its store's data in "rounds" (rounds.ts), one at a time. A round is a request that fetches the
+ * newest writes of all processes, and that may also send this process's waiting writes (an "append"). The start and the
+ * outcome of rounds are reported here. An outage begins when two rounds in a row have failed, or when one round has
+ * taken more than 3 s. It ends with the next answer.
+ *
+ * The rest of Concord also serves clusters with an elected leader. Here the database takes the leader's place, so a
+ * call that the database does not answer can fail with the code `NO_LEADER`.
  */
 import { codesOf } from '../../engine/helpers/temporary-errors.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -11,9 +19,15 @@ import { notInTime } from '../../engine/node/waiters.ts'
 const OVERDUE_MS = 3000
 /** A single failure, such as a connection that was reset, is not an outage. */
 const FAILURES_OF_OUTAGE = 2
-/** Bounds the log of one outage: a message of the application's password function may differ each time. */
+/**
+ * Limits the causes that are logged for one outage. The limit is needed because the application may supply the password
+ * through a function, whose error message may differ each time.
+ */
 const MAX_LOGGED_CAUSES = 8
-/** The database is not a node: it has no leader to lose, and is unavailable only if no connection can be made. */
+/**
+ * The codes of the errors that may pass by themselves. `LEADERSHIP_LOST` is left out, because a database has no
+ * leadership to lose. Of the codes for an unavailable node, only `CANNOT_CONNECT` applies to a database.
+ */
 export const TRANSIENT = codesOf(['connectionLost', 'storageUnavailable'], {
   except: ['LEADERSHIP_LOST'],
   also: ['CANNOT_CONNECT'],
@@ -28,14 +42,19 @@ export class Availability {
   isAvailable = false
   readonly #logger: Log
   readonly #address: string
+  /** When the running round was sent. Infinity if no round awaits its answer. */
   #askedAtMs = Infinity
   /** Rounds in a row that have failed. */
   #failures = 0
+  /** Why the last round has failed. Undefined after an answer. */
   #error: ConcordError | undefined
-  /** Why the last append has failed; undefined if it has not. */
+  /**
+   * Why the last append has failed, or undefined. It is kept apart from `#error`, because a database that refuses
+   * writes may still answer the rounds that only read.
+   */
   #appendError: ConcordError | undefined
   #isOutageLogged = false
-  /** The messages that the log of this outage has. */
+  /** The error messages that have been logged during this outage. */
   readonly #loggedCauses = new Set<string>()
 
   /** @param address of the database, without credentials. */
@@ -49,10 +68,12 @@ export class Availability {
     return this.#failures > 0
   }
 
+  /** Notes that a round is being sent. */
   asked(nowMs: number): void {
     this.#askedAtMs = nowMs
   }
 
+  /** Notes that a round was answered, which ends an outage. */
   answered(wasAppend: boolean): void {
     if (this.#isOutageLogged) this.#logger.info({ database: this.#address }, 'the database answers again')
     if (wasAppend) this.#appendError = undefined
@@ -64,6 +85,7 @@ export class Availability {
     this.isAvailable = true
   }
 
+  /** Notes that a round has failed. A failed append is logged, unless the previous append failed with the same code. */
   failed(error: ConcordError, wasAppend: boolean): void {
     this.#askedAtMs = Infinity
     this.#error = error
@@ -74,11 +96,12 @@ export class Availability {
     this.#appendError = error
   }
 
-  /** Called at every tick. */
+  /** Begins an outage if the running round is overdue. Called at every tick of the node's timer. */
   check(nowMs: number): void {
     if (nowMs - this.#askedAtMs > OVERDUE_MS) this.#beginOutage()
   }
 
+  /** Marks the database as unavailable, and logs a warning. Further calls in the same outage log only new causes. */
   #beginOutage(): void {
     this.isAvailable = false
     if (this.#isOutageLogged) return this.#logNewCause()
@@ -88,7 +111,10 @@ export class Availability {
     this.#logger.warn({ database: this.#address }, text)
   }
 
-  /** What keeps an outage going may not be what began it: after its restart, a server refuses a password that has expired. */
+  /**
+   * Logs a failure to connect whose message is new in this outage. The cause of an outage can change. For example, the
+   * server is first down for a restart, and then refuses a password that has expired.
+   */
   #logNewCause(): void {
     const error = this.#error
     const logged = this.#loggedCauses
@@ -98,13 +124,16 @@ export class Availability {
     this.#logger.warn({ database: this.#address }, `the database is still unavailable${because(error)}`)
   }
 
-  /** For a read, or a write that was never sent. */
+  /** Creates the error for a read, or an unsent write, that has timed out because the database did not answer. */
   readonly noAnswerError = (): ConcordError => {
     const text = `the database at ${this.#address} has not answered in time${because(this.#error)}`
     return new ConcordError('NO_LEADER', text, { cause: this.#error, details: { database: this.#address } })
   }
 
-  /** For a write that was never sent. */
+  /**
+   * Creates the error for a write that has timed out before it was sent. The error says whether the database does not
+   * answer or refuses writes. If neither is so, it is a plain `TIMEOUT`.
+   */
   readonly unsentError = (): ConcordError => {
     if (!this.isAvailable || this.hasFailed) return this.noAnswerError()
     const cause = this.#appendError
@@ -113,7 +142,10 @@ export class Availability {
     return new ConcordError('NO_LEADER', text, { cause, details: { database: this.#address } })
   }
 
-  /** For a write that was sent. */
+  /**
+   * Creates the error for a write that has timed out after it was sent, and so may still take effect. Repeating the
+   * write is safe only if it has a request id, by which the store recognizes a duplicate.
+   */
   readonly unconfirmedError = (hasRequestId: boolean): ConcordError => {
     const cause = this.#error ?? this.#appendError
     const text = `the database has not confirmed the write in time; it may still take effect${because(cause)}`

@@ -1,14 +1,30 @@
-/** The log of one store, as calls of the functions in log-functions.ts. */
+/**
+ * Reads and appends to the log of one store in PostgreSQL. The log is a table of numbered entries, each with a batch of
+ * writes. All processes of the store apply the same entries in the same order, and so reach the same state.
+ *
+ * The work is done by stored functions on the server (log-functions.ts). This class calls them and decodes their
+ * replies. With each call, the process names its "position", which is the last entry that it has received. The reply
+ * brings the next entries, or says why the process cannot continue from there.
+ *
+ * A server can lose entries in a crash, a failover or a restore. So the log is divided into "epochs", which are periods
+ * in which the server has run without interruption. After an interruption, the stored functions reply `interrupted`
+ * until some process has begun the next epoch. This class then begins that epoch and repeats the call, so its caller
+ * never sees that reply.
+ */
 import { ConcordError } from '../../core/errors.ts'
 import type { Database, QueryOptions } from './connection/database.ts'
 import { IS_READ_ONLY, READ_BYTES, READ_ROWS, checkedArgument, writableArgument } from './log-functions.ts'
 import type { StoreRow } from './schema.ts'
 
-/** An entry that a process has received. Index and origin identify it, as index and term do in Raft. */
+/**
+ * Identifies an entry that a process has received. The index alone is not enough, because a server that has lost an
+ * entry gives its index to another entry.
+ */
 export interface Position {
   readonly index: number
+  /** The unique id that the entry's writer gave it. */
   readonly origin: string
-  /** Rises when the server has restarted, or another one has taken its place. */
+  /** The number of the epoch in which the entry was written. Later epochs have higher numbers. */
   readonly epoch: number
 }
 
@@ -16,29 +32,41 @@ export interface Position {
 export const START: Position = { index: 0, origin: '', epoch: 0 }
 
 export interface LogRow extends Position {
+  /** When the entry was written, in ms by the store's own clock, which never runs backwards. */
   readonly clusterTime: number
+  /** When the entry was written, in ms since 1970 by the server's clock. */
   readonly wallTime: number
   readonly data: Uint8Array
 }
 
 export interface NewEntry {
-  /** Unique. The log gets at most one entry with it, however often it is sent. */
+  /** A unique id. The log gets at most one entry with this id, however often the entry is sent. */
   readonly origin: string
-  /** Must stay valid until the call has ended. Unless the entry is resent, its row refers to these bytes. */
+  /**
+   * The bytes must not change until the call has ended. On a first attempt, the server does not send them back, and the
+   * returned row refers to these same bytes.
+   */
   readonly data: Uint8Array
   /** An earlier attempt may have reached the server. */
   readonly isResent: boolean
 }
 
 /**
- * `placedAt` is the index of the appended entry, which is durable. Undefined: this call has appended nothing.
- * `isReadOnly`: the server accepts no writes, so another one may have later entries.
+ * The result of a read or an append. `status` is one of these:
+ * - `ok`: the caller's position is in the log.
+ * - `compacted`: the entry at that position was deleted as too old. The caller must load a snapshot of the state.
+ * - `forked`: the database has lost the entry at that position.
+ *
+ * `placedAt` is the index of the appended entry, which is then durable. It is undefined if this call has appended
+ * nothing. `isReadOnly` is true if the server accepts no writes. It may then have been replaced by another server,
+ * which has later entries.
  */
 export type Round =
   | {
       readonly status: 'ok'
+      /** The index of the log's last entry. */
       readonly headIndex: number
-      /** At the time of the call. */
+      /** The store's clock at the time of the call. */
       readonly clusterTime: number
       /** The entries after the caller's position. If there are many, they end before `headIndex`. */
       readonly rows: readonly LogRow[]
@@ -51,6 +79,7 @@ export type Round =
       readonly isReadOnly: boolean
     }
 
+/** An entry as the server sends it. `data` is base64, or null for the entry that this call has just sent. */
 type Cells = [
   index: number,
   epoch: number,
@@ -60,6 +89,10 @@ type Cells = [
   data: string | null,
 ]
 
+/**
+ * The row that a stored function returns. `busy` means that the lock which orders the store's appends was not free
+ * within 3 s.
+ */
 interface Reply {
   readonly status: Round['status'] | 'interrupted' | 'busy'
   readonly placed?: number | null
@@ -70,8 +103,14 @@ interface Reply {
 }
 
 /**
- * What `read_log` would return for its arguments `$1` to `$4` if the epoch were current. No row if the caller lacks entries
- * that a standby may lack, too. It is a plain query, because a read-only server cannot create a function.
+ * A query that returns what the stored function `read_log` would, but does not require a new epoch to have begun. It is
+ * for a read-only server (see `#withoutEpoch`), and is a plain query because such a server cannot create a function.
+ * `s` is the quoted schema, and `store` is an SQL expression for the store's id `$1`. `$2` to `$4` are the index,
+ * origin and epoch of the caller's position.
+ *
+ * The query returns no row on a standby (a replica). If the server has synchronous standbys, it also returns no row
+ * unless the caller already has the last entry. The standbys may lack the further entries, so a failover could still
+ * lose them.
  */
 const readWithoutEpoch = (s: string, store: string): string => `
   select true as is_read_only, idx as head_idx, cluster_ms + greatest(0, ${s}.now_ms() - wall_ms) as cluster_now,
@@ -102,6 +141,8 @@ export class LogTable {
     this.#db = db
     this.#store = store.id
     this.#channel = `concord_${store.id}`
+    // Both expressions yield the store's id, and add safeguards to a call. They yield null if the schema was renamed,
+    // so that its functions would use the wrong tables. The second also makes the call fail on a read-only server.
     const id = checkedArgument(db, '$1::int8')
     const writableId = writableArgument(db, '$1::int8')
     this.#beginEpoch = `call ${db.schema}.begin_epoch(${writableId}, null)`
@@ -111,7 +152,8 @@ export class LogTable {
   }
 
   /**
-   * A read barrier: `headIndex` covers every append that had ended on its server when it was called.
+   * Reads the entries after a position. Every append that had ended on this server before the call is at or below the
+   * returned `headIndex`. So a process that has applied the log up to there sees all of those writes.
    *
    * @throws like `Database.query`. `CORRUPTED` - rows are missing from the log.
    */
@@ -119,24 +161,32 @@ export class LogTable {
     return this.#round(this.#read, after, undefined, options)
   }
 
-  /** Appends an entry, unless it is among those after the position, and then reads. */
+  /** Appends an entry, unless an entry with its origin already follows the position. Then reads, as `read` does. */
   append(after: Position, entry: NewEntry, options?: QueryOptions): Promise<Round> {
     return this.#round(this.#append, after, entry, { ...options, isFirstAttempt: !entry.isResent })
   }
 
-  /** Receives the indexes that processes announce, if the connection can listen. */
+  /**
+   * Calls the listener with each index that a process passes to `announce`. These are only hints: some may be missed,
+   * and none arrive through a connection pooler.
+   */
   onHint(listener: (index: number) => void): void {
     this.#db.listen(this.#channel, (payload) => {
       if (/^\d{1,15}$/.test(payload)) listener(Number(payload))
     })
   }
 
-  /** Never rejects. It is no part of the append, because NOTIFY holds a lock of the whole server until its commit ends. */
+  /**
+   * Tells the other processes that the log has reached this index, so that they need not wait for their next poll.
+   * Never rejects. This is a separate statement, because NOTIFY holds a lock of the whole server until its commit ends.
+   * As part of the append, it would hold that lock while the commit waits for the disk.
+   */
   async announce(index: number): Promise<void> {
     const text = `select pg_notify($1, $2), set_config('synchronous_commit', 'off', true)`
     await this.#db.query(text, [this.#channel, String(index)], { background: true }).catch(() => undefined)
   }
 
+  /** Runs the read or append statement `text`, deals with the reply `interrupted`, and decodes the result. */
   async #round(
     text: string,
     after: Position,
@@ -156,7 +206,9 @@ export class LogTable {
     if (status === 'busy' || status === 'interrupted') throw this.#busy()
     const placedAt = reply.placed ?? first.placed ?? undefined
     if (status === 'ok') {
-      // The session may have found the epoch interrupted, and another one have begun the next before the read.
+      // An append first inserts and then reads. The insert may have been skipped because a new epoch was needed, and
+      // another process may have begun that epoch before the read. The reply is then `ok` without an index, so send the
+      // entry again.
       if (entry !== undefined && placedAt === undefined) return this.#round(text, after, entry, options)
       const rows = (reply.entries ?? []).map((cells, at) => this.#rowOf(cells, after.index + 1 + at, entry))
       return { status, headIndex: reply.head_idx, clusterTime: reply.cluster_now, rows, placedAt, isReadOnly }
@@ -165,8 +217,9 @@ export class LogTable {
   }
 
   /**
-   * A read-only server cannot begin an epoch after its restart. It can still confirm that the caller has all entries.
-   * Further ones stay unread if commits wait for standbys, which may lack them.
+   * Handles the reply `interrupted` from a read-only server. Such a server cannot begin an epoch after its restart,
+   * because that is a write. So this reads without a new epoch. Resolves with undefined if the server is writable, or
+   * if `readWithoutEpoch` returns no row.
    */
   async #withoutEpoch(
     first: Reply,

@@ -1,6 +1,16 @@
 /**
- * What a process does when the database lacks entries that it has applied: it finds out what was lost, and makes sure that
- * the store's revisions continue above the lost ones.
+ * Limits the damage when PostgreSQL has lost writes that this process has already applied. That happens if a replica
+ * that was behind takes over, or if a backup of the database is restored. The node then has to stop. Before it does,
+ * this file works out what was lost, for the error message, and keeps the lost revisions from being used again.
+ *
+ * A store's writes are numbered entries in a log. Applying them raises the store's "revision", a counter by which
+ * applications tell newer data from older data. If a lost revision were issued again, one number would stand for two
+ * different writes.
+ *
+ * The log is divided into "epochs". A new epoch begins after each restart, failover or restore of the server, and its
+ * number is normally the store's age in seconds. When the epoch's number rises by n, every process skips n million
+ * revisions. Usually that skip is already far more than was lost. If it is not, this file raises the epoch further. For
+ * example, if the last surviving entry is in epoch 500, and 30 revisions were lost, the log must reach epoch 501.
  */
 import { ConcordError } from '../../core/errors.ts'
 import type { CommittedEntry, Machine } from '../../core/machine/index.ts'
@@ -10,32 +20,40 @@ import { DURABLE, checkedArgument } from './log-functions.ts'
 import type { Position } from './log-table.ts'
 import { body } from './quoting.ts'
 
-/** With this many marks, every second one of the older half is dropped. */
+/** When there are this many marks, every second mark in the older half is dropped. */
 const MAX_MARKS = 2048
+/** Beyond this number, the oldest stretch is forgotten. */
 const MAX_STRETCHES = 256
-/** Other processes may have applied this many more revisions of the lost history than this one. */
+/**
+ * A safety margin. Other processes may have applied more of the lost entries than this process has, so this many
+ * further revisions are treated as lost.
+ */
 const UNSEEN_REVISIONS = REVISIONS_PER_EPOCH / 2
 
-/** The state after an entry. */
+/** A note of the store's revision and the server's time after the entry `index` was applied. */
 interface Mark {
   readonly index: number
   readonly revision: number
   readonly wallTime: number
 }
 
-/** The epoch of the database's log that begins at `index`. */
+/** An epoch in the database's log, with the index of its first entry. */
 interface Epoch {
   readonly epoch: number
   readonly index: number
 }
 
-/** The first and the last entry of an epoch that this process has received. */
+/** The part of one epoch that this process has received, from the index `first` to the index `last`. */
 interface Stretch {
   readonly epoch: number
   readonly first: number
   last: number
 }
 
+/**
+ * What the process has loaded at its start: the store's state in memory (`machine`), the entries that follow that
+ * state, and the position (index and epoch) of the last entry.
+ */
 interface Start {
   readonly machine: Machine
   readonly entries: readonly CommittedEntry[]
@@ -44,17 +62,23 @@ interface Start {
 
 const BEGINNING: Mark = { index: 0, revision: 0, wallTime: 0 }
 
-/** Remembers the revisions and times of applied entries: of all recent ones, and of fewer the older they are. */
+/**
+ * Remembers what this process has seen of the log, to compare it with the database after a loss. The stretches show
+ * where the two begin to differ. The marks give the revision and the time at that point. Older marks are thinned out,
+ * to bound the memory.
+ */
 export class SeenHistory {
   readonly #db: Database
   readonly #store: number
   #marks: Mark[] = [BEGINNING]
   readonly #stretches: Stretch[] = []
 
-  /** @param start the state that the process has loaded, the entries after it, and the position of the last one. */
+  /** @param store the store's id in the database. */
   constructor(db: Database, store: number, { machine, entries, position }: Start) {
     this.#db = db
     this.#store = store
+    // These entries do not carry their epoch, but the revisions that each one skips show by how much it has raised the
+    // epoch. So count back from the last entry to find the epoch of the loaded state, and then go forward again.
     const epochsIn = ({ skippedRevisions = 0 }: CommittedEntry): number =>
       skippedRevisions / REVISIONS_PER_EPOCH
     let epoch = entries.reduce((later, entry) => later - epochsIn(entry), position.epoch)
@@ -63,7 +87,7 @@ export class SeenHistory {
     this.applied(machine)
   }
 
-  /** Called for each entry, and for the position of a loaded snapshot. */
+  /** Records an index and its epoch. Called for each received entry, and for the position of a loaded snapshot. */
   received({ index, epoch }: Omit<Position, 'origin'>): void {
     const stretch = this.#stretches.at(-1)
     if (stretch?.epoch === epoch) stretch.last = index
@@ -71,6 +95,7 @@ export class SeenHistory {
       this.#stretches.shift()
   }
 
+  /** Adds a mark for the current state, unless the last mark is for the same entry. */
   applied({ appliedIndex: index, revision, wallTime }: Machine): void {
     if (index === this.#marks.at(-1)!.index) return
     this.#marks.push({ index, revision, wallTime })
@@ -79,8 +104,9 @@ export class SeenHistory {
   }
 
   /**
-   * Called when the log lacks `position`. Resolves with the error that stops the node, once the store cannot issue a
-   * revision again that this process has applied.
+   * Called when the database's log lacks `position`, the last entry that this process has received. Makes sure that the
+   * store cannot issue a revision again that this process has applied. Then resolves with the error that stops the
+   * node.
    *
    * @throws the errors of the database. It may then be called again.
    */
@@ -88,6 +114,8 @@ export class SeenHistory {
     const epochs = await this.#epochs()
     if (epochs.length === 0) return replacedError(position)
     const firstIndex = this.#firstLostIndex(epochs, position)
+    // `kept` is the newest mark that has survived. The epochs since then must skip at least the revisions from there to
+    // the last mark, and the safety margin.
     const kept = this.#marks.findLast(({ index }) => index < firstIndex)!
     const last = this.#marks.at(-1)!
     const keptEpoch = epochs.findLast(({ index }) => index <= kept.index)!.epoch
@@ -106,19 +134,25 @@ export class SeenHistory {
   }
 
   /**
-   * A server begins an epoch before it answers, so the histories part at the first epoch that contradicts what this process
-   * has received. If it knows too little for that, because it has loaded a snapshot, the latest one is assumed.
+   * Returns the index of the first lost entry. After a loss, the server begins a new epoch before it serves the log
+   * again. So the loss starts where the first epoch begins that contradicts what this process has received. A process
+   * that has loaded a snapshot has skipped entries, and may find no contradiction. The latest epoch that begins at or
+   * before its position is then assumed.
    */
   #firstLostIndex(epochs: readonly Epoch[], position: Position): number {
     const begun = epochs.filter(({ index }) => index <= position.index)
     const isForeign = ({ epoch, index }: Epoch): boolean => {
       const own = this.#stretches.find(({ last }) => last >= index)!
+      // The database's epoch contradicts this process's stretch in three cases:
+      // - It begins in the middle of the stretch, where this process saw no new epoch.
+      // - It begins at the same index as the stretch, but has another number.
+      // - It begins before the stretch, but has a higher number, although the numbers only rise along a log.
       return own.first < index || (own.first === index ? own.epoch !== epoch : own.epoch < epoch)
     }
     return Math.max(1, (begun.find(isForeign) ?? begun.at(-1)!).index)
   }
 
-  /** Oldest first. None if the store is gone, or the schema is another one. */
+  /** Reads the database's epochs, oldest first. The list is empty if the store is gone, or the schema was replaced. */
   #epochs(): Promise<Epoch[]> {
     const db = this.#db
     return db.query<Epoch>(
@@ -130,8 +164,12 @@ export class SeenHistory {
   }
 
   /**
-   * Appends an empty entry with that epoch, unless the log has reached it: so a fleet appends one. Processes of every
-   * version skip revisions when they apply it. It needs no function, which a role may lack the right to create.
+   * Appends an empty entry with that epoch, under the lock that orders the store's appends. Does nothing if the log has
+   * already reached the epoch, so several processes that need the same epoch append only one entry. Processes of every
+   * version of Concord skip revisions when they apply the entry.
+   *
+   * The SQL is an anonymous block rather than a stored function, because the database role may lack the right to create
+   * a function.
    */
   async #raiseEpoch(epoch: number): Promise<void> {
     const db = this.#db
@@ -159,10 +197,14 @@ export class SeenHistory {
   }
 }
 
-/** The `details` of the error, besides `reason`. If much was lost, `keptRevision` and `fromMs` may be too low. */
+/**
+ * The `details` of the error, besides `reason`. If much was lost, `keptRevision` and `fromMs` may be too low, because
+ * old marks are thinned out.
+ */
 interface Loss {
   /** The last entry that this process has read. */
   readonly index: number
+  /** How many entries are lost. */
   readonly entries: number
   /** The revisions after this one, up to `revision`, are lost. */
   readonly keptRevision: number
@@ -182,7 +224,10 @@ function lostError(loss: Loss): ConcordError {
   return new ConcordError('DIVERGED', text, { details: { reason: 'history-lost', ...loss } })
 }
 
-/** No node starts again by itself after this error: it would create an empty store, without the tokens that protect it. */
+/**
+ * The error for a store that is gone altogether. A node does not restart by itself after this error. It would create an
+ * empty store, without the access tokens that protected the old one.
+ */
 function replacedError({ index }: Position): ConcordError {
   const text = `the database no longer has the store whose entry ${index} this process has read: the store was dropped or its schema replaced, or the database was restored to a time before it. Restart the process to continue with what the database has`
   return new ConcordError('DIVERGED', text, { details: { reason: 'store-replaced', index } })

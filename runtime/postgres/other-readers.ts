@@ -1,9 +1,18 @@
-/** Finds the roles that can read a store's tables without Concord, and so without its `auth`. */
+/**
+ * Finds the PostgreSQL roles (users and groups) that can read a store's tables directly. Concord's option `auth` checks
+ * only the calls that go through Concord. A role that may `select` from the tables, such as the role of a reporting
+ * tool, gets at the data without that check.
+ *
+ * This file has the query that finds such roles, and the wording of the warning. unsafe-settings.ts runs the query.
+ */
 
 export interface OtherReader {
-  /** `PUBLIC` for all roles. */
+  /** The role's name, or `PUBLIC` if every role has access. */
   readonly role: string
-  /** Null: the tables do not exist yet, and default privileges will let the role read them. */
+  /**
+   * The tables that the role can read. Null if the tables do not exist yet, but default privileges will let the role
+   * read them. Default privileges are grants that PostgreSQL adds to each new table.
+   */
   readonly tables: readonly string[] | null
 }
 
@@ -18,16 +27,25 @@ const TABLES = [
   'snapshots',
   'stores',
 ]
-/** Roles that a sentence names. */
+/** The warning names at most this many roles. */
 const MAX_NAMED = 5
 
 /**
- * A query for `OtherReader[]`, or null, of the schema `$1`. It asks for effective privileges, so it covers grants on columns
- * and through groups. These are no other readers:
+ * A query that returns the `OtherReader[]` for the schema `$1`, or null if there are none. It asks for effective
+ * privileges, so it also covers grants on single columns and grants through groups. It does not report these roles:
  *
- * - roles that can read every table of the server whatever its grants are: superusers, and members of `pg_read_all_data`;
- * - the owner and its members, and the role of this process;
- * - a group whose only member is that role.
+ * - Superusers and members of `pg_read_all_data`, which can read every table whatever its grants are.
+ * - The owner of the tables, the members of the owning role, and the role of this process.
+ * - A group whose only member is the role of this process.
+ *
+ * The query has these steps. The table `concord_format` tells it whether Concord has created its tables yet.
+ *
+ * - `space` is the schema.
+ * - `granted` lists Concord's tables on which privileges have been set. `hides_rows` is true if a table has row-level
+ *   security but no policy. It then shows its rows only to the roles that bypass that security (`ignores_policies`).
+ * - `planned` lists the roles to which default privileges will give access, if the tables do not exist yet.
+ * - `others` lists the candidates: the roles that may use the schema. The id 0 stands for `PUBLIC`.
+ * - The last `select` keeps the candidates that can read a table of `granted`, or that `planned` covers.
  */
 export const OTHER_READERS = `with
   space as (select oid from pg_catalog.pg_namespace where nspname = $1),
@@ -65,7 +83,7 @@ export const OTHER_READERS = `with
     where exists (select from planned where grantee in (0, o.oid))
   ) found`
 
-/** One sentence, or none without readers. `schema` is quoted. */
+/** Returns a list with one warning, or an empty list if there are no readers. `schema` is the quoted name. */
 export function describeReaders(readers: readonly OtherReader[], schema: string): string[] {
   if (readers.length === 0) return []
   const roles = readers.map(({ role }) => role)

@@ -1,36 +1,63 @@
 /**
- * What a process needs to know about the others at every heartbeat, in an answer whose size does not depend on their
- * number while nothing changes. The list of processes is sent only if its digest has changed, and a part of the report
- * that several processes have in common is sent once.
+ * Keeps the traffic small with which the processes of a store learn about each other.
  *
- * The server cuts the reports as text. Parsing them would cost it more, and one malformed report would fail the statement.
- * A wrong cut leaves brackets unbalanced, so it is noticed here, and the caller then reads the whole rows.
+ * Every few seconds, each process writes a JSON "report" about itself into a table (a "heartbeat", see
+ * process-table.ts), and gets news of the others in return. With 100 processes, fetching all reports would move 10,000
+ * reports in each such period. So the server sends a summary, whose size does not depend on the number of processes
+ * while nothing changes.
+ *
+ * The server cuts three pieces of text out of each report, whose layout is:
+ *
+ * `{"place":…,"support":…,"state":{…,"memory":{…}},"hashes":…,"announced":…}`
+ *
+ * - `place` is the text before `"support"`. It says where the process runs.
+ * - `config` is the value of `"support"`, followed by `"memory"`. The rest of `"state"` keeps changing, and is left
+ *   out.
+ * - `hashes` is all the text after `"hashes":`.
+ *
+ * A `config` or `hashes` that several processes share is sent once. The list of processes, with their `place` and
+ * `config`, is the "roster". It is sent only if its digest differs from the digest that the caller already has.
+ * `Summaries` joins the pieces of each process again, and parses them.
+ *
+ * The server does not parse the reports, because that would cost more, and one malformed report would fail the
+ * statement. A cut in the wrong place leaves brackets unbalanced, so parsing fails here. The caller then reads the
+ * whole rows.
  */
 import type { MemoryLimits } from '../../core/api/types.ts'
 import { isMemoryLimits } from '../../engine/node/member-checks/member-data.ts'
 import type { Support } from '../../engine/node/member-checks/support-check.ts'
 import type { IndexedHash, Place } from './process-table.ts'
 
-/** `overdue`: silent for so long that it is removed in a moment, unless it returns. */
+/**
+ * A process is `live` while its heartbeats arrive, and `silent` once it has missed two. It is `overdue` if it has been
+ * silent for so long that its row is about to be removed, unless it returns.
+ */
 export type Liveness = 'live' | 'silent' | 'overdue'
 
 /** The parts of a report that do not change with every heartbeat. */
 export interface BriefReport {
+  /** The host and the pid of the process. */
   readonly place: Place
-  /** The settings of its slices are digests. */
+  /** The settings and plugins that the process supports. Each plugin's own settings are replaced by a digest. */
   readonly support: Support
+  /** The limits on the memory of the process. */
   readonly memory: MemoryLimits | undefined
+  /** Hashes of the process's copy of the store, by which processes notice that their copies differ. */
   readonly hashes: readonly IndexedHash[]
 }
 
 export interface ListedProcess {
   readonly id: string
   readonly liveness: Liveness
-  /** Undefined if this version cannot read it. */
+  /** Undefined if this version of Concord cannot read the report. */
   readonly brief: BriefReport | undefined
 }
 
-/** Each text with the positions of the processes that have it. The first is that of all other processes, and has none. */
+/**
+ * Distinct texts, each with the positions in the roster of the processes that have it. The most common text comes first
+ * and has no positions, because it applies to all processes that are not listed. For example, `[['a', null], ['b',
+ * [2]]]` means that the third process has `b`, and all others have `a`.
+ */
 type Groups = readonly (readonly [text: string, positions: readonly number[] | null])[]
 
 interface Roster {
@@ -40,22 +67,24 @@ interface Roster {
 
 export interface SummaryRow {
   readonly digest: string
-  /** Null if the caller has that digest. */
+  /** Null if the roster has not changed, that is, if the caller has sent the same digest. */
   readonly roster: Roster | null
   readonly hashes: Groups
 }
 
+/** The texts at which a report is cut: the start of `memory`, and the end of `state` that follows it. */
 const MEMORY = ',"memory":{"quotaBytes":'
 const HASHES = '},"hashes":'
 
+/** An SQL expression that returns the `Groups` for one column of `parts` in the query below. */
 const groupsOf = (column: string): string => `(
   select coalesce(json_agg(json_build_array(part, case when rank > 1 then positions end) order by rank), '[]') from (
     select ${column} as part, array_agg(at order by at) as positions, row_number() over (order by count(*) desc, min(at)) as rank
     from parts group by 1) g)`
 
 /**
- * The end of a `with` query that has `listed (id, started_ms, liveness, report)`. It returns one `SummaryRow`.
- * `$2` is the digest that the caller has.
+ * The end of a `with` query, which returns one `SummaryRow`. The start of the query must define `listed (id,
+ * started_ms, liveness, report)`, with one row for each process. `$2` is the digest that the caller has.
  */
 export const SUMMARY = `parts as materialized (
     select id, liveness, row_number() over (order by started_ms, id) - 1 as at,
@@ -70,12 +99,15 @@ export const SUMMARY = `parts as materialized (
   select digest, case when digest <> $2 then roster end as roster, ${groupsOf('hashes')} as hashes
   from roster, left(encode(sha256(convert_to(roster::text, 'UTF8')), 'base64'), 22) digest`
 
-/** Keeps the last list of processes that the server has sent. */
+/** Decodes summaries. Keeps the last roster, because the server does not send it again until it changes. */
 export class Summaries {
   digest = ''
   #roster: Roster = { processes: [], configs: [] }
 
-  /** The oldest process first. Takes the answers in the order of their statements. */
+  /**
+   * Returns the processes of a summary, oldest first. Pass the summaries in the order in which they were requested,
+   * because a summary without a roster refers to the previous one.
+   */
   expand({ digest, roster, hashes }: SummaryRow): ListedProcess[] {
     this.digest = digest
     this.#roster = roster ?? this.#roster
@@ -101,7 +133,7 @@ function parseBrief(text: string): BriefReport | undefined {
   }
 }
 
-/** Throws if the report has another shape. */
+/** Returns just the fields of a `BriefReport`. Throws if they do not have the expected shape. */
 export function checkedBrief({ place, support, memory, hashes }: BriefReport): BriefReport {
   const isSound =
     typeof place.host === 'string' &&

@@ -1,4 +1,16 @@
-/** The table of live processes: one row for each, with what it reports about itself. */
+/**
+ * The table through which the processes of a store know of each other. They have no connections to each other, so each
+ * process keeps one row here, with a JSON "report" about itself. It rewrites the row every 5 s or sooner (a
+ * "heartbeat").
+ *
+ * A process that crashes leaves its row behind, so each heartbeat also removes the rows of dead processes. A process is
+ * `live` until its last heartbeat is 12 s old, and `silent` after that. After 20 s it can become `overdue`, which means
+ * that its row is about to be removed. The difficulty is that an outage of the database makes all processes look dead.
+ * `heartbeatOf` explains how that is told from a real death.
+ *
+ * The times in the table come from the server's clock. In the functions that build SQL, `s` is the quoted schema, and
+ * `$1` is the store's id.
+ */
 import type { MemberState } from '../../core/api/types.ts'
 import { memberStateOf } from '../../engine/node/member-checks/member-data.ts'
 import type { Support, SupportQuestion } from '../../engine/node/member-checks/support-check.ts'
@@ -14,14 +26,26 @@ import {
 import type { StoreRow } from './schema.ts'
 
 export const HEARTBEAT_MS = 5000
-/** A process has missed two heartbeats. */
+/** A process is silent when its last heartbeat is older than this. It has then missed two heartbeats. */
 export const SILENT_MS = 12_000
 /** A process is removed after this silence, at the earliest. */
 export const REMOVE_MS = 20_000
-/** The least time from the notice that a process is silent until its removal. After an outage, the living return in it. */
+/**
+ * The least time from marking a row for removal (the "notice", see `heartbeatOf`) until that removal. After an outage,
+ * this gives a living process time to send a heartbeat.
+ */
 export const NOTICE_MS = 2500
 
-/** No index covers a column that a heartbeat changes, and pages have free space: the server reuses it without a vacuum. */
+/**
+ * The SQL that creates the table. It has three times:
+ * - `started_ms` is when the row was inserted.
+ * - `seen_ms` is the time of the last heartbeat.
+ * - `since_ms` is normally when the process's current unbroken series of heartbeats began. If it is later than
+ *   `seen_ms`, it is instead a notice: the time from which the row may be removed.
+ *
+ * No index covers a column that a heartbeat changes, and `fillfactor` leaves free space in each page. So the server can
+ * reuse the space of old versions of a row without a vacuum.
+ */
 export const processTables = (schema: string): string => `
   create table ${schema}.processes (
     store int8 not null,
@@ -33,25 +57,32 @@ export const processTables = (schema: string): string => `
     primary key (store, id)
   ) with (fillfactor = 30)`
 
+/** A hash of a process's copy of the store, with the index of the last log entry that the copy had applied. */
 export type IndexedHash = readonly [index: number, hash: string]
 
 /** Where a process runs. */
 export interface Place {
   readonly host: string
   readonly pid: number
-  /** With `boot`: equal for processes that see each other's pids. */
+  /**
+   * Identifies the machine, and `boot` identifies one start of its operating system. Processes for which both match can
+   * see each other's pids.
+   */
   readonly machine: string
   readonly boot: string
 }
 
-/** The summary (process-summary.ts) relies on the order of the fields in its text, and on `memory` ending the state. */
+/**
+ * What a process says about itself. Keep the fields in this order, and keep `memory` as the last field of `state`. The
+ * server summarizes reports by cutting their JSON text at these names (process-summary.ts).
+ */
 export interface Report {
   readonly place: Place
-  /** The settings of its slices are digests. */
+  /** The settings and plugins that the process supports. Each plugin's own settings are replaced by a digest. */
   readonly support: Support
   readonly state: MemberState
   readonly hashes: readonly IndexedHash[]
-  /** What it is about to write to the log, if no process objects. */
+  /** The settings and plugins that the process is about to put into effect, unless another process lacks support. */
   readonly announced: readonly SupportQuestion[]
 }
 
@@ -60,7 +91,7 @@ export interface ProcessRow extends ListedProcess {
   readonly ageMs: number
   /** The time of that heartbeat, by the server's clock. */
   readonly seenMs: number
-  /** Undefined if this version cannot read it. */
+  /** Undefined if this version of Concord cannot read the report. */
   readonly report: Report | undefined
 }
 
@@ -72,14 +103,20 @@ interface StoredRow {
   readonly report: string
 }
 
-/** A heartbeat does not wait for a disk or a standby: if it is lost, the next one replaces it. */
+/** Lets a commit return without waiting for the disk or a replica. If a heartbeat is lost, the next one replaces it. */
 const ASYNCHRONOUS = `set_config('synchronous_commit', 'off', true)`
+/** These statements do not keep the process alive. */
 const BACKGROUND = { background: true }
 
 /**
- * A query for the time, and for whether this server has served the store for long enough that every living process has
- * sent it a heartbeat. A restart, a promotion and a restore each begin an epoch. It has begun by the time of its oldest
- * entry, and by the time at which the store's age in seconds was its number.
+ * A query for the server's time (`ms`), and for `is_settled`. That is true if this server has served the store for more
+ * than `REMOVE_MS`, so that every living process has had time to send it a heartbeat.
+ *
+ * A restart, a failover and a restore each begin a new "epoch" in the store's log. So the query checks in
+ * `current_epoch` that the server has run without interruption since the last epoch began, and then checks the epoch's
+ * age. Two times are known by which the epoch had begun, and the query takes the earlier one:
+ * - The time of the epoch's oldest entry that is still in the log.
+ * - The store's creation plus the epoch's number in seconds, because an epoch is numbered by the store's age.
  */
 const serverOf = (s: string): string => `
   select ms, exists (
@@ -90,22 +127,33 @@ const serverOf = (s: string): string => `
         (select wall_ms from ${s}.log l where l.store = $1 and l.idx >= e.idx order by l.idx limit 1))) as is_settled
   from ${s}.now_ms() ms`
 
-/** Of the row `p`, by `server`. */
+/**
+ * An SQL expression for the `Liveness` of the row `p`. It needs `ms` and `is_settled` from `serverOf`. A row is not yet
+ * overdue if it has a notice with more than `NOTICE_MS` left to run.
+ */
 const LIVENESS = `case
   when ms - p.seen_ms <= ${SILENT_MS} then 'live'
   when ms - p.seen_ms > ${REMOVE_MS} and is_settled and p.since_ms <= ms + ${NOTICE_MS} then 'overdue'
   else 'silent' end`
 
 /**
- * Writes the row `$3`, removes those of dead processes, and summarizes the rest as they were before.
+ * The statement for a heartbeat. It writes the report `$4` into this process's row `$3`, and removes the rows of dead
+ * processes. It returns a summary of the remaining rows as they were before the statement, for which `$2` is the digest
+ * of the previous summary. `$5` is true if this process has just seen an outage of the database.
  *
- * After an outage all rows are old, and the first process to return must not take the others for dead. So silence counts
- * only while the database is known to have been within reach, in one of two ways:
+ * After an outage all rows are old, and the first process to return must not take the others for dead. So silence
+ * counts only while the database is known to have been within reach. A row that has been silent for `REMOVE_MS` is
+ * removed in either of two cases:
  *
- * - This process has had an unbroken series of heartbeats, which began at its `since_ms`.
- * - Some process has given notice: it has set `since_ms` of the silent row to the time from which any process may remove
- *   it. The next heartbeat of that row begins a new series, and so withdraws the notice. A process that has seen the
- *   outage (`$5`) gives the others the full time.
+ * - This process has itself sent heartbeats without a break for that long, as its own `since_ms` shows.
+ * - The row has a notice that has run out, the row is overdue, and `$5` is false.
+ *
+ * A heartbeat that finds a silent row without a notice gives it one: it sets the row's `since_ms` to `NOTICE_MS` from
+ * now. If `$5` is true, it sets the notice of each silent row to the full `REMOVE_MS` from now. If the silent process
+ * is alive after all, its next heartbeat resets `since_ms`, and so withdraws the notice.
+ *
+ * For example, a process starts, and finds the row of a process that crashed a minute ago. Its first heartbeat gives
+ * notice. If the server has been running all that time, any heartbeat at least 2.5 s later removes the row.
  */
 const heartbeatOf = (s: string): string => `
   with server as materialized (${serverOf(s)}
@@ -160,7 +208,10 @@ export class ProcessTable {
     }))
   }
 
-  /** All processes, the oldest first. Must not overlap with another call of `list` or `beat`. */
+  /**
+   * Returns all processes with the short form of their reports, oldest first. Must not overlap with another call of
+   * `list` or `beat`, because the server leaves out what has not changed since the previous call.
+   */
   list(): Promise<ListedProcess[]> {
     const { schema } = this.#database
     return this.#summary(

@@ -1,6 +1,16 @@
 /**
- * Determines when a read may use this process's machine. There is no lease: a consistent read waits for a round that was sent
- * after it began, and for the entries that the database had then.
+ * Makes a read wait until this process's copy of the store is recent enough.
+ *
+ * Reads are answered from memory, from a state (the "machine") that the process builds by applying the store's log in
+ * PostgreSQL. But another process may have appended entries that this process has not fetched yet. The process fetches
+ * entries in "rounds" (rounds.ts), one request at a time, and each answer also tells the index of the log's last entry.
+ *
+ * A consistent read therefore waits for a round that is sent after the read began, which is called its "barrier". It
+ * then waits until the process has applied the log up to the index in that round's answer. For example, if the process
+ * has applied entry 40 and the round reports entry 42, the read proceeds once entry 42 is applied. All reads that are
+ * waiting share one round. No lease lets a consistent read skip the round.
+ *
+ * The result is a `ReadPoint`: that index, and the time on the store's clock by which the read judges TTLs.
  */
 import type { Consistency } from '../../core/api/types.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
@@ -13,6 +23,9 @@ import type { PostgresNode } from './node.ts'
 
 export class PostgresReader {
   readonly #node: PostgresNode
+  /**
+   * Keeps the waiting reads, with their deadlines and abort signals. A read is "held" there until its round is sent.
+   */
   readonly #waiters = new ReadWaiters()
   readonly #confirmedEvent: TelemetryEvent<TelemetryEvents['read.confirmed']>
   #confirmations = 0
@@ -26,7 +39,7 @@ export class PostgresReader {
     return this.#waiters.isIdle
   }
 
-  /** Reads wait for the next round. */
+  /** Whether any read is waiting for a round to be sent. */
   get needsBarrier(): boolean {
     return this.#waiters.hasHeld
   }
@@ -35,6 +48,10 @@ export class PostgresReader {
     return { pending: this.#waiters.count, confirmed: this.#confirmations, withoutLease: 0 }
   }
 
+  /**
+   * Resolves when a read may use the machine. An `eventual` read needs no barrier, and accepts what the process has
+   * applied so far. Any read also waits until the store's revision (its counter of changes) has reached `minRevision`.
+   */
   async point(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint> {
     const node = this.#node
     const { signal } = deadline
@@ -45,12 +62,12 @@ export class PostgresReader {
         ? { index: node.machine.appliedIndex, clusterTime: node.clusterTimeNow() }
         : await this.#barrier(consistency, deadline)
     if (minRevision <= node.machine.revision) return point
-    // Another process has probably written that revision, so the next poll would only delay the read.
+    // Another process has probably written that revision already. Fetch it now, instead of at the next regular poll.
     node.rounds.request()
     return this.until(point, minRevision, deadline)
   }
 
-  /** Waits until this process has applied a point, and reached a revision. */
+  /** Waits until this process has applied the log up to `point`, and has reached `minRevision`. */
   until(point: ReadPoint, minRevision: number, deadline: CallDeadline): Promise<ReadPoint> {
     const { refusal } = this.#node
     if (refusal !== undefined) return Promise.reject(refusal)
@@ -60,6 +77,7 @@ export class PostgresReader {
     return reached
   }
 
+  /** Holds a read for the next round, and waits until that round is answered and its index is applied. */
   async #barrier(consistency: 'leader' | 'strong', deadline: CallDeadline): Promise<ReadPoint> {
     const { id, point } = this.#waiters.start(consistency, deadline)
     this.#waiters.hold(id)
@@ -72,6 +90,11 @@ export class PostgresReader {
     return confirmed
   }
 
+  /**
+   * Waits until keys that a read has found past their TTL are deleted. Deleting them is a write, so a failure for lack
+   * of the database is reported like an unsent write. The wait also ends if the server is read-only, because the keys
+   * cannot be deleted then.
+   */
   expireDue(keys: readonly DueKey[], deadline: CallDeadline): Promise<void> {
     const { ports, expiry, availability, rounds } = this.#node
     const gone = retryExpiry(ports.clock, deadline, () => expiry.gone(keys)).catch((error: unknown) => {
@@ -80,26 +103,32 @@ export class PostgresReader {
     return this.#waiters.during(gone, deadline, () => rounds.isReadOnly)
   }
 
-  /** The reads for which a round that is sent now is the barrier. They go to `confirm` or `putBack`. */
+  /**
+   * Returns the ids of the held reads, for a round that is about to be sent. The caller must later pass them to
+   * `confirm` or to `putBack`.
+   */
   takeUnconfirmed(): readonly number[] {
     return this.#waiters.takeHeld()
   }
 
+  /** Gives these reads the point that their round has reported. */
   confirm(ids: readonly number[], point: ReadPoint): void {
     for (const id of ids) this.#waiters.confirm(id, point)
     this.advance()
   }
 
+  /** Holds these reads again for the next round, because their round has brought no usable answer. */
   putBack(ids: readonly number[]): void {
     for (const id of ids) this.#waiters.hold(id)
   }
 
-  /** Entries were applied. */
+  /** Lets the reads proceed for which the machine is now recent enough. Called after entries were applied. */
   advance(): void {
     const { appliedIndex, revision } = this.#node.machine
     this.#waiters.advance(appliedIndex, revision)
   }
 
+  /** Rejects the reads whose deadline has passed. */
   expire(nowMs: number): void {
     this.#waiters.expire(nowMs, this.#node.availability.noAnswerError)
   }

@@ -1,4 +1,18 @@
-/** Creates the schema and its stores, and checks their format. docs/internals/postgres-format.md describes the tables. */
+/**
+ * Prepares PostgreSQL for a store when a process opens it, so that users need not run a migration.
+ *
+ * Concord keeps its tables and stored functions in one schema. Several stores can share these tables, and each store
+ * has a row in the table `stores`. `openStore` creates whatever is missing. Many processes may start at once, so the
+ * tables are created under an advisory lock, which is a lock on a number that the application chooses.
+ *
+ * `openStore` also deals with two problems of an existing schema:
+ * - A newer version of Concord may have created it. The table `concord_format` holds the format's `version`, and
+ *   `oldest_reader`, the lowest format that a process must support to use the tables. Any other process is refused.
+ * - An administrator may have renamed it. The bodies of its functions then still name the old schema, and are
+ *   rewritten.
+ *
+ * docs/internals/postgres-format.md describes the tables.
+ */
 import { ConcordError } from '../../core/errors.ts'
 import type { Database } from './connection/database.ts'
 import { DURABLE, hasOwnFunctions, logFunctions, logTables, writableArgument } from './log-functions.ts'
@@ -7,27 +21,33 @@ import { body } from './quoting.ts'
 import { snapshotTables } from './snapshot-table.ts'
 
 export interface StoreRow {
-  /** The column `store` of all tables, and the key of the advisory lock that orders appends. Random, below 2^53. */
+  /**
+   * A random number below 2^53. It marks the store's rows in the column `store` of the other tables. It is also the key
+   * of the advisory lock that orders the appends to the store's log.
+   */
   readonly id: number
   readonly clusterId: string
   /** By the server's clock, in ms since 1970. */
   readonly createdMs: number
 }
 
+/** The format of the tables that this version of Concord creates and supports. */
 const FORMAT = 1
 /** The two keys of the advisory lock under which schemas are created: "conc" and "ord" in ASCII. */
 const CREATION_LOCK = [0x636f6e63, 0x6f7264].join(', ')
 const INSUFFICIENT_PRIVILEGE = '42501'
+/** PostgreSQL's error codes for a table, a function or another object that already exists. */
 const NAME_IN_USE = new Set<unknown>(['42P07', '42723', '42710'])
 
-/** The definitions of all tables and functions, for a quoted schema. */
+/** Each of these returns the SQL for some of the tables and functions, given the quoted name of the schema. */
 const PARTS: readonly ((schema: string) => string)[] = [logTables, snapshotTables, processTables]
 
 /**
- * The store of this name. Creates it, the tables and the schema, if they are missing; many processes may do so at once.
+ * Returns the store of this name. Creates the schema, the tables and the store if they are missing. Many processes may
+ * do so at once.
  *
- * @throws like `Database.query`. `UNSUPPORTED` - the tables need a newer version of Concord. `STORAGE_FAILED` - the schema
- *   has been renamed, and this role does not own its functions.
+ * @throws like `Database.query`. `UNSUPPORTED` - the tables need a newer version of Concord. `STORAGE_FAILED` - the
+ *   schema has been renamed, and this role does not own its functions.
  */
 export async function openStore(db: Database, name: string): Promise<StoreRow> {
   if (!(await hasTables(db))) await createTables(db)
@@ -49,7 +69,9 @@ async function registerStore(db: Database, name: string): Promise<void> {
   try {
     await call()
   } catch (error) {
-    // In schemas of earlier versions the procedure calls `md5()`, which a server in FIPS mode refuses. COMPAT(data, a02cb9ec)
+    // COMPAT(data, a02cb9ec): in a schema that an earlier version of Concord created, `open_store` calls `md5()`. A
+    // server in FIPS mode, which allows only approved algorithms, refuses that. If this is the cause, replace the
+    // functions and try again. A role that may not replace them can still open a store that already exists.
     if ((error as ConcordError).code !== 'STORAGE_FAILED' || (await hasMd5(db))) throw error
     if (await replaceFunctions(db)) await call()
     else if ((await readStore(db, name)) === undefined) {
@@ -81,7 +103,11 @@ async function readStore(db: Database, name: string): Promise<StoreRow | undefin
   return (await db.query<StoreRow>(text, [name]))[0]
 }
 
-/** Reads the catalog's tables: `to_regclass` uses a cache, which may be stale after a wait for an advisory lock. */
+/**
+ * A query that returns a row if the schema has the table `concord_format`. `schemaName` is an SQL expression. The query
+ * reads the system tables instead of calling `to_regclass`. That function uses a cache, which may not show tables that
+ * another process created while this one waited for the advisory lock.
+ */
 const findFormatTable = (schemaName: string): string =>
   `select from pg_class c join pg_namespace n on n.oid = c.relnamespace
     where n.nspname = ${schemaName} and c.relname = 'concord_format'`
@@ -90,7 +116,7 @@ async function hasTables(db: Database): Promise<boolean> {
   return (await db.query(findFormatTable('$1'), [db.schemaName])).length > 0
 }
 
-/** Resolves with the version of the format. */
+/** Throws if this version of Concord may not use the tables. Otherwise resolves with the version of their format. */
 async function checkFormat(db: Database): Promise<number> {
   const [row] = await db
     .query<{ version: number; oldest_reader: number }>(
@@ -116,12 +142,16 @@ function newerFormatError(subject: string, found: number): ConcordError {
   return new ConcordError('UNSUPPORTED', text, { details: { found, expected: FORMAT } })
 }
 
-/** Whether the functions of an existing schema were written for another name. */
+/** Whether an existing schema has been renamed, so that its functions still refer to the tables under another name. */
 export async function isRenamed(db: Database): Promise<boolean> {
   const [row] = await db.query<{ own: boolean }>(`select ${hasOwnFunctions(db.schema)} as own`)
   return !row!.own
 }
 
+/**
+ * Rewrites the functions of a renamed schema. Refuses if the format is newer, because this version's functions would
+ * then replace newer ones.
+ */
 async function adoptNewName(db: Database, format: number): Promise<void> {
   if (format > FORMAT) throw newerFormatError(`${placeOf(db)} has been renamed, and`, format)
   if (await replaceFunctions(db)) return
@@ -131,8 +161,9 @@ async function adoptNewName(db: Database, format: number): Promise<void> {
 }
 
 /**
- * Writes this version's functions, for the schema's present name. Their owner and grants stay, and other versions call them
- * as before. Resolves with false if the role may not.
+ * Replaces the log's functions with this version's, written for the schema's present name. Their owner and grants stay,
+ * and other versions of Concord call them as before. Does nothing if the schema has a newer format. Resolves with false
+ * if the role may not replace them.
  */
 async function replaceFunctions(db: Database): Promise<boolean> {
   const { schema } = db
@@ -157,7 +188,11 @@ const runBlock = (db: Database, block: string): Promise<unknown> =>
     `set transaction isolation level read committed; set local lock_timeout = ${db.lockTimeoutMs}; do ${body(block)}`,
   )
 
-/** One message and one transaction: all tables exist or none, and the lock is never held while the server waits for us. */
+/**
+ * Creates the schema if it is missing, and the tables unless another process has done so first. This is one
+ * transaction, so either all tables exist or none. It is also sent as one message, so the server never holds the lock
+ * while it waits for this process.
+ */
 async function createTables(db: Database): Promise<void> {
   const { schema } = db
   const name = body(db.schemaName)
@@ -165,7 +200,8 @@ async function createTables(db: Database): Promise<void> {
     create table ${schema}.concord_format (version int4 primary key, oldest_reader int4 not null);
     insert into ${schema}.concord_format values (${FORMAT}, ${FORMAT});
     ${PARTS.map((part) => part(schema)).join(';\n')}`
-  // `create schema if not exists` needs the privilege CREATE on the database even if the schema exists.
+  // Look the schema up before creating it. `create schema if not exists` would need the privilege CREATE on the
+  // database even if the schema exists.
   const creation = `begin
     perform pg_advisory_xact_lock(${CREATION_LOCK});
     if exists (${findFormatTable(name)}) then return; end if;

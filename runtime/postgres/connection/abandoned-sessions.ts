@@ -1,9 +1,16 @@
 /**
- * Ends the sessions that a process has left on the server. A session does not notice that its client is gone while it waits
- * for a lock, or if the network has lost the connection's end; and a pooler replaces such a session with a new one.
+ * Ends the sessions that this process has left behind on the PostgreSQL server. A session is the server's side of a
+ * connection. When this process drops a connection, the session may live on: it does not notice while it waits for a
+ * lock, or if the network has lost the packet that closes the connection. Each reconnect could then leave one more
+ * session, until the server has no connections left.
  *
- * Every statement begins with a comment that identifies its connection. `pg_stat_activity` shows it, also behind a pooler,
- * where the client knows no process id.
+ * So this file remembers the dropped connections. Over a working connection, it looks for their sessions in the
+ * server's view `pg_stat_activity`, and terminates them.
+ *
+ * A session's process id cannot be used for that search. A pooler (a proxy such as PgBouncer) hides the id from the
+ * client, and may run each statement in another session. Instead, every statement begins with a "tag": an SQL comment
+ * that is unique to its connection. The view shows the last statement of each session, and so its tag. A connection
+ * without a pooler is called "direct".
  */
 import { randomBytes } from 'node:crypto'
 import { OWN_SESSIONS } from './own-sessions.ts'
@@ -11,31 +18,49 @@ import { OWN_SESSIONS } from './own-sessions.ts'
 /** Runs a statement on a connection that works. */
 type Send = <Row>(text: string, values: readonly unknown[]) => Promise<Row[]>
 
-/** Older connections are forgotten: their sessions have ended, unless the server refuses to end sessions. */
+/**
+ * Beyond this number, the oldest dropped connection is forgotten. Its session should have ended by then, unless the
+ * server refuses to end sessions.
+ */
 const MAX_REMEMBERED = 64
 
-/** A pooler gives an idle session to other clients, so only a direct connection (`$2`) can have left an idle one. */
+/**
+ * The `from` and `where` clauses that find the abandoned sessions among the sessions of this database user. `$1` has
+ * the tags of all dropped connections, and `$2` only the tags of the direct ones. An idle session counts only if its
+ * connection was direct, because a pooler gives an idle session to other clients.
+ */
 const LEFT = `from ${OWN_SESSIONS}, pg_catalog.split_part(query, '*/', 1) as tag
   where (tag = any($1::text[]) and state = 'active' or tag = any($2::text[]))`
 
 /**
- * A session that may be committing is left alone: ending its wait for a synchronous standby would make an unreplicated
- * commit visible. One that is merely at work gets `$3` ms to finish.
+ * Terminates an abandoned session in these cases:
+ * - It is not running a statement, or it waits for a lock.
+ * - Its statement has run for more than `$3` ms, and it cannot be committing. That is so if it has written nothing (it
+ *   has no `backend_xid`), or if it waits for its client or for a timer.
+ *
+ * Any other session is left alone, because its commit may be waiting until a synchronous standby (a replica) has the
+ * data. Ending that wait would make a commit visible that is not replicated.
  */
 const END = `select pg_catalog.pg_terminate_backend(pid) ${LEFT} and (
   state <> 'active' or wait_event_type = 'Lock'
   or (backend_xid is null or wait_event_type in ('Client', 'Timeout'))
     and state_change < pg_catalog.clock_timestamp() - $3::float8 * interval '1 ms')`
 
-/** The comment with which the statements of a new connection begin. */
+/** Creates the tag for a new connection. */
 export const newTag = (): string => `/* concord ${randomBytes(9).toString('base64url')} */`
 
-/** A tag without the end of its comment, as the searches in `pg_stat_activity` compare it. */
+/**
+ * Cuts off the two characters that close a tag's comment. The searches in `pg_stat_activity` cut each statement at the
+ * same place, and compare the results.
+ */
 export const tagInActivity = (tag: string): string => tag.split('*/')[0]!
 
 export class AbandonedSessions {
   readonly #timeoutMs: number
-  /** Whether the connection was direct, by its tag without the end of the comment. */
+  /**
+   * The dropped connections, oldest first. The key is the result of `tagInActivity`, and the value is true for a direct
+   * connection.
+   */
   readonly #connections = new Map<string, boolean>()
   #dueAtMs = -Infinity
 
@@ -61,9 +86,11 @@ export class AbandonedSessions {
   }
 
   /**
-   * Ends those that can be ended safely. Resolves with the number that were still running a statement.
+   * Ends the abandoned sessions that can be ended safely, and forgets the connections that have no session left.
+   * Resolves with the number of sessions that were still running a statement before that. If the server refuses to end
+   * a session, the next call counts it again.
    *
-   * @throws what `send` throws for the search. If the server refuses to end a session, the next call counts it again.
+   * @throws what `send` throws, except for a missing privilege.
    */
   async end(send: Send, nowMs: number): Promise<number> {
     this.#dueAtMs = nowMs + this.#timeoutMs
@@ -77,7 +104,10 @@ export class AbandonedSessions {
   }
 }
 
-/** An administrator can revoke the right to read `pg_stat_activity`, or to call `pg_terminate_backend`. */
+/**
+ * Turns the error "insufficient privilege" (42501) into an empty result, and throws any other error. An administrator
+ * can revoke the right to read `pg_stat_activity`, or to call `pg_terminate_backend`.
+ */
 function unlessForbidden(error: unknown): never[] {
   if ((error as { code?: string }).code !== '42501') throw error
   return []

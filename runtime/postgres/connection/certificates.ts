@@ -1,4 +1,11 @@
-/** The TLS options of a connection, with the authorities, certificate and key that their files have at that time. */
+/**
+ * Supplies the TLS options for connections to PostgreSQL, so that certificates can be renewed without a restart.
+ *
+ * The configuration can name four PEM files: the trusted certificate authorities (`ca`), the client's certificate
+ * (`cert`), its private key (`key`), and lists of revoked certificates (`crl`). At the start, a file that cannot be
+ * used is an error. After that, the files are read again before each new connection. If they cannot be used then,
+ * perhaps because they are just being replaced, the connection uses the content that worked last.
+ */
 import { readFile } from 'node:fs/promises'
 import * as tls from 'node:tls'
 import { messageOf } from '../../../core/errors.ts'
@@ -7,11 +14,13 @@ import type { TlsTarget } from './options.ts'
 import { invalidOption } from './parameters.ts'
 
 type Field = keyof TlsTarget['files']
+/** The content of each configured file. */
 type Texts = Partial<Record<Field, string>>
 
 export class Certificates {
-  /** Why the last `refresh` has kept earlier content of a file. */
+  /** Why the last `refresh` had to keep the earlier content of a file. Undefined if it had no problem. */
   problem: string | undefined
+  /** The TLS settings from the configuration and the URL, including the paths of the files. */
   readonly #target: TlsTarget
   readonly #files: ReadonlyMap<Field, CredentialFile>
   #texts: Texts
@@ -40,22 +49,25 @@ export class Certificates {
     this.#context = contextOf(target, texts)
   }
 
-  /** For `tls.connect` to this host. */
+  /**
+   * Returns the options for `tls.connect` to this host, with the content that the files had when they were last loaded.
+   */
   optionsFor(host: string): tls.ConnectionOptions {
     const { verify, servername } = this.#target
     return {
       secureContext: this.#context,
       rejectUnauthorized: verify !== 'nothing',
       ...(servername !== undefined && { servername }),
-      // `pg` may check the certificate of an IP address against "localhost", and overwrites `servername` for other hosts.
+      // Compare the certificate with a name that is chosen here, because the driver `pg` may supply a wrong name. For
+      // an IP address it may use "localhost", and for other hosts it overwrites `servername`.
       checkServerIdentity: (_, certificate) =>
         verify === 'name' ? tls.checkServerIdentity(servername ?? host, certificate) : undefined,
     }
   }
 
   /**
-   * Reads the files again. Never rejects: what worked last stays in use while a file is missing or half written, or while
-   * only one of the certificate and its key has been replaced.
+   * Reads the files again. Never rejects. The content that worked last stays in use while a file is missing or half
+   * written, or while a new certificate does not yet have its matching key.
    */
   async refresh(): Promise<void> {
     const texts = { ...this.#texts }
@@ -68,7 +80,8 @@ export class Certificates {
       }
     }
     try {
-      // Parsing many authorities blocks the event loop for tens of milliseconds.
+      // Create a new context only if a file has changed. Parsing many authorities blocks the event loop for tens of
+      // milliseconds.
       if ([...this.#files.keys()].some((field) => texts[field] !== this.#texts[field]))
         this.#context = contextOf(this.#target, texts)
       this.#texts = texts
@@ -79,12 +92,18 @@ export class Certificates {
   }
 }
 
-/** Unlike later reads, it accepts a pipe, whose content then stays. */
+/**
+ * Reads a file for the first time. This read also accepts a pipe. `refresh` reads only regular files, so what came from
+ * a pipe stays in use.
+ *
+ * @param parameter the parameter of the URL that names the file. Undefined if the option `tls` names it.
+ */
 async function readFirst(field: Field, path: string, parameter: string | undefined): Promise<string> {
   try {
     return await readFile(path, 'utf8')
   } catch (error) {
-    // The message of the error has the path, which may be a private key that was given instead of its file.
+    // The error's message contains the path. If the user has given a private key in place of its path, that message
+    // would reveal the key, so do not use it.
     const why = path.includes('-----BEGIN') ? 'found PEM text, expected the path of a file' : messageOf(error)
     throw parameter === undefined
       ? invalidOption(`tls.${field}`, why)
@@ -97,7 +116,7 @@ function contextOf(target: TlsTarget, { crl, ...texts }: Texts): tls.SecureConte
   return tls.createSecureContext({
     ...texts,
     ...(trustsSystem && { ca: [...tls.getCACertificates('default'), ...tls.getCACertificates('system')] }),
-    // Node.js reads only the first list of a text.
+    // Split the revocation lists into an array, because Node.js reads only the first list in a string.
     ...(crl !== undefined && { crl: crl.split(/(?<=-----END X509 CRL-----)\s*(?=-----BEGIN)/) }),
     ...(passphrase !== undefined && { passphrase }),
     ...(minVersion !== undefined && { minVersion }),

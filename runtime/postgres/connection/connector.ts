@@ -1,4 +1,14 @@
-/** Makes clients of `pg` and connects them, each with the password and the certificates that are current at that time. */
+/**
+ * Opens connections to PostgreSQL with the driver `pg`, and explains a failure without revealing the password.
+ *
+ * Passwords and certificates can be replaced while a process runs. So a `Connector` parses the URL once, but fetches
+ * the password and reads the TLS files anew for each connection. `Database` (database.ts) calls `newAttempt` whenever
+ * it needs a connection, and takes care of timeouts and statements itself.
+ *
+ * Concord also honours some URL parameters of libpq, PostgreSQL's own client library, that it does not leave to `pg`.
+ * For example, `db.example.com?hostaddr=10.0.0.5` connects to 10.0.0.5, but checks the server's certificate against the
+ * name db.example.com. `passfile` names a file of passwords in the format of `~/.pgpass`.
+ */
 import type pg from 'pg'
 import { formatAddress, isLoopback } from '../../../engine/helpers/address.ts'
 import { missingPackage } from '../../../engine/helpers/optional-package.ts'
@@ -11,12 +21,14 @@ import { invalidOption } from './parameters.ts'
 import { type PasswordSource, configuredPassword, passfilePassword } from './password.ts'
 import { connectUntraced } from './untraced-client.ts'
 
-/** One connection, from before it is made. */
+/**
+ * One attempt to connect. The client exists before it is connected, so that the caller can add listeners or give up.
+ */
 export interface Attempt {
   readonly client: pg.Client
-  /** Has no time limit. To give up, destroy the client's stream. */
+  /** Connects the client. This has no time limit. To give up, destroy the client's stream. */
   connect(): Promise<void>
-  /** Why it has failed, and what to do; without secrets. */
+  /** Returns a text that says why the attempt has failed, and what to do. The text contains no secrets. */
   explain(error: unknown): string
 }
 
@@ -27,14 +39,18 @@ export class Connector {
   readonly isLocal: boolean
   readonly encryption: 'none' | 'unverified' | 'verified'
   readonly #newClient: (config: pg.ClientConfig) => pg.Client
+  /** The settings that options.ts has taken from the configuration and the URL. */
   readonly #target: Target
   readonly #certificates: Certificates | undefined
-  /** Undefined: `pg` takes that of the URL, of `PGPASSWORD` or of `~/.pgpass`. */
+  /**
+   * Fetches the current password. If this is undefined, `pg` takes the password from the URL, from `PGPASSWORD` or from
+   * `~/.pgpass`.
+   */
   readonly #password: PasswordSource | undefined
   /** The name of the server, which differs from the dialled address only with `hostaddr`. */
   readonly #host: string
   readonly #user: string | undefined
-  /** The password that was used last. */
+  /** The password that was used last. `describe` removes it from messages. */
   #secret: string | undefined
 
   /**
@@ -61,6 +77,7 @@ export class Connector {
     this.#newClient = newClient
     this.#target = target
     this.#certificates = certificates
+    // Let `pg` parse the URL and fill in its defaults, by creating a client that never connects.
     let parsed: pg.Client
     try {
       parsed = newClient({ ssl: false, sslnegotiation: 'postgres' })
@@ -77,6 +94,7 @@ export class Connector {
     this.address = `${formatAddress(dialled, port)}/${database}`
     this.isLocal = dialled.startsWith('/') || isLoopback(dialled)
     this.encryption = tls === undefined ? 'none' : tls.verify === 'nothing' ? 'unverified' : 'verified'
+    // A password file is searched by host, port, database and user. A Unix socket is looked up as "localhost".
     const listedHost = this.#host.startsWith('/') ? 'localhost' : this.#host
     this.#password =
       configuredPassword(options) ??
@@ -89,20 +107,24 @@ export class Connector {
     const target = this.#target
     const certificates = this.#certificates
     const source = this.#password
-    // `pg` reads this object when the handshake begins.
+    // `connect` below fills this object, after it has read the TLS files. That is early enough, because `pg` reads the
+    // object only when the handshake begins.
     const ssl = certificates === undefined ? false : {}
     const client = this.#newClient({
       ssl,
       sslnegotiation: target.tls?.isDirect === true ? 'direct' : 'postgres',
       enableChannelBinding: ssl !== false && target.channelBinding !== 'disable',
     })
-    /** What the connection is waiting for, if not for the server. */
+    /**
+     * Names the password source or the TLS files while they are being read. If the attempt times out then, `explain`
+     * can say that it was not waiting for the server.
+     */
     let awaited: string | undefined
     const password = async (): Promise<string> => {
       awaited = source!.name
       return (this.#secret = await source!.read().finally(() => (awaited = undefined)))
     }
-    // Not in its config, where the parts of the URL take precedence.
+    // Set the password and the address on the client itself. In the client's config, the URL would override them.
     if (source !== undefined) Object.assign(client, { password })
     if (target.hostaddr !== undefined) client.host = target.hostaddr
     restrictAuthentication(client, target)
@@ -112,8 +134,10 @@ export class Connector {
         awaited = 'the files of storage.postgres.tls'
         await certificates.refresh()
         awaited = undefined
-        // A destroyed socket would connect all the same.
+        // Stop if the caller has given up while the files were read. A destroyed socket would connect all the same.
         if (client.connection.stream.destroyed) return
+        // With `hostaddr`, `pg` knows only the address, so supply the server's name for the handshake. The pattern
+        // accepts a host name, but not an IP address or the path of a socket.
         const isNamed = target.hostaddr !== undefined && /^[^/:]*[a-z][^:]*$/i.test(this.#host)
         Object.assign(ssl, isNamed && { servername: this.#host }, certificates.optionsFor(this.#host))
       }
@@ -123,7 +147,8 @@ export class Connector {
       if (awaited !== undefined) return `${this.describe(error)}, while waiting for ${awaited}`
       const problem = certificates?.problem
       const stale = problem === undefined ? '' : `. Earlier certificates were used, because of: ${problem}`
-      // An older server takes the handshake for a malformed packet, and closes the connection.
+      // With `sslnegotiation=direct`, the client begins the TLS handshake without asking first. A server before version
+      // 17 takes that for a malformed packet, and closes the connection.
       const isCut = target.tls?.isDirect === true && (error as { code?: string }).code === 'ECONNRESET'
       const advice = isCut ? '. sslnegotiation=direct needs PostgreSQL 17 or later' : adviceFor(error, source)
       return `${this.describe(error)}${advice}${stale}`
@@ -138,14 +163,15 @@ export class Connector {
     const text = errors.map(messageOf).join('; ')
     if (text.includes('client password must be'))
       return 'the server asks for a password, and none is set: put it in the URL, storage.postgres.password or passwordFile'
-    // Replacing a password that is also the name of the user or the database would reveal it.
+    // Mask the password, unless it is also part of the user's name or of the address. In a message such as `role "***"
+    // does not exist`, the mask would tell the reader what the password is.
     const secret = this.#secret
     const isSecret = secret !== undefined && !`${this.#user}@${this.address}`.includes(secret)
     return isSecret ? text.replaceAll(secret, '***') : text
   }
 }
 
-/** Refuses parameters that this `pg` would not honour. */
+/** Throws if the URL has a parameter that the installed version of `pg` would silently ignore. */
 function checkDriver(client: pg.Client, { dbname, channelBinding }: Target): void {
   if (dbname !== undefined && dbname !== client.database) {
     const text = `found dbname ${JSON.stringify(dbname)}, which the driver pg ignores: it would use ${JSON.stringify(client.database)}. Name the database in the path of the URL`

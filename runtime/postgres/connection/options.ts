@@ -1,4 +1,14 @@
-/** Interprets `storage.postgres` and its URL. TLS is decided here, so that it does not vary with the version of `pg`. */
+/**
+ * Turns the option `storage.postgres` and its URL into a `Target`: the settings that are needed to connect to the
+ * server.
+ *
+ * The driver `pg` could parse the whole URL, but what it does with the TLS parameters varies with its version. So this
+ * file removes those parameters from the URL and interprets them itself. For example,
+ * `postgres://db/app?sslmode=require&application_name=shop` becomes the URL `postgres://db/app?application_name=shop`
+ * for `pg`, and TLS settings that verify the server's certificate and name.
+ *
+ * Most names of parameters come from libpq, PostgreSQL's own client library, which `psql` uses.
+ */
 import type { SecureVersion } from 'node:tls'
 import type { ConcordError } from '../../../core/errors.ts'
 import type { PasswordFunction } from '../../config/password.ts'
@@ -19,21 +29,24 @@ export interface DatabaseOptions {
 }
 
 export interface Target {
-  /** Without the parameters that are interpreted here, and `query_timeout`. */
+  /** The URL for `pg`, without the TLS parameters and `query_timeout`. */
   readonly connectionString: string
-  /** Undefined: plain text. */
+  /** Undefined if the connection is not encrypted. */
   readonly tls: TlsTarget | undefined
-  /** Is dialled instead of the host, which then only names the server. */
+  /** An IP address to connect to in place of the URL's host. The host then serves only as the server's name. */
   readonly hostaddr: string | undefined
+  /** The parameter `dbname`. `pg` ignores it, so connector.ts checks that it names the database that `pg` uses. */
   readonly dbname: string | undefined
+  /** The path of a file of passwords, in the format of `~/.pgpass`. */
   readonly passfile: string | undefined
+  /** Whether the login is tied to the TLS connection, so that someone in the middle cannot relay it. */
   readonly channelBinding: 'disable' | 'prefer' | 'require'
-  /** Undefined: all. */
+  /** The login methods that the server may ask for, according to `require_auth`. Undefined allows all methods. */
   readonly authMethods: readonly AuthMethod[] | undefined
 }
 
 export interface TlsTarget {
-  /** Paths of PEM files. */
+  /** The paths of the PEM files: trusted authorities, the client's certificate, its key, and revocation lists. */
   readonly files: Readonly<Record<'ca' | 'cert' | 'key' | 'crl', string | undefined>>
   /** For each file, the parameter of the URL that names it; undefined if `storage.postgres.tls` does. */
   readonly fileParameters: Readonly<Record<keyof TlsTarget['files'], string | undefined>>
@@ -42,20 +55,33 @@ export interface TlsTarget {
   readonly passphrase: string | undefined
   readonly minVersion: SecureVersion | undefined
   readonly maxVersion: SecureVersion | undefined
-  /** What is checked of the server's certificate. */
+  /**
+   * What is checked in the server's certificate. `authority` checks that a trusted authority has signed it. `name` also
+   * checks that it was issued for this server.
+   */
   readonly verify: 'nothing' | 'authority' | 'name'
   readonly servername: string | undefined
-  /** The handshake begins at once, without PostgreSQL's request for it. */
+  /** The client begins the TLS handshake at once (`sslnegotiation=direct`), without first asking the server for TLS. */
   readonly isDirect: boolean
 }
 
 type Parameters = ReadonlyMap<string, string>
 
-/** `query_timeout` is meant for the application's queries: it would end snapshots and the wait for a standby. */
+/**
+ * Matches the parameters that `pg` does not get: the TLS parameters, and `query_timeout`. That timeout is meant for the
+ * application's own queries. It would cut off the transfer of a snapshot of the store, or a commit that waits for a
+ * replica.
+ */
 const WITHHELD_PARAMETER = /^(?:ssl\w*|uselibpqcompat|query_timeout)(?:=|$)/
-/** As in `pg`, and unlike in libpq, `prefer` and `require` verify the certificate and never fall back to plain text. */
+/**
+ * The accepted values of `sslmode`. As in `pg`, and unlike in libpq, `prefer` and `require` verify the certificate and
+ * never fall back to plain text.
+ */
 const SSL_MODES = ['disable', 'no-verify', 'allow', 'prefer', 'require', 'verify-ca', 'verify-full']
-/** An `@` after the host: a password with an unescaped `/`, `?` or `#` has ended the host early. */
+/**
+ * Matches a URL that has an `@` after its host. That happens if the password contains an unescaped `/`, `?` or `#`. In
+ * `postgres://ada:12/34@db/app`, a parser would take `ada:12` for the host and port.
+ */
 const MISPLACED_AT = /^[^/]*\/\/[^/?#]*(?:\/[^?]*|\?[^=]*|[^#]*#.*)@/
 
 /** @throws `CONFIG_INVALID` - the URL is malformed, or has a parameter that cannot be honoured. */
@@ -63,11 +89,12 @@ export function targetOf(
   { url, tls }: Pick<DatabaseOptions, 'url' | 'tls'>,
   environment: NodeJS.ProcessEnv = process.env,
 ): Target {
-  // Parts of the password would appear in messages, as the name of the host or the database.
+  // Refuse such a URL. Parts of the password would otherwise appear in messages, as the host or the database.
   if (MISPLACED_AT.test(url)) throw malformedUrl()
   const [base = '', query = ''] = url.split(/\?(.*)/s)
   const others = query.split('&').filter((pair) => pair !== '' && !WITHHELD_PARAMETER.test(pair))
-  // As in libpq, the last value of a parameter counts, and an empty one is none.
+  // If a parameter is repeated, its last value counts, as in libpq. Empty values are ignored. The environment variable
+  // comes first, so that the URL overrides it.
   const written: [string, string][] = [
     ['sslnegotiation', environment['PGSSLNEGOTIATION'] ?? ''],
     ...new URLSearchParams(query),
@@ -98,12 +125,22 @@ export function malformedUrl(): ConcordError {
   return invalidOption('url', `found a malformed URL, expected ${expected}`)
 }
 
-/** The parameter, if there is one, that cannot be honoured in plain text. */
+/** Returns a parameter of the URL that works only with TLS, if there is one. */
 function demandForTls(parameters: Parameters): string | undefined {
   if (parameters.get('sslnegotiation') === 'direct') return 'sslnegotiation=direct'
   return parameters.get('channel_binding') === 'require' ? 'channel_binding=require' : undefined
 }
 
+/**
+ * Determines the TLS mode if the option `tls` is not set. The first of these that is present decides:
+ * - The parameter `sslmode`.
+ * - The parameter `ssl`.
+ * - The parameter `sslrootcert` or `sslcert`, which implies `require`.
+ * - The environment variable `PGSSLMODE`.
+ * - `requiressl=1`, or a parameter that works only with TLS. These also imply `require`.
+ *
+ * Without any of them, TLS is off.
+ */
 function sslModeOf(parameters: Parameters, environment: NodeJS.ProcessEnv): string {
   const ssl = parameters.get('ssl')
   const bySsl =
@@ -117,16 +154,19 @@ function sslModeOf(parameters: Parameters, environment: NodeJS.ProcessEnv): stri
       'url',
       `found sslmode ${JSON.stringify(mode)}, expected one of ${SSL_MODES.join(', ')}`,
     )
+  // `uselibpqcompat=true` asks for the weaker checks that libpq makes for `prefer` and `require`.
   if (parameters.get('uselibpqcompat') !== 'true' || !/^(?:prefer|require)$/.test(mode)) return mode
   return parameters.has('sslrootcert') ? 'verify-ca' : 'no-verify'
 }
 
+/** Merges the option `storage.postgres.tls` (`given`) with the parameters of the URL. The option takes precedence. */
 function tlsOf(mode: string, given: PostgresTlsOptions, parameters: Parameters): TlsTarget {
   const rootCert = parameters.get('sslrootcert')
   const ca = given.ca ?? (rootCert === 'system' ? undefined : rootCert)
   const ofClient = (name: string): string | undefined =>
     parameters.get('sslcertmode') === 'disable' ? undefined : parameters.get(name)
-  // Any public authority would sign a certificate for some name, so the name is ignored only with a private one.
+  // `verify-ca` skips the check of the server's name. Allow that only if the user has named the authority. Anyone can
+  // get a certificate for some name from a public authority, so its signature alone proves nothing.
   const verified = mode === 'verify-ca' && ca !== undefined ? 'authority' : 'name'
   return {
     files: {

@@ -1,16 +1,24 @@
 /**
- * The parameters of a connection URL that Concord cannot honour. `pg` ignores what it does not know, so a demand for more
- * security or for another server would silently have no effect. docs/postgres.md lists what the other parameters do.
+ * Refuses the parameters of a connection URL that Concord cannot honour.
+ *
+ * A URL may have been written for libpq, PostgreSQL's own client library, which knows more parameters than the driver
+ * `pg` does. `pg` ignores a parameter that it does not know. So a demand for more security, or for another server,
+ * would silently have no effect. For example, `gssencmode=require` would connect without the encryption that it
+ * demands.
+ *
+ * `LIMITS` lists such parameters, with the values that do work. Any other value is an error at the start. A parameter
+ * that is not listed is let through. docs/postgres.md lists what those parameters do.
  */
 import { ConcordError } from '../../../core/errors.ts'
 
 interface Limit {
-  /** The values that work. */
+  /** The values that work. If the list is empty, the parameter is refused with any value. */
   readonly accepted: readonly string[]
+  /** A reason or a piece of advice, which is added to the error message. */
   readonly why?: string
 }
 
-/** The methods of `require_auth`. */
+/** The login methods that the parameter `require_auth` can name. `pg` supports only the first four. */
 const AUTH_METHODS = ['password', 'md5', 'scram-sha-256', 'none', 'gss', 'sspi', 'oauth'] as const
 export type AuthMethod = (typeof AUTH_METHODS)[number]
 
@@ -56,7 +64,7 @@ export function checkParameters(parameters: ReadonlyMap<string, string>): void {
       )
     const limit = Object.hasOwn(LIMITS, name) ? LIMITS[name] : undefined
     if (limit === undefined || limit.accepted.includes(value)) continue
-    // The value of an unsupported parameter may be a secret.
+    // If no value is accepted, leave the value out of the message, because it may be a secret.
     const text =
       limit.accepted.length === 0
         ? `found the parameter ${name}, expected none`
@@ -66,9 +74,11 @@ export function checkParameters(parameters: ReadonlyMap<string, string>): void {
 }
 
 /**
- * The methods that a value of `require_auth` allows: those of its list, or all others if each has a `!`.
+ * Returns the login methods that a value of `require_auth` allows, and that `pg` supports. The value either lists the
+ * allowed methods, or lists the forbidden ones, each with a `!`. For example, `!password,!md5` allows `scram-sha-256`
+ * and `none`.
  *
- * @throws `CONFIG_INVALID`
+ * @throws `CONFIG_INVALID` - the value has an unknown method, mixes the two forms, or allows no supported method.
  */
 export function allowedMethods(requireAuth: string): AuthMethod[] {
   const isNegated = requireAuth.startsWith('!')
@@ -86,7 +96,11 @@ export function allowedMethods(requireAuth: string): AuthMethod[] {
   )
 }
 
-/** @param option its path below `storage.postgres`. */
+/**
+ * Creates the error for a wrong option.
+ *
+ * @param option the path of the option below `storage.postgres`, such as `url` or `tls.ca`.
+ */
 export function invalidOption(option: string, why: string): ConcordError {
   const field = `storage.postgres.${option}`
   return new ConcordError('CONFIG_INVALID', `${field}: ${why}`, { details: { field } })

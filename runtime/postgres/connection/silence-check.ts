@@ -1,25 +1,46 @@
 /**
- * Tells a connection that the network has dropped without a reset from a server that is merely slow. Both are silent, but
- * the first must be replaced before a call or a lock times out, and replacing the second would only add to the load. So a
- * short-lived second connection asks the server whether it is working on the statement.
+ * Finds out early whether a silent connection to PostgreSQL is lost, or whether the server is merely slow.
+ *
+ * The network can drop a connection without telling either side. Such a connection must be replaced soon, before the
+ * application's calls and locks time out. But replacing a connection to a slow server would only add to its load.
+ *
+ * So if a request gets no response for a while (the "patience"), a short-lived second connection asks the server
+ * whether it is working on that request. If it is not, and the first connection is still silent a moment later, that
+ * connection is reported as lost. For example, with a `timeoutMs` of 10 s the patience is 1 s, and a lost connection is
+ * found after about 1.3 s instead of 10 s.
+ *
+ * The server's view `pg_stat_activity` shows the running statements. Each of our statements begins with a "tag", an SQL
+ * comment that is unique to its connection, and the check searches the view for that tag.
  */
 import { sleep } from '../../../core/base/time.ts'
 import type { Clock } from '../../../engine/ports.ts'
 import { tagInActivity } from './abandoned-sessions.ts'
 import { OWN_SESSIONS } from './own-sessions.ts'
 
-/** The share of `timeoutMs` for which a request may be silent before the server is asked. */
+/** The patience, as a share of the connection's `timeoutMs`. */
 const PATIENCE_SHARE = 0.1
-/** Above the pause before TCP repeats a lost packet. */
+/** The lowest patience. It is longer than TCP waits before it repeats a lost packet. */
 const LEAST_PATIENCE_MS = 500
-/** Time for a response that was on its way when the server was asked. */
+/**
+ * How long to wait after the server has said that it is not working on the request. The server may have just finished,
+ * and the response may still be on its way.
+ */
 const GRACE_MS = 250
-/** The pause after a check that has found no fault, in multiples of the patience. It doubles while the server stays slow. */
+/**
+ * The pause after a check that did not find the connection lost, in multiples of the patience. No further check begins
+ * during the pause. It doubles while the server stays slow, because each check costs the server a connection.
+ */
 const PAUSE = { least: 2, most: 32 } as const
 
 /**
- * Behind a pooler this statement queues behind the one in question, which has therefore begun. The result is null if the
- * statement cannot see itself at work, as without `track_activities`: it would not see the other one either.
+ * Asks whether the server is working on a statement with the tag `$1`. A statement that waits for its client does not
+ * count as work.
+ *
+ * A pooler (a proxy such as PgBouncer) may hold the watched statement in a queue, where the server cannot see it. But
+ * this query then waits behind it in that queue, so the watched statement has begun by the time this query runs.
+ *
+ * The result is null if this query does not even find itself in the view, as when the server's setting
+ * `track_activities` is off. It could then not find the watched statement either.
  */
 const IS_AT_WORK = `select case when pg_catalog.bool_or(pid = pg_catalog.pg_backend_pid()) then
     pg_catalog.bool_or(pg_catalog.split_part(query, '*/', 1) = $1 and wait_event_type is distinct from 'Client')
@@ -33,9 +54,9 @@ interface SecondConnection {
 
 /** A statement or a handshake that awaits its response. */
 export interface AwaitedRequest {
-  /** The comment that identifies its connection. */
+  /** The tag of its connection. */
   readonly tag: string
-  /** For this long its bytes may be on their way to the server. */
+  /** How long it may take to send the request to the server. The first check is put off by this time. */
   readonly uploadMs: number
   /** The bytes that its connection has received so far. */
   bytesRead(): number
@@ -43,7 +64,7 @@ export interface AwaitedRequest {
   lost(): void
 }
 
-/** For one connection and its successors, which have one request at a time. */
+/** Watches one request at a time. The same instance goes on serving when a connection is replaced. */
 export class SilenceCheck {
   readonly #clock: Clock
   readonly #patienceMs: number
@@ -51,6 +72,7 @@ export class SilenceCheck {
   #request: AwaitedRequest | undefined
   #timer: unknown
   #second: SecondConnection | undefined
+  /** When the current pause between checks ends. */
   #notBeforeMs = -Infinity
   #pause: number = PAUSE.least
 
@@ -75,14 +97,19 @@ export class SilenceCheck {
     this.#second = undefined
   }
 
+  /** Schedules a check, and notes how many bytes the connection has received until now. */
   #arm(request: AwaitedRequest, delayMs: number): void {
     const bytesRead = request.bytesRead()
-    // If the event loop was blocked, the response may be waiting in the socket: I/O runs before the check.
+    // If the event loop was blocked, the response may already be in the socket. `soon` lets I/O run before the check.
     this.#timer = this.#clock.after(delayMs, () =>
       this.#clock.soon(() => void this.#check(request, bytesRead)),
     )
   }
 
+  /**
+   * Asks the server, if the request has received nothing since `#arm` and no pause is in effect. Then reports the
+   * request as lost, or schedules the next check if the request is still waiting.
+   */
   async #check(request: AwaitedRequest, bytesRead: number): Promise<void> {
     const clock = this.#clock
     const patienceMs = this.#patienceMs
@@ -101,13 +128,21 @@ export class SilenceCheck {
     if (this.#request === request) this.#arm(request, patienceMs)
   }
 
+  /**
+   * Begins the pause that follows a check. If this check was needed soon after the last pause (before that much time
+   * had passed again), the server is still slow, and the pause doubles.
+   */
   #beginPause(nowMs: number): void {
     const isStillSlow = nowMs < this.#notBeforeMs + this.#pause * this.#patienceMs
     this.#pause = isStillSlow ? Math.min(2 * this.#pause, PAUSE.most) : PAUSE.least
     this.#notBeforeMs = nowMs + this.#pause * this.#patienceMs
   }
 
-  /** False if the server cannot tell, or cannot be asked: a new connection would then be of no use either. */
+  /**
+   * Resolves with true if the server says that it is not working on the request. Resolves with false if the server
+   * cannot tell. Also resolves with false if it cannot be asked, because a new connection would then be of no use
+   * either.
+   */
   async #isServerIdle({ tag }: AwaitedRequest): Promise<boolean> {
     const second = (this.#second = this.#newConnection())
     try {
