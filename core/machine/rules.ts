@@ -187,7 +187,8 @@ function notUnique(
  * A restore is an exception, because it has chosen its revision beforehand. If it restores a prefix at revision 100 and
  * removes a due key outside that prefix, the removal gets 100 too. The observers then write at 101, while the store
  * stays at 100. That must not be corrected here, because existing logs must replay to the same state. Instead,
- * core/machine/snapshot/loader.ts accepts such keys.
+ * engine/plugin-host/restore/whole-state.ts proposes a further command, which takes revision 101. A log may lack that
+ * command, so core/machine/snapshot/loader.ts also accepts keys that are one revision ahead.
  */
 function expireAll(run: Run, slots: ReadonlySet<number>): void {
   const { machine } = run

@@ -37,6 +37,7 @@ import {
   Trial,
   USERS,
   encodeRestore,
+  encodeSettings,
   snapshotSource,
   MAX_REVISION,
 } from '../../../core/machine/index.ts'
@@ -381,7 +382,17 @@ export class StateOfCluster implements WholeState {
       const space = log.machine.spaceIds.get(this.#plugin) ?? USERS
       const header = { space, actor: actor ?? admitted?.request.actor, rights: fence ?? admitted?.rights }
       try {
-        return await log.propose<RestoreDone>((writer) => encodeRestore(writer, header, plan), deadline)
+        const done = log.propose<RestoreDone>((writer) => encodeRestore(writer, header, plan), deadline)
+        // Follow the restore with a command that changes no setting, and only takes the next revision. The restore of a
+        // prefix can leave a plugin's keys one revision ahead of the store (see `expireAll` in core/machine/rules.ts).
+        // A snapshot would take these keys for later writes and leave them out, and could then not be loaded. There is
+        // no `await` between the two commands, so they share an entry unless that entry is full.
+        const { rules } = log.machine
+        if (plan.prefix && rules?.observers.length && rules.uniques.length)
+          log
+            .propose((writer) => encodeSettings(writer, { space: USERS }, {}), deadline)
+            .catch(() => undefined)
+        return await done
       } catch (error) {
         throw isUnknown(error) ? new UnknownOutcome(error) : error
       }

@@ -191,15 +191,33 @@ suite('a restore', () => {
   })
 })
 
+/** Has a key of its own for each of the users' keys. */
+const mirror = definePlugin({
+  name: 'mirror',
+  version: '1.0.0',
+  apiVersion: 1,
+  slice: {
+    version: 1,
+    apply: (space: SliceSpace) => Array.from(space.scan(), ({ key }) => key),
+    change(space: Omit<SliceSpace, 'scan'>, { key, value }: SliceChange) {
+      if (value === undefined) space.delete(key)
+      else space.put(key, true)
+      return undefined
+    },
+  },
+  setup: ({ slice }) => ({ keys: () => slice.propose('keys' as never) }),
+})
+
 test('a node starts from a snapshot that follows the restore of a prefix in which another key has expired', async (t) => {
   const clock = stopSystemClock(t)
   const dir = await temporary(t)
   const config = {
-    use: [counter],
-    plugins: { backup: { dir: `${dir}/backups` }, query: true, counter: true },
+    use: [counter, mirror],
+    plugins: { backup: { dir: `${dir}/backups` }, query: true, counter: true, mirror: true },
   }
   const db = await fileNode(t, dir, config)
   await db.plugin(counter).count()
+  await db.plugin(mirror).keys()
   await db.indexes.create({ name: 'by-mail', prefix: 'users/', path: 'mail', unique: true })
   await db.put('users/members/ada', { mail: 'ada@example.org' })
   const { name } = await db.backup.create()
@@ -215,6 +233,7 @@ test('a node starts from a snapshot that follows the restore of a prefix in whic
   const restarted = await fileNode(t, dir, config)
   assert.deepEqual(await restarted.get('users/members/ada'), { mail: 'ada@example.org' })
   assert.equal(await restarted.plugin(counter).count(), 1)
+  assert.deepEqual(await restarted.plugin(mirror).keys(), ['users/members/ada'])
   await restarted.put('users/members/bob', { mail: 'bob@example.org' })
   assert.equal(await restarted.plugin(counter).count(), 2)
   await restarted.backup.restore({ name: later.name })
