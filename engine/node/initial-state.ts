@@ -10,6 +10,14 @@ export function beginning(founding: Founding | null): SnapshotMeta {
   return { index: 0, term: 0, clusterTime: 0, wallTime, membership: foundersOf(founding?.members ?? []) }
 }
 
+/**
+ * The position after which a node's log begins: that of its newest snapshot, or else `first`, the result of `beginning`.
+ * A snapshot at index 0 does not count. The node may have taken it before it entered its cluster, and it then lists no
+ * members.
+ */
+export const startOfLog = (newest: SnapshotMeta | undefined, first: SnapshotMeta): SnapshotMeta =>
+  newest !== undefined && newest.index > 0 ? newest : first
+
 function foundersOf(members: readonly NodeDescriptor[]): Membership {
   const voters = members.map(idOf)
   const infos = Object.fromEntries(members.map((member) => [idOf(member), descriptorOf(member)]))

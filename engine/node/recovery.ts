@@ -24,6 +24,7 @@ import {
 } from '../../core/machine/index.ts'
 import type { Clock, RecoveredLog, SnapshotReader } from '../ports.ts'
 import type { Entry, SnapshotMeta } from '../../core/raft/index.ts'
+import { startOfLog } from './initial-state.ts'
 import type { NodePorts } from './node-state.ts'
 import { unusableStateError } from './state-errors.ts'
 
@@ -50,7 +51,7 @@ export interface Recovery extends RecoveredLog {
 /**
  * Loads the newest snapshot, and reads the log after it.
  *
- * @param founding describes the beginning of the log, at index 0. It is used if there is no snapshot yet.
+ * @param founding describes the beginning of the log, at index 0. It is used unless there is a later snapshot.
  * @throws `CORRUPTED` naming file and offset; `STORAGE_FAILED`; `SLICE_MISSING` when the state was made with a plugin
  *   that this node does not have; `UNSUPPORTED` when a newer version has written it.
  */
@@ -62,7 +63,7 @@ export async function recover(
   const startedMs = ports.clock.monotonicMs()
   const reader = await ports.snapshots.latest()
   const machine = reader === undefined ? createMachine(slices) : await load(reader, slices, ports)
-  const snapshot = reader?.meta ?? founding
+  const snapshot = startOfLog(reader?.meta, founding)
   const durationMs = ports.clock.monotonicMs() - startedMs
   const loaded = reader && { index: snapshot.index, sizeBytes: reader.sizeBytes, durationMs }
   const log = await ports.log.recover(snapshot.index, snapshot.term, (found) =>

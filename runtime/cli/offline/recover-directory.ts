@@ -13,7 +13,7 @@ import { assert } from '../../../core/base/assert.ts'
 import type { Machine, Slice } from '../../../core/machine/index.ts'
 import { LATER_REVISIONS, snapshotSource, stateHash } from '../../../core/machine/index.ts'
 import { idOf } from '../../../engine/helpers/address.ts'
-import { beginning } from '../../../engine/node/initial-state.ts'
+import { beginning, startOfLog } from '../../../engine/node/initial-state.ts'
 import { addRemoved, type HardState, type Membership, type SnapshotMeta } from '../../../core/raft/index.ts'
 import { nodeDisk } from '../../storage/file/disk.ts'
 import { readIdentity } from '../../storage/file/identity-files.ts'
@@ -43,7 +43,7 @@ const beforeDir = (dir: string, clusterId: string): string => join(dir, `before-
 export function endOfLog({ content, snapshots, log }: Examined): SnapshotMeta {
   const newest = snapshots.at(-1)
   const { clusterId, founding } = content!.identity
-  const start = newest?.meta ?? beginning(clusterId === '' ? null : founding)
+  const start = startOfLog(newest?.meta, beginning(clusterId === '' ? null : founding))
   const entries = (log?.image.entries ?? []).filter(({ index }) => index > start.index)
   const last = entries.at(-1)
   const membership = entries.findLast((entry) => entry.membership !== undefined)?.membership

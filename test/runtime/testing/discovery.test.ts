@@ -29,6 +29,18 @@ describe('a test cluster with discovery', () => {
     await assert.rejects(cluster.start('twin', { addressOf: 'n2' }), /addressOf.*whose address is free/)
   })
 
+  test('a node that took a snapshot before its cluster was founded knows the members after a restart', async (t) => {
+    const cluster = await testCluster({ nodes: 0, discovery: true })
+    t.after(() => cluster.close())
+    const { db } = await cluster.start('a')
+    await db.cluster.snapshot()
+    for (const name of ['b', 'c']) await cluster.start(name)
+    await cluster.until(() => isReady(cluster, 'a'))
+    cluster.crash('a')
+    const members = await (await cluster.start('a')).db.cluster.members()
+    assert.deepEqual(members.map(({ name }) => name).toSorted(), ['a', 'b', 'c'])
+  })
+
   test('new nodes found another cluster after all machines are lost', async (t) => {
     const cluster = await testCluster({ discovery: true })
     t.after(() => cluster.close())
