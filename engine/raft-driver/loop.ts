@@ -128,8 +128,10 @@ export function appendForwarded(node: RaftNode, datas: readonly Uint8Array[]): E
   const { raft } = node
   const refusal = node.commandRefusal ?? backlogRefusal(node)
   if (refusal !== undefined) throw refusal
+  // The new entries do not count, as with this node's own writes. Otherwise a write that is larger than the limit could
+  // never be accepted.
+  if (uncommittedBytes(raft) >= node.limits.queueBytes) throw overloadedError()
   const bytes = datas.reduce((sum, data) => sum + data.length, 0)
-  if (uncommittedBytes(raft) + bytes > node.limits.queueBytes) throw overloadedError()
   node.schedule('event')
   if (!node.hasSpaceFor(node.proposals.queuedBytes + bytes)) throw noSpaceError(node)
   try {

@@ -257,3 +257,10 @@ test('H31: a write is not sent again because its leader has come back as an olde
   assert.deepEqual(results(), ['CONNECTION_LOST unknown'])
   assert.equal(leader.db.local.get('n'), 1)
 })
+
+test('every member accepts a write that is larger than limits.queueBytes while the queue is empty', async (t) => {
+  const cluster = await testCluster({ seed: 1, config: { limits: { queueBytes: 2 ** 20 } } })
+  t.after(() => cluster.close())
+  const items = ['a', 'b'].map((key) => ({ key, value: 'x'.repeat(600_000) }))
+  for (const { db } of cluster.nodes) assert.equal((await db.putMany(items)).length, 2)
+})
