@@ -1,6 +1,14 @@
 /**
- * What a node provides to its plugins. They are set up before the node runs: until then all that needs a running node throws
- * `NOT_READY`, or rejects with it.
+ * Connects plugins to the node that they run in. The plugin host, which sets plugins up and gives each its `ctx`, does
+ * not know how a node is built. It reaches the node through one object of functions, the `HostPorts`. This file builds
+ * that object.
+ *
+ * Plugins are set up while the node is still being opened, so most of the node's components do not exist yet. The
+ * functions here therefore look a component up when they need it, and not in advance. Until it exists, they throw
+ * `NOT_READY`, or reject with it. For example, a plugin can keep its store during setup, but cannot read from it yet.
+ *
+ * A plugin can have two kinds of replicated state. Its "space" is a set of keys apart from the users' keys. Its "slice"
+ * is state that the plugin's own code updates on every member, as commands from the replicated log are applied.
  */
 import type { Socket } from 'node:net'
 import type { NodeChangeLog } from '../../engine/change-log/change-log.ts'
@@ -33,31 +41,45 @@ import { lockPluginDirectory } from './plugin-directories.ts'
 export interface OpeningNode {
   readonly clock: Clock
   readonly config: {
+    /** The name of the plugin that adds and removes the cluster's members, if there is one. */
     readonly membershipPlugin: string | undefined
     readonly definitions: TransientFlags
     readonly cluster?: { readonly name: string } | undefined
   }
+  /** What the options of a call are checked against, including the options that plugins add. */
   readonly rules: CallRules
   readonly host: {
     readonly hooks: Hooks
     readonly isServing: boolean
     scanCheckOf(plugin: string): ScanCheck
   }
+  /** Limits the memory that the results of reads may take. */
   readonly reads: ReadBudget
   readonly storage: NodeStorage | undefined
   readonly log: ManagedLog | undefined
-  /** Undefined, once the plugins are set up, unless the cluster may await its first state. */
+  /**
+   * A new cluster may have to restore a backup, its "first state", before it serves calls. This component tracks that
+   * restore. If it is still undefined when the plugins are set up, the cluster cannot be waiting for one.
+   */
   readonly firstState: FirstState | undefined
-  /** `log`, whose reads and writes wait for that state. */
+  /** A wrapper of `log` that makes reads and writes wait until the first state is there. */
   readonly logOfPlugins: ReplicatedLog | undefined
   readonly node: OpenNode | undefined
+  /** The connections of clients in other processes. */
   readonly sessions: Sessions | undefined
+  /** The history of changes to keys, which watches read. */
   readonly changeLog: NodeChangeLog | undefined
 }
 
 const ADMIN = [{ permission: 'admin' }] as const
 
-/** @param sliceVersion the base version of a plugin's slice; undefined if it has none. */
+/**
+ * Builds the ports. `node[CONTROL]` is the node's internal interface. It has a separate view of the store for each kind
+ * of caller: plugins, plugins that act for the application, and clients.
+ *
+ * @param description the facts about the node that plugins may read.
+ * @param sliceVersion returns the base version of a plugin's slice, or undefined if the plugin has no slice.
+ */
 export function hostPortsOf(
   opening: OpeningNode,
   description: NodeOfPlugins,
@@ -68,8 +90,10 @@ export function hostPortsOf(
   const running = (): OpenNode => present(opening.node)
   const log = (): ManagedLog => present(opening.log)
   const logOfPlugins = (): ReplicatedLog => opening.logOfPlugins ?? log()
+  // Calls accept the option `token` only if a plugin has added it.
   const hasTokens = (): boolean => rules.pluginOptions.has('token')
   const states = new Map<string, PluginState>()
+  // Returns the object through which a plugin uses its space and slice. It is created at the first use.
   const stateOf = (plugin: string): PluginState => {
     const known = states.get(plugin)
     if (known !== undefined) return known
@@ -89,6 +113,7 @@ export function hostPortsOf(
     applicationStore: new PluginStore((): Kv => running()[CONTROL].asApplication),
     space: stateOf,
     stateFor: (plugin, authority) => stateOf(plugin).onBehalfOf(authority),
+    // Checks a token's permissions in the same way as for a call from a client.
     authorize: async (operation, access, token) => {
       const options = hasTokens() ? { token: token ?? '' } : {}
       const { request, whileAuthorized } = await running()[CONTROL].forClients[AUTHORIZE_CALL](
@@ -98,6 +123,7 @@ export function hostPortsOf(
       )
       return { actor: request.actor, whileAuthorized }
     },
+    // Starts the tracing and events for a call that bypasses the store. `by` says who is reported as its caller.
     begin: (called, by) => {
       const { node } = opening
       const stores = {
@@ -107,6 +133,7 @@ export function hostPortsOf(
       }
       return stores[by]?.[BEGIN_OTHER](called)
     },
+    // How long ago the node was known to be up to date. `withoutStalls` leaves out time with a blocked event loop.
     contactMs: (options) =>
       (options?.withoutStalls === true ? opening.log?.silenceMs() : opening.log?.contactMs()) ?? Infinity,
     figures: () => {
@@ -117,6 +144,7 @@ export function hostPortsOf(
     membership: (plugin) =>
       plugin === opening.config.membershipPlugin ? membershipPortOf(opening, log) : undefined,
     changes: () => {
+      // Throws if the node does not run yet.
       running()
       return present(opening.changeLog)
     },
@@ -128,11 +156,13 @@ export function hostPortsOf(
         isSimulated: description.isSimulated === true,
       }),
     endpoint: endpointOf(opening),
+    // Lets a plugin such as `backup` save and restore the whole state of the cluster.
     state: (plugin) =>
       new StateOfCluster(plugin, {
         clock,
         space: stateOf(plugin),
         log: logOfPlugins,
+        // The restore of the first state gets the plain `log`. With `logOfPlugins` it would wait for itself.
         first: opening.firstState && {
           state: opening.firstState,
           space: new PluginState(plugin, log, rules, undefined),
@@ -154,6 +184,7 @@ export function hostPortsOf(
   }
 }
 
+/** Lets a plugin hand over clients' sockets to the node, and count their reads against the node's memory budget. */
 function endpointOf(opening: OpeningNode): EndpointPort {
   return Object.freeze({
     get refusal() {
@@ -164,6 +195,7 @@ function endpointOf(opening: OpeningNode): EndpointPort {
   })
 }
 
+/** Returns a component of the node, or throws `NOT_READY` if the component does not exist yet. */
 export function present<T>(component: T | undefined): T {
   if (component === undefined) throw new ConcordError('NOT_READY', 'the node is still starting')
   return component

@@ -1,5 +1,10 @@
 /**
- * Passes the events of the core on: to the node's log, to telemetry, to the hooks of plugins and to the listeners of `db.on`.
+ * Makes what happens inside a node visible outside it. The code that replicates and applies writes reports events, such
+ * as a new leader or a full disk, to one `NodeListener`. This file builds that listener. Depending on the event, it
+ * writes a log message, emits a telemetry event, calls the hook functions of plugins, or notifies the listeners of
+ * `db.on`. A few events also act on the node: `failed`, for example, stops it.
+ *
+ * A telemetry event `isWanted` while somebody listens to it. `node()[CONTROL]` is the node's internal interface.
  */
 import { appliedBatch } from '../../core/hooks/applied.ts'
 import type { Hooks } from '../../core/hooks/hooks.ts'
@@ -14,8 +19,9 @@ import type { Telemetry } from '../../core/telemetry.ts'
 import type { Membership } from '../../core/raft/index.ts'
 import { CONTROL, KEY_LOCKS } from '../../engine/calls/internal.ts'
 
-/** Between two `cluster.status` events. */
+/** The time between two `cluster.status` events. */
 const STATUS_MS = 10_000
+/** This many failures of a plugin's replicated code are all logged. After that, only the 16th, 32nd and so on are. */
 const LOGGED_FAILURES = 10
 
 export interface ListenerParts {
@@ -24,7 +30,7 @@ export interface ListenerParts {
   readonly hooks: Hooks
   readonly log: Log
   readonly telemetry: Telemetry
-  /** Undefined on a node that is configured without peers. */
+  /** The connections to other nodes. Undefined on a node that is configured without peers. */
   readonly peering: Peering | undefined
   /** The names in `cluster.members`; undefined when there are none. */
   readonly configured: readonly string[] | undefined
@@ -59,6 +65,8 @@ export function nodeListener({
     wantsChanges: () => hooks.applied.isUsed(),
     applied: (entry, revision, changes, replay) =>
       hooks.applied.call(appliedBatch(entry, changes, revision, replay)),
+    // Transactions have failed because these keys had changed. Tell the locks that let transactions take turns on a
+    // key.
     conflicts: (keys) => {
       for (const key of keys) node()?.[KEY_LOCKS].failed(key)
     },
@@ -66,7 +74,8 @@ export function nodeListener({
       if (hasElections) log.info({ role, term, leader, established }, 'leadership')
       if (change.isWanted) change.emit({ role, term, leader })
       if (established) peering?.leads()
-      // Plugins and listeners get the event of a leader only when it can commit.
+      // A newly elected leader is `established` once it can commit. Tell plugins and listeners that this node leads
+      // only then.
       if (role !== 'leader' || established)
         node()?.[CONTROL].emitLeader({ leader, term, isSelf: leader === id })
     },
@@ -104,7 +113,8 @@ export function nodeListener({
     membership: (membership) => {
       const { voters, learners } = membership
       log.info({ voters, learners }, 'membership')
-      // A change of voters takes two entries of the log, with the same members.
+      // Emit the event only if the lists have changed. A change of voters takes two entries of the replicated log, and
+      // both report the same members.
       const now = JSON.stringify({ voters, learners })
       if (now !== lastMembers && members.isWanted) members.emit({ voters, learners })
       lastMembers = now
@@ -113,16 +123,19 @@ export function nodeListener({
       lastDifference = difference
       peering?.membership(membership)
     },
+    // The members have compared hashes of their states, and not all were equal.
     differing: (comparison) => {
       log.error({ ...comparison }, 'not all members had the same state')
       if (differs.isWanted) differs.emit(comparison)
     },
     disagreed: (values, why) =>
       log.warn({ configured: values }, `limits of this config are not in effect: ${why}`),
+    // A "slice" is a plugin's part of the replicated state, with the code that updates it on every member.
     sliceDisagreed: (plugin, why) =>
       log.warn({ plugin }, `replicated options of plugins.${plugin} are not in effect: ${why}`),
     pluginInactive: (plugin, why) =>
       log.warn({ plugin }, `plugins.${plugin} is not active yet, and changes no writes: ${why}`),
+    // The node has replaced its state with a snapshot, instead of applying the entries that it had missed.
     installed: ({ meta: { index }, sizeBytes, durationMs }) => {
       node()?.[CONTROL].stateReplaced()
       const text = hasElections ? 'caught up from a snapshot' : 'caught up by a snapshot'
@@ -131,12 +144,13 @@ export function nodeListener({
     },
     restored: (done, isSkip) => {
       node()?.[CONTROL].stateReplaced()
+      // Such a restore has only raised the revision, and has brought back no keys.
       if (isSkip === true) return
       log.info({ ...done }, 'keys restored from a backup')
       if (restored.isWanted) restored.emit(done)
     },
     sliceFailed: ({ plugin, step, index, error }, count) => {
-      // Any client can repeat the write, so the log gets the first failures and then ever fewer.
+      // Log only the first failures, and then ever fewer. Any client could repeat the failing write, and flood the log.
       if (count <= LOGGED_FAILURES || Number.isInteger(Math.log2(count))) {
         const effect = step === 'expire' ? 'the key has expired without it' : 'the command is refused'
         log.error(
@@ -150,7 +164,10 @@ export function nodeListener({
   }
 }
 
-/** Every ten seconds while the event has listeners, until the node has closed: a timer would keep its state in memory. */
+/**
+ * Emits `cluster.status` every ten seconds, if the event has listeners. The timer is cancelled when the node has
+ * closed, because it would keep the node's state in memory.
+ */
 export function emitStatus(
   log: ReplicatedLog,
   clock: Clock,
@@ -179,8 +196,8 @@ export function emitStatus(
 }
 
 /**
- * Describes configured nodes that are not members, and members that are not configured. Undefined when there are none,
- * or when this node itself is not in `membership` yet, which is then an old one.
+ * Returns a warning if the config names nodes that are not members, or lacks some members. Otherwise returns undefined.
+ * It also returns undefined if the membership lacks this node, because it then dates from before this node joined.
  *
  * @param configured the names in `cluster.members`; undefined when the config has none.
  */

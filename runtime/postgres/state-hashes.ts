@@ -1,34 +1,55 @@
 /**
- * Detects divergence among processes. Each reports the hashes of its state at a few indexes with its heartbeat, and
- * compares them with those of the others. The rule is that of Raft's voters (engine/raft-driver/divergence.ts): a process
- * stops if a majority agrees on another hash; without a majority it takes no snapshot.
+ * Detects that the processes of a store on PostgreSQL have different states ("divergence"). All processes apply the
+ * same numbered log entries, so they should have the same state at the same index. A plugin whose replicated code (its
+ * "slice") is not deterministic can break that.
+ *
+ * Each process regularly writes a heartbeat to the database, with the hashes of its state at a few indexes. It compares
+ * the hashes of the other processes with its own hashes at the same indexes:
+ * - If a majority of all processes agrees on another hash, this process is wrong, and stops.
+ * - If some process differs, and no majority is known to agree with this process, this process is "in doubt". It
+ *   continues, but takes no snapshot, because other processes would start from that possibly wrong state.
+ *
+ * For example, if three processes have the hashes A, A and B, the third one stops. If two processes have A and B, both
+ * are in doubt. The voters of a Raft cluster follow the same rule (engine/raft-driver/divergence.ts).
  */
 import { ConcordError } from '../../core/errors.ts'
 import { COMPARE_EVERY, type Comparison } from '../../engine/node/comparison.ts'
 import type { IndexedHash } from './process-table.ts'
 
-/** Heartbeats come at different times: the faster the log grows, the longer the step at which they report the same index. */
+/**
+ * For each of these steps, a process reports its hash at the last index that is a multiple of the step. Heartbeats are
+ * sent at different times, so two processes are rarely at the same index of a busy log. With a step of 128, processes
+ * at the indexes 1030 and 1100 both report 1024. The longer steps give a common index when the log grows faster.
+ */
 const STEPS = [COMPARE_EVERY, COMPARE_EVERY * 16, COMPARE_EVERY * 256]
 
-/** A process also keeps its hashes of this many last entries, to compare the current states of the others with. */
+/**
+ * A process also keeps its hashes for this many of the latest entries. It can then check the current hash of a process
+ * that is slightly behind.
+ */
 const RECENT = 1024
 
+/** What another process has reported: its id, and pairs of an index and the hash at that index. */
 export interface ReportedHashes {
   readonly id: string
   readonly hashes: readonly IndexedHash[]
 }
 
 export interface Verdict {
-  /** Some process has another state, and no majority has that of this one. */
+  /** Some process has another state, and no majority is known to share the state of this process. */
   readonly isInDoubt: boolean
-  /** Set when a process is first found to differ. */
+  /** The hashes at an index where a process differs. Set only if that process was not known to differ before. */
   readonly found: Comparison | undefined
 }
 
 export class StateHashes {
   readonly #id: string
-  /** By step; 0 for the last entry that requested a comparison. */
+  /**
+   * Maps each of `STEPS` to the hash at its latest multiple. The key 0 holds the hash at the last entry that explicitly
+   * requested a comparison.
+   */
   readonly #checkpoints = new Map<number, IndexedHash>()
+  /** A ring buffer: the hash at an index is in the slot `index % RECENT`. */
   readonly #recent = Array.from<IndexedHash | undefined>({ length: RECENT })
   #current: IndexedHash
   /** Whether each of the others had this process's state at the last index that they had in common. */
@@ -39,7 +60,11 @@ export class StateHashes {
     this.#current = current
   }
 
-  /** @param isRequested the entry requests a comparison. */
+  /**
+   * Records the hash of the state after the entry at `index` was applied.
+   *
+   * @param isRequested whether the entry requests a comparison.
+   */
   applied(index: number, hash: string, isRequested: boolean): void {
     const current = [index, hash] as const
     this.#current = this.#recent[index % RECENT] = current
@@ -47,19 +72,29 @@ export class StateHashes {
     for (const step of STEPS) if (index % step === 0) this.#checkpoints.set(step, current)
   }
 
-  /** Includes the current state, at which idle processes meet. */
+  /**
+   * The hashes for the next heartbeat, one for each index. They include the current hash, because all processes reach
+   * the same index when nothing is written.
+   */
   get reported(): IndexedHash[] {
     return [...new Map([...this.#checkpoints.values(), this.#current])]
   }
 
-  /** @throws `DIVERGED` - a majority of all processes has another state. */
+  /**
+   * Compares the hashes that the other processes have reported with those of this process.
+   *
+   * @throws `DIVERGED` - a majority of all processes has another state.
+   */
   compare(others: readonly ReportedHashes[]): Verdict {
     const total = others.length + 1
     const before = this.#isEqual
+    // Start from the previous results, without the processes that are gone. A result stays valid until there is a
+    // common index again.
     const isEqual = new Map(others.filter(({ id }) => before.has(id)).map(({ id }) => [id, before.get(id)!]))
     const reported = new Map(this.reported)
     const all = others.flatMap(({ id, hashes }) => hashes.map(([index, hash]) => ({ id, index, hash })))
     let found: Comparison | undefined
+    // Go through the reported indexes in ascending order, so that the latest common index decides for each process.
     for (const [index, group] of [...Map.groupBy(all, (each) => each.index)].toSorted(([a], [b]) => a - b)) {
       const recent = this.#recent[index % RECENT]
       const own = recent?.[0] === index ? recent[1] : reported.get(index)
@@ -71,6 +106,7 @@ export class StateHashes {
         found = { index, own, hashes: [[this.#id, own], ...group.map(({ id, hash }) => [id, hash] as const)] }
     }
     this.#isEqual = isEqual
+    // `equal` counts only other processes, so `equal + 1` processes are known to have this state.
     const equal = [...isEqual.values()].filter(Boolean).length
     const differs = equal < isEqual.size
     return { isInDoubt: differs && 2 * (equal + 1) <= total, found: differs ? found : undefined }

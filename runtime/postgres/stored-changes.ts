@@ -1,7 +1,19 @@
 /**
- * The changes that led to the newest snapshot, for watches that resume on a process which has loaded it. The process that
- * takes a snapshot adds the new blocks of its change log to a table. Others fetch them only when a reader needs them, so
- * a start does not get slower with the length of the history.
+ * Keeps the history of changes to keys in a PostgreSQL table, so that a watch can resume on another process. A process
+ * records that history in its "change log" as it applies the entries of the store's log. But a process that starts from
+ * a snapshot at revision 500 has never seen the changes up to 500. They are a "gap" in its change log, and a watch that
+ * resumes after revision 450 needs them.
+ *
+ * So the process that takes a snapshot also adds its new changes to the table `changes`. Each row is a compressed
+ * "block", with the changes after the revision `after`, up to and including `revision`. Other processes fetch blocks
+ * only when a reader waits for them. A long history therefore does not slow down their start.
+ *
+ * In a failover, the database can lose the latest log entries, and then get different ones. So several methods take
+ * `seen`, which identifies an entry that this process has received. Their SQL checks that the database has not lost
+ * that entry. Otherwise the process could mix changes from before and after the failover.
+ *
+ * In the SQL, `s` is the schema. `WITHOUT_WAITING` is a condition that is always true. As a side effect, the statement
+ * commits without waiting for the disk or for a standby server.
  */
 import type { NodeChangeLog } from '../../engine/change-log/change-log.ts'
 import { loadedBlock, storedBlock } from '../../engine/change-log/restores.ts'
@@ -34,7 +46,7 @@ export class StoredChanges {
     this.#store = store
   }
 
-  /** The table has the changes after revision `oldest`, up to `newest`. Undefined if it has none. */
+  /** Returns the range of the table: the changes after `oldest`, up to `newest`. Undefined if it is empty. */
   async range(): Promise<{ readonly oldest: number; readonly newest: number } | undefined> {
     const [range] = await this.#db.query<{ oldest: number; newest: number }>(
       `select min(after) as oldest, max(revision) as newest from ${this.#db.schema}.changes
@@ -44,7 +56,10 @@ export class StoredChanges {
     return range
   }
 
-  /** The blocks of `changeLog` up to a revision that the table lacks, oldest first. */
+  /**
+   * Returns the blocks of `changeLog` that are newer than those in the table, up to the revision `through`, oldest
+   * first. It collects them backwards from `through`, and stops early if `changeLog` lacks a block.
+   */
   async unsaved(changeLog: NodeChangeLog, through: number): Promise<LoadedBlock[]> {
     const saved = (await this.range())?.newest ?? 0
     const blocks: LoadedBlock[] = []
@@ -58,7 +73,11 @@ export class StoredChanges {
     return blocks.reverse()
   }
 
-  /** @param seen the last entry of the block, or a later one. Nothing is added if the log lacks it. */
+  /**
+   * Stores a block, unless the table already has one that ends at the same revision.
+   *
+   * @param seen the last entry of the block, or a later one. Nothing is added if the database's log lacks this entry.
+   */
   async add({ block, bytes }: LoadedBlock, seen: Position): Promise<void> {
     const { schema: s } = this.#db
     const { revision, after, index, clusterTime } = storedBlock(block, bytes)
@@ -71,10 +90,15 @@ export class StoredChanges {
     )
   }
 
-  /** Deletes the oldest blocks beyond `retainBytes`, and those before missing changes, which no reader can use. */
+  /**
+   * Deletes the oldest blocks, so that at most `retainBytes` remain. If changes are missing between two blocks, it also
+   * deletes all blocks before that hole, because no reader could get past it.
+   */
   async prune(retainBytes: number): Promise<void> {
     const { schema: s } = this.#db
     await this.#db.query(
+      // For each block, `bytes` is its size plus that of all newer blocks, and `next` is where the following block
+      // begins. Find the newest block that must go, and delete it together with all older ones.
       `delete from ${s}.changes where store = $1 and ${WITHOUT_WAITING} and revision <= (
         select max(revision) from (
           select revision, sum(size_bytes + ${ROW_OVERHEAD_BYTES}) over newer as bytes, lag(after) over newer as next
@@ -86,15 +110,17 @@ export class StoredChanges {
   }
 
   /**
-   * Deletes the changes up to a revision. Blocks that have later ones too keep only those.
+   * Deletes the changes up to the revision `through`, after a call of `compactHistory` has discarded them. A block that
+   * also has later changes is rewritten to hold only those. If such a block is unreadable, it is deleted.
    *
-   * @param seen the entry of the compaction, or a later one. Nothing is deleted if the log lacks it.
+   * @param seen the log entry of that call, or a later one. Nothing is deleted if the database's log lacks this entry.
    */
   async erase(through: number, seen: Position): Promise<void> {
     const { schema: s } = this.#db
     const values = [this.#store, through, seen.index, seen.origin]
     const isCompacted = `store = $1 and after < $2 and ${WITHOUT_WAITING}
       and exists (select from ${s}.log where store = $1 and idx = $3 and origin = $4)`
+    // Find the blocks that have changes on both sides of `through`.
     const divided = await this.#db.query<{ revision: number }>(
       `select revision from ${s}.changes where store = $1 and after < $2 and revision > $2`,
       [this.#store, through],
@@ -110,7 +136,8 @@ export class StoredChanges {
         [...values, revision, rest.length, await compress(rest)],
       )
     }
-    // Readable blocks with later changes stay, even if a failover has undone their update: the next epoch repeats it.
+    // Delete the blocks that end at or before `through`, and the unreadable ones. A readable block with later changes
+    // stays, even if a failover has undone its update above. The erasure is repeated after a failover.
     await this.#db.query(
       `delete from ${s}.changes where ${isCompacted} and (revision <= $2 or revision = any($5::int8[]))`,
       [...values, unreadable],
@@ -118,7 +145,13 @@ export class StoredChanges {
     )
   }
 
-  /** The revisions of the blocks after which changes are missing. After the restore of a prefix they only seem to be. */
+  /**
+   * Returns the last revision of each block after which changes are missing.
+   *
+   * The columns alone can show a hole that does not exist. If a block begins with a restore of some keys from a backup,
+   * its `after` is stored too high on purpose (see `storedBlock`). So this method loads the block after each apparent
+   * hole, which gives its true `after`.
+   */
   async #beforeGaps(): Promise<number[]> {
     const ends = await this.#db.query<{ revision: number }>(
       `select revision from (
@@ -135,15 +168,16 @@ export class StoredChanges {
   }
 
   /**
-   * Fetches the blocks that readers of `changeLog` wait for, latest first. If the table lacks one, they get `COMPACTED`.
+   * Fills the gap of `changeLog` from its newest end, for as long as a reader waits for changes in it. If the table
+   * lacks a block, the rest of the gap is given up, and its readers get `COMPACTED`.
    *
-   * @param seen an entry after those changes. The blocks of a history without it are not used.
+   * @param seen an entry after the gap. If the database has lost this entry, its blocks are not used.
    * @throws `CORRUPTED`, and the errors of the database.
    */
   async fill(changeLog: NodeChangeLog, seen: Position): Promise<void> {
     for (let gap = changeLog.awaitedGap; gap !== undefined; gap = changeLog.awaitedGap) {
       const found = await this.#blockWith(gap.through, seen)
-      // A reload has made another gap meanwhile.
+      // The gap has changed during the query, for example because the process has loaded another snapshot.
       if (changeLog.gap !== gap) continue
       if (found !== undefined && isSkip(found.block))
         changeLog.noteSkip(found.block.after, found.block.revision)
@@ -152,6 +186,7 @@ export class StoredChanges {
     }
   }
 
+  /** Loads the block that covers `revision`. Returns undefined if there is none, or if the database has lost `seen`. */
   async #blockWith(revision: number, seen: Position = START): Promise<LoadedBlock | undefined> {
     const { schema: s } = this.#db
     const [row] = await this.#db.query<Omit<ChangeBlock, 'term'> & { data: Uint8Array }>(
@@ -164,16 +199,20 @@ export class StoredChanges {
     const { data, ...block } = row
     const where = `the block of changes up to revision ${block.revision} in ${this.#db.address}`
     const bytes = await decompress(data, where)
-    // zstd returns what it has of a frame that was cut off.
+    // Check the length, because zstd reports no error for data that was cut off. It just returns fewer bytes.
     if (bytes.length !== block.sizeBytes)
       throw new ConcordError('CORRUPTED', `${where} has ${bytes.length} bytes, expected ${block.sizeBytes}`)
-    // The term only matters for blocks that a node recovers from its own disk.
+    // A block has a Raft term, but it matters only when a node recovers blocks from its own disk. Any value will do.
     const loaded = loadedBlock({ ...block, term: 1 }, bytes)
     return loaded.after < revision ? { block: loaded, bytes } : undefined
   }
 }
 
-/** The block of an entry that begins an epoch. */
+/**
+ * Whether the block stands for revisions that were skipped. After a crash or failover of the database, the store jumps
+ * ahead by a multiple of `REVISIONS_PER_EPOCH`, so that it does not reuse the revision of a lost write. The jump gets
+ * an empty block of its own.
+ */
 const isSkip = ({ after, revision, sizeBytes }: ChangeBlock): boolean =>
   sizeBytes === 0 && (revision - after) % REVISIONS_PER_EPOCH === 0
 

@@ -1,4 +1,11 @@
-/** Finds settings of the server, the connection and the tables that can lose acknowledged writes, or expose them. */
+/**
+ * Warns operators of a PostgreSQL setup that can lose acknowledged writes, or show the data to others. A store on
+ * PostgreSQL is only as safe as its database. For example, with `fsync` off, the server confirms a commit that a power
+ * failure can still undo.
+ *
+ * The checks cover the server's durability settings, its standbys (the replicas that can take over in a failover), the
+ * encryption of the connection, and other roles that can read the tables. They only report, and change nothing.
+ */
 import { ConcordError } from '../../core/errors.ts'
 import type { Database, QueryOptions } from './connection/database.ts'
 import { OTHER_READERS, type OtherReader, describeReaders } from './other-readers.ts'
@@ -19,8 +26,13 @@ const SETTINGS = `select
   coalesce(current_setting('neon.timeline_id', true), '') <> '' as "hasNeonTimeline"`
 
 /**
- * By default every role sees the rows of `pg_stat_replication`, though not their details. Logical replication is connected
- * to a database, and a standby is not. A slot reveals a standby that is disconnected now.
+ * Counts the standbys in two ways, and takes the higher number.
+ *
+ * The first count is of the connected standbys. By default every role sees the rows of `pg_stat_replication`, though
+ * not their details. The view also lists logical replication and base backups, which must not count. Logical
+ * replication is connected to one database, so `datid is null` excludes it.
+ *
+ * The second count is of the physical replication slots. A slot reveals a standby even while it is disconnected.
  */
 const STANDBYS = `select greatest(
   (select count(*) from pg_stat_replication r join pg_stat_activity a using (pid)
@@ -30,10 +42,12 @@ const STANDBYS = `select greatest(
 const READERS = `select (${OTHER_READERS}) as readers`
 
 /**
- * Sentences for `status().unsafe` and `concord doctor`. `synchronous_commit` is not among them: appends override it.
- * A hardened server may refuse a check; a sentence then says so, and the other checks still run.
+ * Runs the checks, and returns one warning for each finding. `status().unsafe` and `concord doctor` show them.
+ * `synchronous_commit` is not checked, because Concord overrides that setting when it appends to its log.
  *
- * @throws like `Database.query`, except for errors of the server.
+ * A hardened server may refuse a query. A warning then says so, and the other checks still run.
+ *
+ * @throws like `Database.query`, except for errors that the server reports.
  */
 export async function unsafeSettings(db: Database, options?: QueryOptions): Promise<string[]> {
   const refusals: string[] = []
@@ -70,11 +84,13 @@ function* ofServer(facts: ServerFacts, standbys: number): Generator<string> {
 }
 
 /**
- * A server of Neon keeps nothing on its own disk, and no standby replaces it. A commit waits for `walproposer`, which
- * stands for a quorum of Neon's storage nodes.
+ * Whether the server belongs to the hosting service Neon, where the checks in `ofStorage` do not apply. Such a server
+ * keeps nothing on its own disk, and no standby replaces it. A commit waits for `walproposer`, which looks like a
+ * standby but stands for a quorum of Neon's storage nodes.
  */
 const isNeon = (facts: ServerFacts): boolean => facts.hasNeonTimeline && facts.standbyNames === 'walproposer'
 
+/** Yields the warnings about disks and failovers. A commit waits for `awaited` of the server's `standbys`. */
 function* ofStorage(facts: ServerFacts, awaited: number, standbys: number): Generator<string> {
   if (!facts.fsync) yield 'the server has fsync off: a power failure can lose acknowledged writes'
   if (!facts.fullPageWrites)
@@ -91,7 +107,10 @@ function* ofConnection({ isLocal, encryption, address }: Database): Generator<st
   if (encryption === 'unverified') yield `the certificate of ${address} is not verified`
 }
 
-/** The number of standbys for which a commit waits: `a, b` means one, `ANY 2 (a, b, c)` and `2 (a, b)` two. */
+/**
+ * Parses `synchronous_standby_names`, and returns the number of standbys for which a commit waits. `a, b` means one.
+ * `ANY 2 (a, b, c)` and `2 (a, b)` both mean two.
+ */
 function awaitedStandbys(names: string): number {
   if (names.trim() === '') return 0
   return Number(/^\s*(?:(?:any|first)\s+)?(\d+)\s*\(/i.exec(names)?.[1] ?? 1)

@@ -1,6 +1,14 @@
 /**
- * A node leaves a cluster whose members a plugin manages, by `close()` or `cluster.leave()`. The plugin on the leader moves the
- * vote and the leadership. This file decides for how long waiting for that is useful, and reports a vote that has stayed.
+ * Lets a node leave its cluster without weakening the majority. A cluster needs a majority of its voting members
+ * ("voters") to accept writes. A voter that simply stops still counts as a voter, but no longer answers. So the node
+ * should first give up its vote, and become a "learner", a member that has the data but no vote.
+ *
+ * This applies if a plugin such as `autopilot` manages the members. On `close()` or `cluster.leave()`, the node
+ * announces that it is leaving. The plugin on the leader then moves the node's vote, and the leadership if needed.
+ *
+ * This file waits for that, and gives up early when waiting is useless: the node reaches no leader, or it is the only
+ * voter and has no "successor", a member that could take its vote. If the node keeps its vote, `cluster.leave()`
+ * rejects. `close()` logs the reason, and goes on closing.
  */
 import type { KeptVote } from '../../../core/api/types.ts'
 import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
@@ -13,16 +21,23 @@ import type { CallDeadline, ManagedLog } from '../../../engine/node/replicated-l
 import type { Clock } from '../../../engine/ports.ts'
 import { type ResolvedConfig, postgresIn } from '../../config/index.ts'
 
-/** For a plugin without the option `leaveMs`. */
+/** How long `close()` waits for the vote to move, if the plugin has no option `leaveMs`. */
 const LEAVE_MS = 20_000
+/** How often a waiting node checks whether it should give up. */
 const CHECK_MS = 50
-/** A node without a leader waits at least this long: it may have just started. A learner waits no longer. */
+/**
+ * A node waits at least this long before it gives up for lack of a leader, because it may have just started. A learner
+ * then gives up if it has had no contact with a leader for this long.
+ */
 const FIRST_CONTACT_MS = 1000
 /** A voter gives up after so many election timeouts without a leader. */
 const LEADERLESS_TIMEOUTS = 5
-/** A member that has been silent for this long is awaited as a successor only by `close()`, and only if it may be running. */
+/**
+ * A learner that has been silent for this long no longer counts as a possible successor. `close()` makes an exception
+ * if the learner's process may still be running.
+ */
 const IN_SIGHT_MS = 3000
-/** The last voter gives members that close with it this long to finish their calls. */
+/** When the only voter closes, it waits up to this long for other closing members, so they can finish their calls. */
 const CLOSING_MEMBERS_MS = 2000
 /** A leaving member that has been silent for this long is taken to have closed. */
 const CLOSED_AFTER_SILENT_MS = 300
@@ -49,22 +64,23 @@ export function leaveMsOf({ membershipPlugin, plugins }: ResolvedConfig): number
 export interface DepartureParts {
   readonly config: ResolvedConfig
   readonly clock: Clock
+  /** The logger. */
   readonly log: Log
   readonly replicatedLog: Pick<ManagedLog, 'managed' | 'contactMs' | 'status' | 'isStopped'>
 }
 
 export class Departure {
   readonly #parts: DepartureParts
-  /** Calls of `leave` that wait. */
+  /** The number of `leave` calls in progress. If the last one fails, the node withdraws its announcement. */
   #waiting = 0
-  /** The node has left, or closes: a call of `leave` that fails does not make it a normal member again. */
+  /** The node has left, or is closing. From then on, a failed `leave` call does not withdraw the announcement. */
   #isFinal = false
 
   constructor(parts: DepartureParts) {
     this.#parts = parts
   }
 
-  /** See `Cluster.leave`. */
+  /** Implements `cluster.leave()`. Rejects with `CHANGE_REFUSED` if the node cannot give up its vote. */
   async leave(deadline: CallDeadline): Promise<void> {
     const { config, replicatedLog } = this.#parts
     const { managed } = replicatedLog
@@ -88,8 +104,8 @@ export class Departure {
   }
 
   /**
-   * Hands the vote over before the node closes. Resolves with the reason if the node has kept it; never rejects. Undefined if no
-   * plugin manages the members.
+   * Hands the vote over before the node closes. The promise resolves with the reason if the node has kept its vote, and
+   * never rejects. Returns no promise if no plugin manages the members, or if the node has already stopped.
    */
   beforeClose(): Promise<KeptVote | undefined> | undefined {
     const { managed, isStopped } = this.#parts.replicatedLog
@@ -102,23 +118,26 @@ export class Departure {
     const { config, clock, log } = this.#parts
     const startedMs = clock.monotonicMs()
     const deadlineMs = startedMs + leaveMsOf(config)
-    // Null: the node has failed meanwhile, and has logged that.
+    // `kept` is null if the node has failed meanwhile. That failure has already been logged.
     const kept = await this.#handOver(managed, { deadlineMs }, true).catch(() => null)
     const { members } = managed.view()
     const waitedMs = Math.round(clock.monotonicMs() - startedMs)
     if (kept === undefined && members.length > 0) log.info({ waitedMs }, 'this node has left its cluster')
     if (kept === undefined || kept === null || !hasVote(members)) return undefined
+    // The node closes with its vote. Admit no more members, because they would join a cluster that is ending.
     managed.endAdmissions()
     const voters = members.filter(({ role }) => role === 'voter').map(({ name }) => name)
     const text = `this node closes with its vote: ${REASONS[kept]}. ${voters.length === 1 ? LAST_COPY : VOTE_IS_MISSED}`
-    // Under a leader without the plugin, votes are the operator's business, as in any cluster without it.
+    // Only warn if the leader lacks the plugin. The operator then manages the votes, as in any cluster without it.
     log[kept === 'unmanaged' ? 'warn' : 'error']({ reason: kept, voters, waitedMs }, text)
     return kept
   }
 
   /**
-   * Resolves with undefined if the node may go, or else with the reason. The process stays alive meanwhile.
+   * Announces that the node is leaving, and waits. Resolves with undefined if the node may go, or else with the reason
+   * why it may not. The wait keeps the process alive.
    *
+   * @param closes whether the caller is `close()`.
    * @throws `STOPPED`, `AbortError`
    */
   async #handOver(
@@ -129,18 +148,21 @@ export class Departure {
     const { clock } = this.#parts
     const startedMs = clock.monotonicMs()
     const giveUp = new AbortController()
-    // Inside an operation, `signal` may be a stand-in for an `AbortSignal`, which `AbortSignal.any` would not follow.
+    // Forward an abort by hand. When a plugin's operation is the caller, `signal` may be only an imitation of an
+    // `AbortSignal`, which `AbortSignal.any` would not follow.
     const abort = (): void => giveUp.abort(signal?.reason)
     if (signal?.aborted === true) abort()
     addAbortListener(signal, abort)
     const leaving = managed.leave({ deadlineMs, signal: giveUp.signal })
     leaving.catch(() => undefined)
+    // Since when this node has been the only voter without a successor. Undefined while that is not the case.
     let aloneSinceMs: number | undefined
     let hadLeaderAtMs = startedMs
-    // The cluster would end with this node, so a member that may return from a partition is worth the whole time.
+    // If the only voter closes, the cluster stops. So `close()` waits its whole time for a silent member that may only
+    // be cut off, and could still return to take the vote.
     const mayReturn = (id: string): boolean => closes && managed.mayBeRunning(id)
     try {
-      // A node that has not joined yet is announced as leaving when it does, and so never gets a vote.
+      // A node that has not joined yet may go at once. If it still joins, it is announced as leaving, and gets no vote.
       if (managed.view().members.length === 0) return undefined
       for (;;) {
         const outcome = await waitAtMost(clock, CHECK_MS, leaving)
@@ -152,6 +174,7 @@ export class Departure {
           return 'noQuorum'
         aloneSinceMs = hasNoSuccessor(view, mayReturn) ? (aloneSinceMs ?? nowMs) : undefined
         if (aloneSinceMs === undefined) continue
+        // There is no successor. Give up now, unless `close()` should first let other closing members finish.
         const areOthersClosing = view.members.some(
           (one) => one.isLeaving && !one.isSelf && one.silentMs < CLOSED_AFTER_SILENT_MS,
         )
@@ -167,7 +190,13 @@ export class Departure {
     }
   }
 
-  /** @param leaderlessMs is needed too: the last contact of a node that has just stepped down was before it led. */
+  /**
+   * Whether the node has been without a leader for so long that it should give up.
+   *
+   * @param leaderlessMs for how long the caller has seen no leader. `contactMs`, the time since the last contact with a
+   *   leader, is not enough for a voter. If the node has just stepped down as leader, its last contact dates from
+   *   before it led, and it would give up at once.
+   */
   #isCutOff({ members }: MembershipView, leaderlessMs: number): boolean {
     const { config, replicatedLog } = this.#parts
     const contactMs = replicatedLog.contactMs()
@@ -180,7 +209,9 @@ const hasVote = (members: readonly ManagedMember[]): boolean =>
   members.some(({ isSelf, role }) => isSelf && role === 'voter')
 
 /**
- * This node is the only voter, and no other member could become one.
+ * Whether this node is the only voter, and no other member could become one. A learner cannot if it is leaving too, if
+ * an operator has demoted it, or if it has been silent for too long. Returns false unless this node leads and no change
+ * of the membership is in progress (`isSettled`).
  *
  * @param mayReturn whether a member counts although it is silent.
  */

@@ -1,6 +1,15 @@
 /**
- * The last voter saves the state while it closes, and marks that as the end of its cluster. It does both through the keeper, the
- * part of a plugin that stores the state outside the cluster. end-watch.ts reads the mark.
+ * Makes a last backup when a whole cluster shuts down, so that its latest writes survive even if its disks do not.
+ *
+ * If a plugin manages the members, closing nodes give up their votes until one voting member is left, the "last voter".
+ * While that node closes, it takes two steps through the "keeper", the part of a plugin such as `backup` that stores
+ * the state outside the cluster:
+ * 1. It saves the state.
+ * 2. It stores a "mark", which says that the cluster has ended with that backup. A node that later returns with its
+ *   disk learns from the mark that it need not wait for the other members (end-watch.ts).
+ *
+ * Both steps share one time limit, and are retried within it. A leader that closes while other voters remain also saves
+ * the state. But it tries only once, and stores no mark, because the cluster may continue.
  */
 import { within } from '../../../engine/helpers/deadline.ts'
 import { Backoff, sleep, withDeadline } from '../../../core/base/time.ts'
@@ -10,14 +19,22 @@ import type { ManagedLog } from '../../../engine/node/replicated-log.ts'
 import type { Clock, IdentityStore } from '../../../engine/ports.ts'
 import type { FirstState } from './first-state.ts'
 
+/** How often to check whether the node has applied its whole log. */
 const POLL_MS = 5
+/** The pauses between attempts grow from the first value to the second. */
 const FIRST_PAUSE_MS = 100
 const LONGEST_PAUSE_MS = 2000
 /** How long the latest attempt may still take, once an earlier one has succeeded. */
 const LATER_ATTEMPT_MS = 1000
-/** While a backup may still be running at this speed, a second one would only take its bandwidth. */
+/**
+ * The speed assumed for a slow backup. No second attempt starts beside a running one until the data could have been
+ * saved at this speed, because the two would only compete for bandwidth.
+ */
 const SLOW_BYTES_PER_MS = 2000
-/** Names of files and ids of requests, which differ in each attempt. */
+/**
+ * Matches long words in an error message, such as file names and request ids. They differ in each attempt, so they are
+ * ignored when deciding whether a failure has already been logged.
+ */
 const NAMES = /\S{20,}/g
 const NOT_SAVED =
   'the last voter has closed without a last backup: the writes since the newest backup are only on its disk'
@@ -26,17 +43,25 @@ const NOT_MARKED =
 
 interface LastSaveParts {
   readonly clock: Clock
-  /** Measures the time limit: the files of a plugin are real, even if the node's time is simulated. */
+  /**
+   * The clock for the time limit. It differs from `clock` in a simulation, where the node's time is simulated but a
+   * plugin's files take real time.
+   */
   readonly stepClock: Clock
   readonly logger: Log
+  /** The node's durable record of its name and its cluster. */
   readonly identity: IdentityStore
   readonly log: () => ManagedLog
 }
 
 /**
- * For a leader that has found no successor, once it accepts no more writes. Never rejects.
+ * Saves the state and marks the end. It is called on a closing node that still leads, once that node accepts no more
+ * writes. Never rejects.
  *
- * @returns see `Closed.unsaved`.
+ * @param state provides the keeper. `state.isAwaited` is true in a new cluster that still waits for its data to be
+ *   restored. Such a cluster has nothing to save.
+ * @returns the error if the last voter could not save the state, and otherwise undefined. The application sees it as
+ *   `Closed.unsaved`.
  */
 export async function saveLast(
   parts: LastSaveParts,
@@ -47,18 +72,21 @@ export async function saveLast(
   const { keeper } = state
   if (keeper === undefined) return undefined
   const log = parts.log()
+  // Admit no more members, because they would join a cluster that is ending.
   log.managed?.endAdmissions()
   const isOnlyVoter = (): boolean =>
     log.status().members.every(({ role, name }) => (role === 'voter') === (name === identity.name))
-  // Other voters could elect a leader, and go on.
+  // The cluster ends here only if this node is the only voter throughout. Other voters could elect a leader and go on.
   const wasOnlyVoter = isOnlyVoter()
   const isEnd = (): boolean => wasOnlyVoter && isOnlyVoter() && !log.isStopped
-  // Other voters would wait for this leader meanwhile, and a cluster without a state has nothing to lose.
+  // Retry only if the cluster ends here and has data to lose. Other voters would have to wait for this leader during
+  // the retries.
   const attempts = new Attempts(parts, timeoutMs, () => isEnd() && !state.isAwaited)
   let isSaved = false
   const save = async (signal: AbortSignal): Promise<void> => {
     const { term, lastIndex, memory } = log.status()
-    // Wait for the writes that other members have forwarded: they may still be acknowledged there.
+    // Apply the whole log first. It may hold writes that other members have forwarded. Those members may still
+    // acknowledge the writes to their callers, so the backup must include them.
     if (wasOnlyVoter)
       while (log.machine.appliedIndex < lastIndex && !log.isStopped)
         await sleep(clock, POLL_MS, { signal, keepAlive: true })
@@ -71,7 +99,8 @@ export async function saveLast(
     isSaved = true
     const { end } = keeper
     if (end === undefined || !isEnd()) return
-    // Record it first, so that no mark exists of which the next start does not know.
+    // Record the end on this node's disk before storing the mark. In the other order, a crash could leave a mark of
+    // which this node knows nothing at its next start.
     await identity.update({ endTerm: term })
     const { clusterId } = identity
     await attempts.repeat('the mark of the last backup', (own) => end.mark({ clusterId, term, signal: own }))
@@ -115,10 +144,14 @@ class Attempts {
   }
 
   /**
-   * Calls until one attempt succeeds. One that is silent for half of the remaining time may hang, or only be slow: so it
-   * continues, and the next one runs beside it.
+   * Repeats `call` until an attempt succeeds, the time runs out, or `mayRepeat` returns false.
    *
-   * @param slowMs an attempt runs alone at least this long.
+   * An attempt that has not finished after half of the remaining time may hang, or may only be slow. So it is not
+   * aborted, and the next attempt runs beside it. For example, with 20 s left, a second attempt starts after about 10
+   * s, and a third after about 15 s. The success of any of them counts.
+   *
+   * @param what names the call in log messages and errors.
+   * @param slowMs an unfinished attempt runs at least this long before the next one starts.
    */
   async repeat(what: string, call: (signal: AbortSignal) => Promise<void>, slowMs = 0): Promise<void> {
     const { clock, stepClock, logger } = this.#parts
@@ -135,18 +168,21 @@ class Attempts {
       logged.add(kind)
     }
     const success = Promise.withResolvers<true>()
+    // Resolves with the result of `work`, or with false after `limitMs` on the clock `on`.
     const waitFor = <R>(on: Clock, limitMs: number, work: Promise<R>): Promise<R | false> =>
       withDeadline(on, limitMs, work, () => false as const, { signal, keepAlive: true })
     const halfLeftMs = (): number => (this.#deadlineMs - stepClock.monotonicMs()) / 2
     const pauses = new Backoff(FIRST_PAUSE_MS, LONGEST_PAUSE_MS)
-    // Pause on the node's clock, and count the pauses: in simulated time they use up the limit without taking real time.
+    // The pauses run on the node's clock. In a simulation they take no real time, and so bring the deadline on
+    // `stepClock` no closer. Their sum is therefore limited too.
     for (let pausedMs = 0; pausedMs < this.#timeoutMs;) {
       const attempt = (async () => call(signal))().then(() => success.resolve(true), failed)
       await waitFor(stepClock, Math.max(halfLeftMs(), slowMs), Promise.race([success.promise, attempt]))
       const pauseMs = pauses.next()
       pausedMs += pauseMs
       if (await waitFor(clock, pauseMs, success.promise)) {
-        // A place that was stalled answers all attempts at once, and the mark should name the newest backup.
+        // Some attempt has succeeded. Give the latest attempt a moment to finish too. A backup destination that was
+        // stalled answers all attempts at once, and the mark should name the newest backup.
         await waitFor(stepClock, Math.min(halfLeftMs(), LATER_ATTEMPT_MS), attempt)
         this.#failure = undefined
         return finished.abort()

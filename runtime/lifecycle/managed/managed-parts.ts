@@ -1,4 +1,16 @@
-/** Builds the parts that only a node has whose members a plugin manages. */
+/**
+ * Builds the extra components of a node in a "managed" cluster, where a plugin such as `autopilot` adds and removes the
+ * members. Nodes of such a cluster come and go without an operator, and empty nodes can "found" (create) a new cluster
+ * by themselves. Each component handles one consequence of that:
+ * - `FirstState` makes a new cluster restore the newest backup before it serves calls.
+ * - `RemovalWatch` finds out whether this node has been removed from its cluster.
+ * - `OtherClusterWatch` looks for a second cluster with the same name among the addresses that DNS lists.
+ * - `EndWatch` finds out whether the cluster has ended while this node was away.
+ * - `saveLast` makes a last backup when the cluster's last voting member closes.
+ *
+ * They are built in two steps. `managedPartsOf` creates `FirstState`, which is needed to set up the plugins. The
+ * watches need the network, which is set up later, so `watchesOf` creates them then.
+ */
 import type { Log } from '../../../engine/plugin-host/context-types.ts'
 import { PluginState } from '../../../engine/plugin-host/state/space.ts'
 import type { ManagedLog } from '../../../engine/node/replicated-log.ts'
@@ -16,23 +28,26 @@ import { RemovalWatch } from './removal-watch.ts'
 interface OpeningNode {
   readonly config: ResolvedConfig
   readonly clock: Clock
-  /** See `OpenPorts.stepClock`. */
+  /** The clock for the time limits of plugins. It is `clock`, except in a simulation. */
   readonly stepClock: Clock
   readonly logger: Log
   readonly rules: CallRules
+  /** The node's durable record of its name, its cluster, and how that cluster was founded. */
   readonly identity: IdentityStore
+  /** Deletes the data that the node has set aside from a cluster that has ended. */
   readonly deleteFormerData: () => Promise<void> | undefined
-  /** Throws before the node runs. */
+  /** Returns the replicated log. Throws `NOT_READY` while the log does not exist yet. */
   readonly log: () => ManagedLog
 }
 
 interface OpeningPeers {
   /** Where others reach this node. */
   readonly address: string
+  /** Supplies the addresses at which other nodes may be found. */
   readonly discovery: Discovery
-  /** The discovery that lists all instances, if there is one. */
+  /** The discovery through DNS, which lists all running nodes. Undefined if the node does not use it. */
   readonly dns: Discovery | undefined
-  /** Usable once the watches are started. */
+  /** Returns the connections to other nodes. It may be called once the watches have been started. */
   readonly peering: () => Peering
 }
 
@@ -44,21 +59,30 @@ export interface Watches {
 }
 
 export interface ManagedParts {
-  /** Also without the plugin, if the cluster was founded with it: it may still await its state. */
+  /**
+   * Defined if a plugin manages the members. Also defined if the cluster was founded to restore a backup, and the
+   * plugin is off now, because that restore may still be outstanding.
+   */
   readonly firstState: FirstState | undefined
-  /** A second step, because the plugins are set up with `firstState`, and before the node has peers. */
+  /** The second step: creates the watches. Creates none unless a plugin manages the members. */
   watchesOf(peers: OpeningPeers): Watches
-  /** After `watchesOf`, if a plugin manages the members. */
+  /** Defined after `watchesOf` has been called, if a plugin manages the members. */
   readonly endWatch: EndWatch | undefined
-  /** The node begins to stop. */
+  /** Called when the node begins to stop. */
   stop(): void
-  /** See last-save.ts. @param spentMs how long `close()` has taken so far. */
+  /**
+   * Makes the last backup. Resolves with the error if the last voting member could not save the state.
+   *
+   * @param spentMs how long `close()` has taken so far. The backup gets the rest of the time for closing, but at least
+   *   `pluginTimeoutMs`.
+   */
   saveLast(spentMs: number): Promise<Error | undefined>
 }
 
 export function managedPartsOf(node: OpeningNode): ManagedParts {
   const { config, identity, log, rules } = node
   const isManaged = config.membershipPlugin !== undefined
+  // The time for closing: for calls to finish, for the node's vote to move to another member, and for a plugin's work.
   const closeMs = config.shutdownMs + leaveMsOf(config) + config.pluginTimeoutMs
   const firstState =
     isManaged || awaitsState(identity.founding)
@@ -101,9 +125,10 @@ function endWatchOf(
     ...node,
     firstState,
     otherClusters,
+    // How many nodes it takes to found a cluster.
     founders: members === undefined ? expect : Object.keys(members).length,
     candidates: async () => {
-      // Ask for the whole list: a cut answer may have fewer addresses than a founding needs.
+      // Ask for the whole list. A truncated DNS answer may have fewer addresses than it takes to found a cluster.
       const listed = (await dns?.lookUp?.({ whole: true }).catch(() => undefined)) ?? []
       return [...new Set([...listed, ...discovery.candidates()])].filter((at) => at !== address)
     },

@@ -1,13 +1,18 @@
 /**
- * Finds members of another cluster with the same name among the addresses that DNS lists. Instances that are stopped are not
- * listed, so empty ones may have founded a cluster in their absence.
+ * Keeps a returning node from reviving its old cluster beside a new one with the same name. DNS lists only running
+ * nodes. So while all members of a cluster are stopped, nodes with empty disks may find nobody, and create a new
+ * cluster. If the old members then came back and elected a leader, two clusters would accept writes.
  *
- * A node that starts on its data takes part in no election until it has looked, and while it finds such a member. It still
- * follows a leader of its own cluster, and once it has known one it only reports what it finds. A node listens before it
- * looks, so of two listed nodes that start together at least one finds the other.
+ * A node that starts with the data of a cluster is called "returning". It asks each address that DNS lists who is
+ * there. A member of another cluster refuses the question, because the cluster ids differ. The returning node
+ * "abstains" (takes part in no election) until it has asked, and for as long as it finds such a member. A node listens
+ * before it asks, so if two listed nodes start together, at least one finds the other.
  *
- * The wait also ends at a survivor: a connected member that has known a leader since its own start. No cluster was founded
- * while DNS listed that member, so the other one is the stray, and must not keep a lost majority from returning.
+ * The node stops being a returning node in two cases. After that, it only reports other clusters.
+ * - It learns of a leader of its own cluster. It can follow a leader even while it abstains.
+ * - It finds a "survivor", a connected member that has known a leader since that member's own start. No cluster can
+ *   have been created while DNS listed the survivor. So the other cluster is the stray one, and must not keep this
+ *   cluster from regaining its majority.
  */
 import { OTHER_CLUSTER } from '../../../engine/helpers/address.ts'
 import { wasRefusedAs } from '../../../engine/raft-driver/peers/refusal.ts'
@@ -20,25 +25,25 @@ import {
   encodeJoinRequest,
 } from '../../../engine/raft-driver/peers/join-messages.ts'
 
-/** The time for an answer, and the longest that the first look holds back an election. */
+/** How long to wait for an answer. Also the longest time that the first round of questions delays an election. */
 const ANSWER_MS = 1000
-/** Maximum number of addresses in a text. */
+/** The most addresses that a message names. */
 const MAX_NAMED = 3
 
 export interface OtherClusterWatchParts {
   readonly clock: Clock
   /** Where others reach this node. */
   readonly address: string
-  /** Empty while this node belongs to none. */
+  /** Returns the id of this node's cluster, or an empty string while the node belongs to no cluster. */
   readonly clusterId: () => string
-  /** See `Discovery.lookUp`. */
+  /** Queries DNS now. Without `whole`, it may resolve with a truncated list. */
   readonly lookUp: (options: { readonly whole: boolean }) => Promise<readonly string[]>
   /** The last response of DNS. */
   readonly listed: () => readonly string[]
   /** The addresses of this node and of the members that it is connected to. */
   readonly reached: () => ReadonlySet<string>
   readonly call: (address: string, request: Uint8Array, deadline: CallDeadline) => Promise<Uint8Array>
-  /** Called when `problem` appears, and with undefined when it ends. */
+  /** Called with `problem` when another cluster is first found, and with undefined when none is found any more. */
   readonly report: (problem: string | undefined) => void
 }
 
@@ -67,6 +72,7 @@ export class OtherClusterWatch implements OtherClusters {
     return this.#hasKnownLeader
   }
 
+  /** Explains why the node abstains, as the text after "waits for". Undefined unless another cluster is the reason. */
   get waitsFor(): string | undefined {
     if (!this.#isReturning || this.#found.size === 0) return undefined
     return `an operator, because ${this.#finding}. This node keeps its data, and takes part in no election. Either move its data directory aside, so that it joins that cluster; or stop all instances of that cluster, and this node continues by itself`
@@ -86,9 +92,9 @@ export class OtherClusterWatch implements OtherClusters {
   }
 
   /**
-   * Takes the first look, once the node listens.
+   * Starts the first round of questions on a returning node. Call it once the node listens.
    *
-   * @param wake called when `abstains` may have ended.
+   * @param wake called when `abstains` may have become false.
    */
   start(wake: () => void): void {
     if (!this.#isReturning || this.#stopped) return
@@ -100,7 +106,8 @@ export class OtherClusterWatch implements OtherClusters {
     }
     this.#wake = wake
     this.#timer = clock.after(ANSWER_MS, looked)
-    // Look after the first answer, and again with the whole list, which may come too late. Discovery reports a failure of DNS.
+    // Ask the listed addresses twice: after the first answer of DNS, which may be truncated, and after the whole list,
+    // which may arrive too late for the timer. Ignore a failure of DNS, because the discovery reports it.
     const looks = [false, true].map(async (whole) => {
       await lookUp({ whole }).catch(() => undefined)
       await this.askListed()
@@ -118,7 +125,10 @@ export class OtherClusterWatch implements OtherClusters {
     this.#isReturning = false
   }
 
-  /** Asks the listed addresses that are not those of connected members. Never rejects. */
+  /**
+   * Updates `#found`. Asks the addresses that DNS lists and those found earlier, except for the addresses of connected
+   * members. The node's discovery also calls this in each of its rounds. Never rejects.
+   */
   async askListed(): Promise<void> {
     const { clusterId, listed, reached } = this.#parts
     if (this.#stopped || clusterId() === '') return
@@ -141,6 +151,7 @@ export class OtherClusterWatch implements OtherClusters {
     this.#wake()
   }
 
+  /** Asks the node at this address to describe itself. */
   async #who(address: string): Promise<NodeInfo> {
     const { clock, call } = this.#parts
     const deadlineMs = clock.monotonicMs() + ANSWER_MS
@@ -153,7 +164,8 @@ export class OtherClusterWatch implements OtherClusters {
       await this.#who(address)
       return false
     } catch (error) {
-      // A member that has become silent may only be cut off, until DNS drops it.
+      // An address counts if it refuses this cluster's id. After any other failure, an address that was found earlier
+      // still counts until DNS drops it, because its node may only be cut off.
       return wasRefusedAs(error, 'otherClusterId') || (this.#found.has(address) && listed().includes(address))
     }
   }
@@ -163,6 +175,7 @@ export class OtherClusterWatch implements OtherClusters {
     const hadFound = this.#found.size > 0
     if (isOther) this.#found.add(address)
     else this.#found.delete(address)
+    // Report only when the first address is found, or when the last one is gone.
     if (hadFound === this.#found.size > 0) return
     this.#parts.report(this.problem)
     if (hadFound) this.#wake()
