@@ -1,4 +1,13 @@
-/** The socket of a node that has no data directory, in a directory of its own that ends with the node. */
+/**
+ * Gives a node on PostgreSQL a local socket (an "endpoint"), through which the command line and other processes on the
+ * machine can reach it. Other nodes record their socket in their data directory, but this node has none.
+ *
+ * So the node creates a private directory below the system's temporary directory, and removes it when it closes. The
+ * directory's name includes a hash that identifies the store, so a client with the same config can find it.
+ *
+ * The system may clean up the temporary directory while the node runs. The node therefore checks its files once a
+ * minute, and creates them again if they are gone.
+ */
 import { rmSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import type { Clock, Timer } from '../../engine/ports.ts'
@@ -12,12 +21,13 @@ import {
 } from '../protocol/socket-directories.ts'
 import { type Endpoint, type EndpointOptions, NO_SOCKET, openEndpoint } from '../server/socket-server.ts'
 
-/** Cleaners of the temporary directory delete files that are some days old. */
+/** How often the files are checked. Cleaners of the temporary directory delete files that are some days old. */
 const CHECK_MS = 60_000
 
+/** The socket directories of this process's open nodes. */
 const directories = new Set<string>()
 
-/** A process may end without closing its node. */
+/** Removes the directories when the process exits, because a process may end without closing its nodes. */
 function removeAll(): void {
   for (const dir of directories) {
     try {
@@ -27,7 +37,8 @@ function removeAll(): void {
 }
 
 /**
- * Like `openEndpoint`. Undefined also if the temporary directory is read-only.
+ * Creates the directory, and listens on a socket for it. If either fails, for example because the temporary directory
+ * is read-only, it logs a warning and returns undefined.
  */
 export async function openTemporaryEndpoint(
   postgres: PostgresConfig,
@@ -44,6 +55,8 @@ export async function openTemporaryEndpoint(
   if (typeof dir !== 'string') return undefined
   if (directories.size === 0) process.on('exit', removeAll)
   directories.add(dir)
+  // Once the directory has been deleted, another user could create one with the same name. So check that it still
+  // belongs to this user, and is private, before writing or deleting anything in it.
   const verify = async (): Promise<void> => {
     if (!(await isOwnDirectory(dir)))
       throw new Error(`${dir} is no longer the private directory of this node`)

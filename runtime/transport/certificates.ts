@@ -1,9 +1,13 @@
 /**
- * Reads the files of `cluster.tls`, and checks them before a node starts with them. What every peer would
- * refuse is reported here, once, with the name of the file: a file without a certificate or a key, a key that
- * does not match, a certificate that `ca` has not signed. To check that, this node does a TLS handshake with
- * itself. A certificate that has expired, or is not valid yet, does not prevent the start: clocks may still
- * be corrected, and a single node needs no trust of peers.
+ * Reads and checks the files of `cluster.tls`, with which the nodes of a cluster (the peers) authenticate each other.
+ *
+ * With a wrong file, every peer would refuse this node again and again. It is more helpful to report the mistake once,
+ * with the name of the file, before the node uses it. The mistakes include a file without a certificate or key, a key
+ * that does not match the certificate, and a certificate that the authority in `ca` has not signed. To find out what a
+ * peer would say, the node does a TLS handshake with itself, in memory.
+ *
+ * A certificate that has expired, or is not valid yet, does not prevent the start. The clock may still be corrected,
+ * and a node that runs alone needs no peer to trust it. The result describes that problem in its field `notNow`.
  */
 import { readFile } from 'node:fs/promises'
 import { duplexPair } from 'node:stream'
@@ -15,20 +19,26 @@ import { pemText } from '../../engine/helpers/text.ts'
 import { messageOf } from '../../core/errors.ts'
 import { namesOf, notForNode, ONLY_13, isForNode } from './security.ts'
 
-/** Paths, as `cluster.tls` has them. */
+/** The paths of the authority's certificate, and of this node's certificate and private key. */
 export interface CertificateFiles {
   readonly ca: string
   readonly cert: string
   readonly key: string
 }
 
-/** `ca`, `cert` and `key` are PEM texts. The dates are those of the node's own certificate. */
+/**
+ * Here `ca`, `cert` and `key` are the contents of the files, as PEM text. `endsAtMs` is when the node's own certificate
+ * expires. `notNow` says why it is not valid at present, and is undefined if it is valid.
+ */
 export type Certificates = CertificateFiles & CertificateDates
 
+/** The error codes that concern only the dates of a certificate. */
 const TIMES = new Set(['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID'])
 
 /**
- * @param node the node that the certificate must belong to, if that matters.
+ * Reads the three files, and checks them.
+ *
+ * @param node if given, the certificate must name this node.
  * @throws `CONFIG_INVALID` - names the option, the file and what is wrong.
  */
 export async function readCertificates(files: CertificateFiles, node?: string): Promise<Certificates> {
@@ -59,10 +69,14 @@ export async function readCertificates(files: CertificateFiles, node?: string): 
 }
 
 /**
- * The error that a peer with the same `ca` would report for the certificate, as server and as client;
- * undefined: none.
+ * Returns the code of the error with which a peer that has the same `ca` would refuse the certificate, or undefined if
+ * the peer would accept it. The arguments are PEM texts.
+ *
+ * A node both opens and accepts connections. So the certificate is tried in both roles, by a TLS client and a TLS
+ * server that talk over a pair of streams.
  */
 async function refusalOf({ ca, cert, key }: CertificateFiles): Promise<string | undefined> {
+  // Let the handshake finish even with a bad certificate. Each side then has its verdict in `authorizationError`.
   const own = { ...ONLY_13, ca, cert, key, rejectUnauthorized: false }
   const [near, far] = duplexPair()
   const server = tls.createServer({ ...own, requestCert: true })
@@ -85,6 +99,8 @@ async function refusalOf({ ca, cert, key }: CertificateFiles): Promise<string | 
   }
 }
 
-/** The types call it an error, Node.js gives the code. */
+/**
+ * Returns the code of an `authorizationError`. Its declared type is `Error`, but Node.js gives the code as a string.
+ */
 const codeOf = (reason: Error | string): string =>
   typeof reason === 'string' ? reason : ((reason as NodeJS.ErrnoException).code ?? reason.message)

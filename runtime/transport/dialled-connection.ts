@@ -1,11 +1,16 @@
 /**
- * One connection that this node dials, repeatedly if it is to be kept: dial, TLS, handshake, session. When it
- * ends, there is a pause that doubles from 50 ms to 2 s, with jitter, and starts from 50 ms again when a peer
- * has shown that it is alive.
+ * Opens ("dials") a connection to another node, the peer. An attempt connects the socket, sets up TLS if configured,
+ * and runs the handshake in which the two nodes introduce themselves. If all of that succeeds, the result is a session
+ * (`PeerSession`), which carries messages and calls until the socket closes.
  *
- * A connection that is kept also distinguishes a dead peer from a silent one: if it was reset, and an
- * immediate attempt to dial again was refused, no process listens there any more (`lost`). Silence never
- * means that.
+ * A "kept" connection is dialled again whenever an attempt fails or its session ends. By default, the pause before that
+ * doubles from 50 ms to 2 s, with jitter. It returns to 50 ms after a session that has lasted at least `pingMs`. A
+ * connection that is not kept is dialled only on request.
+ *
+ * A kept connection also detects that the peer's process has died. When a process dies, its kernel closes its sockets
+ * (a "reset"), and refuses new connections to its port. So if a session is reset and the next attempt is refused, the
+ * owner is told that the peer is `lost`. Silence does not count, because the peer may be running behind a broken
+ * network.
  */
 import type { Socket } from 'node:net'
 import { Backoff } from '../../core/base/time.ts'
@@ -23,21 +28,31 @@ import type { Secured } from './security.ts'
 import type { PeerSession } from './session.ts'
 import { type Closing, FramedSocket } from './framed-socket.ts'
 
-/** A peer whose process ends may still accept a connection or two and reset them before it refuses. */
+/**
+ * For how many attempts after a reset a refused connection means that the peer is lost. One attempt is not enough,
+ * because a dying process may still accept a connection or two, and reset them, before its port is closed.
+ */
 const SUSPECT_DIALS = 3
 
+/** The code that has created the connection, and is told what happens to it. */
 export interface DialledConnectionOwner {
-  /** Whether a kept connection is to be dialled now; `dial` is called again when that changes. */
+  /** If this returns false, `dial` does nothing. The owner must call `dial` again when it wants the connection. */
   wants?(): boolean
+  /** For the handshake: the runs (starts) of the node `id`, other than `runId`, that are connected to this node now. */
   otherRuns(id: NodeId, runId: string): HandshakeInfo['otherRuns']
-  /** Called before any data has arrived over it. */
+  /** A session has begun. Called before the session has delivered any data. */
   up(session: PeerSession): void
   down(session: PeerSession, closing: Closing): void
+  /** No process listens at the peer's address any more. */
   lost?(): void
   failed(failure: DialFailure): void
 }
 
 export interface DialFailure {
+  /**
+   * `refused`: this node has refused the peer in the handshake. `refusedBy`: the peer has refused this node.
+   * `malformed`: the peer has sent invalid data. `failed`: anything else, such as a timeout or a closed port.
+   */
   readonly kind: 'refused' | 'refusedBy' | 'failed' | 'malformed'
   readonly message: string
   readonly reason?: RefusalReason | undefined
@@ -47,15 +62,18 @@ export interface DialFailure {
 
 export interface DialGoal {
   readonly address: string
+  /** What the connection is for: small, urgent traffic (`control`), or large data (`bulk`). */
   readonly lane: Lane
+  /** The node that must answer. Undefined if only the address is known. */
   readonly expected?: NodeId | undefined
-  /** Dial again whenever it ends; otherwise only once, on request. */
+  /** Whether to dial again whenever the connection ends. Otherwise it is dialled only on request. */
   readonly isKept: boolean
 }
 
 interface Attempt {
   socket: Socket | undefined
   readonly timer: Timer
+  /** Whether the attempt has succeeded, failed or been stopped. Callbacks that come after that must not act on it. */
   settled: boolean
 }
 
@@ -68,8 +86,13 @@ export class DialledConnection {
   #attempt: Attempt | undefined
   /** Callers that wait for the attempt in progress. */
   #waiting: { resolve: (session: PeerSession) => void; reject: (error: Error) => void }[] = []
+  /** The timer of the next attempt. */
   #pause: Timer
   readonly #backoff: Backoff
+  /**
+   * How many of the `SUSPECT_DIALS` attempts after a reset are left. An attempt that ends in anything other than
+   * another reset sets this to 0, unless it merely runs out of time.
+   */
   #suspectDials = 0
   #upAtMs = 0
   #stopped = false
@@ -82,7 +105,7 @@ export class DialledConnection {
     this.#backoff = new Backoff(context.settings.minBackoffMs, context.settings.maxBackoffMs)
   }
 
-  /** Times a session was established. */
+  /** How many sessions have been established so far. */
   sessions = 0
 
   /** No attempt to connect is in progress, and neither side waits for a response. */
@@ -91,8 +114,10 @@ export class DialledConnection {
   }
 
   /**
-   * The current session, or the one that the attempt in progress may bring; dials if the connection is not
-   * kept, after the end of a session that is closing.
+   * Resolves with the open session. Without one, it waits for the attempt in progress, and rejects if that fails.
+   *
+   * If no attempt is in progress, a kept connection rejects at once, so callers cannot cut its pause short. A
+   * connection that is not kept dials now, or as soon as its previous session has finished closing.
    */
   reach(): Promise<PeerSession> {
     if (this.session?.isOpen === true) return Promise.resolve(this.session)
@@ -106,6 +131,7 @@ export class DialledConnection {
     return new Promise((resolve, reject) => this.#waiting.push({ resolve, reject }))
   }
 
+  /** Begins an attempt, unless there is already an attempt or a session. The attempt may take at most `handshakeMs`. */
   dial(): void {
     if (this.#stopped || this.#attempt !== undefined || this.session !== undefined) return
     if (this.#owner.wants?.() === false) return
@@ -124,6 +150,9 @@ export class DialledConnection {
       const message = `expected host:port, found "${this.#goal.address}"`
       return this.#context.clock.soon(() => this.#failed(attempt, { kind: 'failed', message }))
     }
+    // An attempt can take several sockets. If the peer rejects one shared secret and this node has another key to
+    // offer, it gets `dialAgain`, which opens a new socket. `untraced` keeps the sockets out of the application's
+    // traces.
     const open = (dial: () => Socket): void => {
       attempt.socket?.destroy()
       attempt.socket = untraced(dial)
@@ -140,6 +169,7 @@ export class DialledConnection {
     )
   }
 
+  /** The socket is connected and secured. Starts the handshake, which reports to `#handshakeDone`. */
   #connected(attempt: Attempt): void {
     const { socket } = attempt
     if (attempt.settled || socket === undefined) return
@@ -182,9 +212,14 @@ export class DialledConnection {
     }
     this.#suspectDials = 0
     const { kind, refusal, peer } = result
+    // One side has refused the other. Leave the socket to the handshake, which closes it after sending any refusal.
     this.#failed(attempt, { kind, ...refusal, peer }, false)
   }
 
+  /**
+   * The message for a peer that has closed the connection during the handshake. `checksums` is true if this node uses
+   * no TLS, and then the cause may be that the peer does.
+   */
   get #closedEarly(): string {
     const hint = this.#secured.checksums
       ? '; if it has cluster.secret or cluster.tls, this node needs them too'
@@ -206,7 +241,8 @@ export class DialledConnection {
   #down(session: PeerSession, closing: Closing): void {
     this.session = undefined
     const { clock, settings } = this.#context
-    // A peer that accepts connections only to close them is not dialled without a pause.
+    // A short session does not reset the pause. Otherwise a peer that accepts connections only to close them would be
+    // dialled in a tight loop.
     const hasLived = clock.monotonicMs() - this.#upAtMs >= settings.pingMs
     if (hasLived) this.#backoff.reset()
     this.#owner.down(session, closing)
@@ -214,7 +250,8 @@ export class DialledConnection {
     if (!this.#goal.isKept || this.#stopped) return
     if (closing.cause === 'reset') this.#suspectDials = SUSPECT_DIALS
     if (closing.cause !== 'reset' || !hasLived) return this.#dialLater()
-    // At once, but not within the call that closes: the kernel of a dying peer is still closing its sockets.
+    // Dial without a pause, to learn quickly whether the peer has died. But do not dial within this call, because the
+    // kernel of a dying peer is still closing its sockets.
     clock.soon(() => this.dial())
   }
 
@@ -246,7 +283,7 @@ export class DialledConnection {
     this.#pause = clock.after(delayMs, () => this.dial())
   }
 
-  /** `why`: the error for calls that were not sent. */
+  /** Closes the connection for good. `why` is the error for callers of `reach`, and for calls that were not sent. */
   stop(why: ConcordError): void {
     if (this.#stopped) return
     this.#stopped = true
@@ -261,7 +298,7 @@ export class DialledConnection {
   }
 }
 
-/** A host with several addresses fails with an error for each. */
+/** Collects the codes of an error and its inner errors. A host with several addresses fails with an error for each. */
 function codesOf(error: Error): readonly string[] {
   const { code, errors, cause } = error as NodeJS.ErrnoException & { errors?: readonly Error[] }
   const own = code === undefined ? [] : [code]

@@ -1,10 +1,14 @@
 /**
- * One socket, on which frames are sent and received. Frames that are sent within one tick of the event loop
- * go out in one write, and while a write is in progress the next one accumulates. Large data is sent in
- * slices, so that progress can be seen.
+ * Sends and receives frames on one socket between two nodes. A frame is a unit of data with a length, a byte that says
+ * its kind, and a payload (frames.ts). This file does not know what the frames mean. It hands them to its owner, which
+ * is first the handshake and then the session. However the socket ends, the owner's `closed` is called exactly once.
  *
- * This file does not know what the frames mean. Their owner sets their largest size, and reads them; any
- * failure ends in `closed`, exactly once.
+ * Outgoing frames wait in queues here instead of in the socket's buffer. That lets an urgent frame overtake others, and
+ * lets a frame be withdrawn as long as none of it has been sent.
+ *
+ * One write is in progress at a time. Frames that are queued in the same tick of the event loop, or during a write, go
+ * out together. A write has at most 256 KiB, so a frame of 1 MiB takes several. Each finished write shows progress,
+ * which lets the owner tell a slow connection from a stalled one.
  */
 import type { Socket } from 'node:net'
 
@@ -14,10 +18,13 @@ import { holdSlab, type Release } from '../../core/codec/slabs.ts'
 import type { Clock } from '../../engine/ports.ts'
 import { type Frame, PeerFrameReader, MAGIC } from './frames.ts'
 
-/** Most bytes in one write: its callback shows that so much has been sent. */
+/** The most bytes in one write. */
 const WRITE_BYTES = 256 * 1024
 
-/** Why a socket was closed. `reset`: the other side, or its kernel, has closed it. */
+/**
+ * Why a socket was closed. `reset`: the other side or its kernel has closed it. `malformed`: invalid data has arrived.
+ * `timeout`: the other side is silent or unreachable. `local`: this node has chosen to close it.
+ */
 export interface Closing {
   readonly cause: 'reset' | 'malformed' | 'timeout' | 'local'
   readonly error?: Error | undefined
@@ -33,8 +40,15 @@ export interface FramedSocketOwner {
 export interface Ticket {
   readonly bytes: number
   begun: boolean
+  /**
+   * The bytes that have not been written yet. A frame is a list of buffers, its pieces, so that large data is not
+   * copied.
+   */
   rest: readonly Uint8Array[]
-  /** The holds on its pieces, which may be views of entries. */
+  /**
+   * A piece may be a view of pooled memory, such as the data of a log entry. `holdSlab` keeps the pool from reusing
+   * that memory. These functions give it back once the frame has been written.
+   */
   readonly releases: readonly Release[]
 }
 
@@ -43,13 +57,15 @@ export class FramedSocket {
   readonly #clock: Clock
   readonly #reader: PeerFrameReader
   #owner: FramedSocketOwner | undefined
-  /** The frame that is being sent, the urgent ones, and the others. */
+  /** The frame that is partly written. It must be finished before any other, even an urgent one. */
   #current: Ticket | undefined
   #urgent: Ticket[] = []
   #queue: Ticket[] = []
+  /** Whether a write is scheduled for the end of this tick. */
   #planned = false
   #writing = false
   #progressAtMs = 0
+  /** The first reason for closing. Set as soon as it is known, while `#closed` waits for the socket's `close` event. */
   #closing: Closing | undefined
   #closed = false
   queuedBytes = 0
@@ -69,6 +85,7 @@ export class FramedSocket {
     socket.on('error', (error) => (this.#closing ??= { cause: causeOf(error), error }))
     socket.on('end', () => (this.#closing ??= { cause: 'reset' }))
     socket.on('close', () => this.#end())
+    // Each side begins its stream with fixed bytes that identify the protocol.
     this.#enqueue([MAGIC], MAGIC.length, this.#urgent)
   }
 
@@ -77,6 +94,7 @@ export class FramedSocket {
     this.#owner = owner
   }
 
+  /** Limits the payload of incoming frames. A larger frame closes the connection as malformed. */
   set maxPayloadBytes(bytes: number) {
     this.#reader.maxPayloadBytes = bytes
   }
@@ -90,7 +108,7 @@ export class FramedSocket {
     return this.#progressAtMs
   }
 
-  /** How long the write in progress has sent nothing; 0 when there is none. */
+  /** How long ago the write in progress began. Returns 0 if there is none. */
   stalledForMs(nowMs: number): number {
     return this.#writing ? nowMs - this.#progressAtMs : 0
   }
@@ -119,7 +137,7 @@ export class FramedSocket {
     return ticket
   }
 
-  /** Returns true when none of the frame has been sent, and now none will be. */
+  /** Takes a frame that was given to `send` out of the queue. Returns false if some of it has already been sent. */
   withdraw(ticket: Ticket): boolean {
     if (ticket.begun) return false
     const at = this.#queue.indexOf(ticket)
@@ -134,6 +152,9 @@ export class FramedSocket {
     return this.#current === undefined && this.#urgent.length === 0 && this.#queue.length === 0
   }
 
+  /**
+   * Writes the next batch of pieces. When the socket has taken it, continues with whatever has been queued meanwhile.
+   */
   #write(): void {
     this.#planned = false
     if (this.#isEmpty || !this.isOpen) return
@@ -154,7 +175,10 @@ export class FramedSocket {
     this.#socket.uncork()
   }
 
-  /** At least one piece, and no more than one write takes; and the frames that end in these pieces. */
+  /**
+   * Takes the pieces for one write from the queues, up to `WRITE_BYTES`. A piece that does not fit is cut, and its
+   * remainder stays in `#current`. `completed` lists the frames whose last byte is in this write.
+   */
   #gather(): { readonly pieces: Uint8Array[]; readonly completed: readonly Ticket[] } {
     const pieces: Uint8Array[] = []
     const completed: Ticket[] = []
@@ -176,6 +200,7 @@ export class FramedSocket {
 
   // ------------------------------------------------------------------------------------------- in
 
+  /** Handles bytes that have arrived, and passes each complete frame to the owner. */
   #take(chunk: Buffer): void {
     if (!this.isOpen) return
     this.heardAtMs = this.#clock.monotonicMs()
@@ -201,7 +226,10 @@ export class FramedSocket {
     this.#socket.destroy()
   }
 
-  /** Closes the socket when all waiting frames have been sent, or after `timeoutMs`: for a last message. */
+  /**
+   * Sends all waiting frames, such as a last message, and then ends the socket. Destroys it if it is still open after
+   * `timeoutMs`. Frames that arrive from now on are ignored.
+   */
   finish(cause: Closing['cause'], timeoutMs: number): void {
     if (!this.isOpen) return
     while (!this.#isEmpty) for (const piece of this.#gather().pieces) this.#socket.write(piece)
@@ -223,7 +251,8 @@ export class FramedSocket {
 }
 
 /**
- * A host that does not respond counts as silent; only one that does can report that a connection has ended.
+ * Classifies an error of the socket. The errors of an unreachable host count as `timeout`, because the other process
+ * may still be running. They must not count as `reset`, which is taken as a sign that the process may have died.
  */
 function causeOf(error: NodeJS.ErrnoException): Closing['cause'] {
   const isSilence = ['ETIMEDOUT', 'EHOSTUNREACH', 'ENETUNREACH', 'ENETDOWN', 'EHOSTDOWN'].includes(

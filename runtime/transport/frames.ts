@@ -1,10 +1,15 @@
 /**
- * The frames that two nodes exchange. See docs/internals/wire-format.md.
+ * Divides the stream of bytes between two nodes into frames, so that the receiver knows where each unit of data ends.
+ * Each side first sends the 8 bytes of `MAGIC`, which identify the protocol. Frames follow, in this layout:
  *
- *   length u32 | crc32 u32 | kind u8 | payload          length: of the payload; crc32: over kind and payload,
- *                                                       seeded with the length; 0 where TLS already checks
+ *   length (4 bytes) | checksum (4 bytes) | kind (1 byte) | payload
  *
- * Each side's stream begins with `MAGIC`. Writing copies no large piece of data: a frame is a list of pieces.
+ * Numbers are little-endian. `length` counts only the payload. The checksum is a CRC-32 of the kind and the payload,
+ * with the length as its initial value, so it covers the length too. With TLS, which already detects damage, it is 0.
+ *
+ * A payload can have megabytes. To avoid copying those, an outgoing frame is a list of buffers, called pieces. For
+ * example, a frame with one log entry of 1 MiB has a piece for the header and the fields before the entry's data, and
+ * then the data's own buffer. docs/internals/wire-format.md describes the payloads.
  */
 import { ChunkBuffer } from '../system/chunk-buffer.ts'
 import { crc32 } from '../../core/codec/crc32.ts'
@@ -15,12 +20,16 @@ export const MAGIC = Buffer.from('CNCDPEER', 'latin1')
 /** The versions of the wire format that this program supports. */
 export const WIRE_VERSIONS = { min: 1, max: 1 } as const
 
-/** The largest frame before the two sides know each other. */
+/** The largest payload during the handshake, while the other side has not been admitted yet. */
 export const HANDSHAKE_BYTES = 4096
 const HEADER_BYTES = 9
-/** Data of at least this length is not copied; copying shorter data costs less than keeping it separate. */
+/** Data of at least this length becomes a piece of its own. Shorter data is cheaper to copy than to keep separate. */
 const APART_BYTES = 16 * 1024
 
+/**
+ * The kinds of frames. The first four make up the handshake. After it, `message` carries a Raft message, `received`
+ * says how many messages have arrived, and `call` and `answer` carry a request and its result.
+ */
 export const KIND = {
   hello: 1,
   welcome: 2,
@@ -67,14 +76,17 @@ export class FrameWriter {
     this.#checksums = checksums
   }
 
+  /** Builds a frame whose payload is what `write` writes. */
   frame(kind: number, write?: (writer: Writer) => void): Frame {
     const writer = this.#writer
+    // Leave room for the length and the checksum, which are filled in below.
     writer.u32le(0)
     writer.u32le(0)
     writer.u8(kind)
     try {
       write?.(writer)
     } catch (error) {
+      // Discard the partial frame, so that it does not become the beginning of the next one.
       writer.takeAll()
       throw error
     }
@@ -87,16 +99,17 @@ export class FrameWriter {
   }
 }
 
+/** Computes the checksum of a frame's pieces. It skips the first 8 bytes, which hold the length and the checksum. */
 function checksum([head, ...rest]: readonly Uint8Array[], length: number): number {
   return rest.reduce((sum, piece) => crc32(piece, sum), crc32(head!.subarray(8), length))
 }
 
-/** The largest frame that carries a payload of `bytes`: what a limit on payloads allows in all. */
+/** The size of a whole frame whose payload has `bytes` bytes. */
 export const frameBytesFor = (bytes: number): number => bytes + HEADER_BYTES
 
-/** Splits incoming data into frames. Holds at most one incomplete frame, and what has arrived with it. */
+/** Splits incoming data into frames. Call `push` with each chunk, and then `next` until it returns undefined. */
 export class PeerFrameReader {
-  /** Maximum size of a frame without its header; raised once the other side is known. */
+  /** The largest payload that is accepted. It is raised after the handshake. */
   maxPayloadBytes = HANDSHAKE_BYTES
   readonly #checksums: boolean
   readonly #held = new ChunkBuffer()
@@ -110,7 +123,7 @@ export class PeerFrameReader {
     this.#held.push(chunk)
   }
 
-  /** The next complete frame, kind and payload. Throws `MalformedError`. */
+  /** Returns the next frame, or undefined if it has not fully arrived. Throws `MalformedError` for invalid data. */
   next(): { readonly kind: number; readonly payload: Buffer } | undefined {
     if (!this.#hasMagic && !this.#readMagic()) return undefined
     if (this.#held.length < HEADER_BYTES) return undefined
@@ -131,8 +144,8 @@ export class PeerFrameReader {
   }
 
   /**
-   * Checks the first bytes. At the first wrong one, the error names the protocol of the other side, if it can
-   * be recognized.
+   * Consumes `MAGIC`, or returns false if it has not fully arrived. Throws as soon as one byte is wrong. The error
+   * names the protocol that the other side speaks, if it can be recognized.
    */
   #readMagic(): boolean {
     if (this.#held.length === 0) return false
@@ -147,6 +160,7 @@ export class PeerFrameReader {
 
 function unknownProtocol(found: Buffer): string {
   const text = found.toString('latin1')
+  // These bytes begin a TLS handshake and a TLS alert.
   if (found[0] === 0x16 || found[0] === 0x15) {
     return 'the other side speaks TLS: give this node the same cluster.secret or cluster.tls'
   }

@@ -1,13 +1,16 @@
 /**
- * The entries that are in flight to a peer on one connection: sent, and not yet reported as received.
+ * Keeps a Raft leader from sending the same data twice over a slow connection.
  *
- * A heartbeat that overtakes entries on the other connection makes the leader assume that they are lost, and
- * send them again (core/raft/progress.ts). On a connection that keeps order and loses nothing, entries in
- * flight need not be sent twice: on a slow link that would be several copies of the same megabytes. It is
- * always allowed to omit a message; when the connection breaks, nothing is in flight any more.
+ * Heartbeats can travel on another connection than log entries, and so can overtake them. The leader then assumes that
+ * the entries were lost, and sends them again (core/raft/progress.ts). It also repeats a chunk of a snapshot after an
+ * election timeout without progress. On a slow link, these copies would delay new data, and so cause further copies.
  *
- * The same holds for the chunks of a snapshot, which the leader sends again after an election timeout without progress. On a
- * slow link the copies would delay the next new chunk, and so cause further copies without end.
+ * But a TCP connection loses nothing while it lasts. So each connection has an `InFlight`, which lists the messages
+ * that were sent and that the peer has not yet reported as received. A message whose data is still in flight is left
+ * out. That is safe, because Raft tolerates lost messages. A new connection begins with an empty list.
+ *
+ * For example, if the entries 11 to 20 are in flight, a message with 11 to 15 is left out, but one with 11 to 25 is
+ * sent.
  */
 import type { AppendEntries, InstallSnapshot, Message } from '../../core/raft/message.ts'
 import type { Index, Term } from '../../core/raft/types.ts'
@@ -15,22 +18,29 @@ import type { Index, Term } from '../../core/raft/types.ts'
 interface Sent {
   readonly bytes: number
   readonly atMs: number
-  /** The last entry that it carries; 0 for none. */
+  /** The index of the last entry in the message, or 0 if it has no entries. */
   readonly through: Index
-  /** How many times the leader had rewound its next index when this message was sent. */
+  /** The value of `#era` when the message was sent. */
   readonly era: number
   /** Identifies the chunk of a snapshot that the message carries. */
   readonly chunk: string | undefined
 }
 
 export class InFlight {
+  /** The messages in flight, of any type, oldest first. */
   readonly #sent: Sent[] = []
+  /** How many messages the peer has reported as received. */
   #received = 0
+  /** The term of the messages that carry the entries `#from` to `#through`. */
   #term: Term = 0
-  /** A contiguous range of entries from this term's leader, all sent since its last rewind. */
+  /** The entries `#from` to `#through` are in flight. Only the latest range without a gap is tracked. */
   #from: Index = 0
   #through: Index = 0
+  /**
+   * Counts how often a new range has begun. The arrival of a message from an older range must not shrink the new one.
+   */
   #era = 0
+  /** The total size of the messages in flight. */
   bytes = 0
 
   /** Whether all entries of the message, or its chunk, are already in flight. */
@@ -46,11 +56,15 @@ export class InFlight {
     )
   }
 
-  /** When the oldest entries in flight were sent; undefined when there are none. The receipt for other messages may take long. */
+  /**
+   * When the oldest message with entries in flight was sent, or undefined if there is none. Other messages do not
+   * count, because the peer may take long to report them even on a fast link.
+   */
   get sinceMs(): number | undefined {
     return this.#sent.find(({ through }) => through > 0)?.atMs
   }
 
+  /** Records a message that is being sent. Call it for every message, because the peer's reports count all of them. */
   add(message: Message, bytes: number, atMs: number): void {
     const hasEntries = message.type === 'appendEntries' && message.entries.length > 0
     if (hasEntries) this.#extend(message)
@@ -59,7 +73,11 @@ export class InFlight {
     this.bytes += bytes
   }
 
-  /** A leader rewinds when the follower has rejected an append: all later entries must be sent again. */
+  /**
+   * Adds the message's entries to the range. If they do not continue the range in the same term, they begin a new one.
+   * That happens when the follower has rejected entries, and the leader goes back to an earlier index. All entries
+   * after that index must then be sent again, so the old range must no longer hold them back.
+   */
   #extend(message: AppendEntries): void {
     if (message.term !== this.#term || message.prevIndex !== this.#through) {
       this.#from = message.prevIndex + 1
@@ -70,8 +88,8 @@ export class InFlight {
   }
 
   /**
-   * The peer has received `count` messages on this connection in all. Returns false when that is more than
-   * were sent.
+   * Handles the peer's report that it has received `count` messages on this connection in all, and forgets those
+   * messages. Returns false if that is more than were sent.
    */
   received(count: number): boolean {
     if (count - this.#received > this.#sent.length) return false

@@ -1,7 +1,14 @@
 /**
- * Accepts connections whose peer has not identified itself yet: a limited number at a time, each for a
- * limited time, and 4 KiB of each. When there are too many, the oldest one from the address with the most of
- * them is closed: two thousand idle sockets do not lock out a peer (H94).
+ * Listens on the port at which the other nodes, the peers, connect to this node. Each new connection is secured with
+ * TLS if configured, and then goes through a handshake in which the nodes introduce themselves. If that succeeds, the
+ * owner of the listener gets the resulting session. Until then the connection is "pending".
+ *
+ * Anyone who can reach the port can open a connection, so pending connections must not exhaust the node. By default
+ * there are at most 64, each for at most 5 s, and their frames are limited to 4 KiB.
+ *
+ * Refusing new connections at the limit would let idle sockets lock out the real peers (H94 in
+ * docs/internals/hazards.md). So the listener instead closes the oldest pending connection of the host that has the
+ * most. A host that opens two thousand idle sockets then displaces its own.
  */
 import cluster from 'node:cluster'
 import { createServer, type Server, type Socket } from 'node:net'
@@ -20,16 +27,20 @@ import { FramedSocket } from './framed-socket.ts'
 /** Silence after which the kernel begins to probe a connection. */
 const KEEP_ALIVE_MS = 15_000
 
+/** Added to the error for a port in use if this process is a worker, because another worker may have the port. */
 const FOR_WORKERS =
   '. Each worker of node:cluster or pm2 that calls open() is a member with its own node.id, directory and port; or let the workers share one member: open({ shared: true })'
 
 export interface ListenerOwner {
+  /** For the handshake: the runs (starts) of the node `id`, other than `runId`, that are connected to this node now. */
   otherRuns(id: NodeId, runId: string): HandshakeInfo['otherRuns']
+  /** A peer has completed the handshake. */
   up(session: PeerSession): void
   failed(address: string, failure: DialFailure): void
 }
 
 interface PendingConnection {
+  /** The TCP socket, beneath any TLS. */
   readonly raw: Socket
   readonly host: string
   readonly address: string
@@ -43,6 +54,7 @@ export class Listener {
   readonly #server: Server
   /** Connections in their handshake, oldest first. */
   readonly #pending = new Set<PendingConnection>()
+  /** How many pending connections were closed because they took too long or were too many. */
   evicted = 0
 
   constructor(context: TransportContext, secured: Secured, owner: ListenerOwner) {
@@ -59,7 +71,11 @@ export class Listener {
     return this.#pending.size
   }
 
-  /** @throws `ADDRESS_IN_USE`, `CANNOT_CONNECT` */
+  /**
+   * Starts to listen, and resolves with the bound address as `host:port`.
+   *
+   * @throws `ADDRESS_IN_USE`, `CANNOT_CONNECT`
+   */
   listen({ host, port }: HostPort): Promise<string> {
     return new Promise((resolve, reject) => {
       const server = this.#server
@@ -72,10 +88,11 @@ export class Listener {
         const code = isInUse ? 'ADDRESS_IN_USE' : 'CANNOT_CONNECT'
         reject(new ConcordError(code, message, { cause, details: { field: 'cluster.listen', host, port } }))
       })
-      // Exclusive: under node:cluster each process is a node of its own.
+      // `exclusive` keeps the workers of node:cluster from sharing the port, because each of them is a node of its own.
       server.listen({ host: hostToBind(host), port, exclusive: true }, () => {
         const bound = server.address() as { address: string; port: number }
-        // Out of file descriptors, say: the next connection is tried again by the kernel.
+        // From now on, ignore errors. An error means that one connection could not be accepted, for example for lack of
+        // file descriptors. The server goes on listening.
         server.removeAllListeners('error').on('error', () => {})
         resolve(formatAddress(bound.address, bound.port))
       })
@@ -129,6 +146,7 @@ export class Listener {
       this.#forget(connection)
       return this.#owner.up(result.session)
     }
+    // The connection stays pending until its socket has closed. Report a refusal or invalid data, but not a mere close.
     const { address } = connection
     if (result.kind !== 'closed') {
       return this.#owner.failed(address, { kind: result.kind, ...result.refusal, peer: result.peer })
@@ -143,6 +161,7 @@ export class Listener {
     this.#context.clock.cancel(connection.timer)
   }
 
+  /** Closes the oldest pending connection of the host that has the most of them. */
   #evict(): void {
     const counts = new Map<string, number>()
     for (const { host } of this.#pending) counts.set(host, (counts.get(host) ?? 0) + 1)
@@ -154,6 +173,7 @@ export class Listener {
     victim.raw.destroy()
   }
 
+  /** Stops listening, and closes the pending connections. Resolves only when the owner's sessions have closed too. */
   async close(): Promise<void> {
     for (const { raw } of this.#pending) raw.destroy()
     if (this.#server.listening) await new Promise((resolve) => this.#server.close(resolve))

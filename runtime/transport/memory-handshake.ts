@@ -1,4 +1,14 @@
-/** Dialling in the memory network: the request, the handshake, and the response. */
+/**
+ * Opens connections in the simulated network that tests use in place of TCP (memory-network.ts).
+ *
+ * On a real connection, each node sends a "hello", which says who it is and how far its log goes, and each decides
+ * whether to admit the other. Tests should meet the same decisions, so this file calls the same `checkPeer` as TCP
+ * does. But it exchanges no bytes. One simulated message travels from the node that connects (the dialler) to the node
+ * that listens. On its arrival, both sides decide in one step. A second message carries the result back.
+ *
+ * An endpoint is one node's transport, and a session is an open connection. A "run" is one start of a node, so a
+ * restarted node has the same id but a new `runId`.
+ */
 import type { Hello, HandshakeInfo } from '../../engine/ports.ts'
 import type { NodeId } from '../../core/raft/types.ts'
 import { checkPeer } from './handshake.ts'
@@ -8,14 +18,20 @@ import { type MemoryNetwork, type MemorySession, otherEnd, type MemoryEndpoint }
 
 type HandshakeOutcome = { readonly session: MemorySession } | { readonly refusal: Refusal }
 
-/** Undefined: nothing listens there. Never resolves when a link is cut. */
+/**
+ * Connects to `address`. Resolves with the session or the refusal, or with undefined if nothing listens there. If a cut
+ * link swallows the request or the response, the promise stays pending, so the caller needs its own timeout.
+ *
+ * @param expected the node that must answer. Undefined if the dialler knows only the address.
+ */
 export function dial(
   dialler: MemoryEndpoint,
   address: string,
   expected: NodeId | undefined,
   network: MemoryNetwork,
 ): Promise<HandshakeOutcome | undefined> {
-  // Without a listener the machine itself refuses; its links are those of the expected node.
+  // Choose the name under which cuts and delays apply. If nothing listens at the address, the machine there would still
+  // refuse the connection. That response should pass only if the link to the expected node works.
   const to = network.at(address)?.id ?? expected ?? address
   return new Promise((resolve) => {
     const back = (found: HandshakeOutcome | undefined): void =>
@@ -29,7 +45,7 @@ export function dial(
   })
 }
 
-/** Each side admits or refuses the other, first the one that was dialled. */
+/** Lets each side admit or refuse the other, the listener first. If both agree, gives the new session to both. */
 function handshake(
   dialler: MemoryEndpoint,
   listener: MemoryEndpoint,
@@ -49,10 +65,12 @@ function handshake(
       dialled: endpoint === dialler,
       expected: endpoint === dialler ? expected : undefined,
       byAddress: expected === undefined,
-      // Both hellos are current.
+      // `checkPeer` compares the peer's log with what the peer has acknowledged, to notice lost data. Over TCP, a hello
+      // can be out of date when it arrives. Here both hellos were made just now, so the current value can be used.
       acknowledged: endpoint.handlers.acknowledged(),
       otherRuns: otherRunsAt(endpoint, other.id, hello.runId),
     }
+    // Tell the listener which node the dialler wants, so that it can refuse if it is another node.
     const expectedId = endpoint === listener ? (expected ?? '') : ''
     const result = checkPeer(hellos.get(endpoint)!, peer, expectedId, endpoint.handlers)
     if ('refuse' in result) {
@@ -72,7 +90,7 @@ function handshake(
   return { session }
 }
 
-/** An admitted new run ends the connections of the previous one. */
+/** Ends the connections of `endpoint` to other runs of the node that it has just admitted in `session`. */
 function endOlderRuns(session: MemorySession, endpoint: MemoryEndpoint, network: MemoryNetwork): void {
   const newNode = otherEnd(session, endpoint)
   for (const older of endpoint.sessions) {
@@ -82,6 +100,10 @@ function endOlderRuns(session: MemorySession, endpoint: MemoryEndpoint, network:
   }
 }
 
+/**
+ * Lists the runs of the node `id`, other than `runId`, that are connected to `endpoint`. Two live runs mean that a data
+ * directory was copied. The simulation has no pings, so each of these runs counts as heard just now.
+ */
 function otherRunsAt(endpoint: MemoryEndpoint, id: NodeId, runId: string): HandshakeInfo['otherRuns'] {
   const runs = [...endpoint.sessions]
     .filter(({ isOpen }) => isOpen)

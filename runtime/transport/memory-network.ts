@@ -1,31 +1,36 @@
 /**
- * A network in memory, for tests and simulators: which node listens where, which links are cut, how long
- * messages travel. Deterministic under its clock: it has no randomness of its own, hooks do.
+ * Simulates the network between nodes in one process, so that tests and simulators can delay messages and break links.
+ * It knows which node listens at which address, and delivers a message by calling a function after a delay. It has no
+ * randomness of its own, so it is deterministic if its clock and its hooks are. memory.ts builds a transport on it.
  *
- * A cut is silence, in one direction or both: messages vanish without an error. A connection that is reset,
- * or whose other end has closed, is noticed by both, as soon as the news can pass.
+ * A link is the path from one node to another, in one direction. It has two lanes, which stand for the two TCP
+ * connections to a peer: `control` for small, urgent messages, and `bulk` for large ones. There are two kinds of fault:
+ *
+ * - A link is cut. Messages on it vanish without an error, and connections stay open.
+ * - A connection ends, because it is reset or one node leaves. Each end is told so by a notice that travels like a
+ *   message. If the link is cut, the end is told once the link works again.
  */
 import type { Clock, Hello, TransportHandlers, TransportNotice } from '../../engine/ports.ts'
 import type { NodeId } from '../../core/raft/types.ts'
 import type { Lane } from './hello.ts'
 
 export interface NetworkHooks {
-  /** Milliseconds, 0 by default. On each lane of a link, what is sent later does not arrive earlier. */
-  readonly delayMs?: ((from: NodeId, to: NodeId, lane: Lane) => number) | undefined
   /**
-   * The names by which cuts and partitions identify the ends of a link: by default, ids and addresses
-   * themselves.
+   * How long a message travels, in ms. Default 0. Whatever it returns, messages on one lane of a link stay in order.
    */
+  readonly delayMs?: ((from: NodeId, to: NodeId, lane: Lane) => number) | undefined
+  /** Maps a node id or an address to the name by which `partition` and `reset` know it. By default it is unchanged. */
   readonly nodeOf?: ((end: string) => string) | undefined
-  /** Delivers what has arrived at a node or at an address: at once by default. */
+  /** Called when a message reaches the node or address `to`. Calling `arrive` hands it over, by default at once. */
   readonly receive?: ((to: string, arrive: () => void) => void) | undefined
 }
 
-/** One transport, as the network sees it. */
+/** One node's transport, as the network sees it. */
 export interface MemoryEndpoint {
   readonly id: NodeId
   readonly handlers: TransportHandlers
   readonly sessions: Set<MemorySession>
+  /** What the node says about itself when a connection is opened. */
   hello(): Hello
   report(notice: TransportNotice): void
   /** One of its connections has ended. */
@@ -34,17 +39,22 @@ export interface MemoryEndpoint {
   received(session: MemorySession, callId: number): void
 }
 
-/** A connection. Both ends may use it for everything. */
+/** A connection, which `dialler` has opened to `listener`. Both ends may send messages and requests (calls) on it. */
 export interface MemorySession {
   readonly dialler: MemoryEndpoint
   readonly listener: MemoryEndpoint
+  /** What each end said about itself when the connection was opened. */
   readonly hellos: ReadonlyMap<MemoryEndpoint, Hello>
-  /** Whether each end accepts the other as a member. */
+  /** Whether each end accepts the other as a member of its cluster. Raft messages from a non-member are ignored. */
   readonly members: ReadonlyMap<MemoryEndpoint, boolean>
   isOpen: boolean
   /** Calls in flight, from both ends. */
   calls: number
-  /** The end that has closed in order, and the number of the last call that it had received. Its answers still arrive. */
+  /**
+   * Set if one end has closed the connection in an orderly way. Answers that this end has already sent still arrive.
+   * `lastCallId` is the number of the last call that it received, so the other end knows that later calls had no
+   * effect.
+   */
   closedBy?: { readonly endpoint: MemoryEndpoint; readonly lastCallId: number } | undefined
 }
 
@@ -56,6 +66,7 @@ export class MemoryNetwork {
   hooks: NetworkHooks
   readonly #listening = new Map<string, MemoryEndpoint>()
   readonly #left = new WeakSet<MemoryEndpoint>()
+  /** The links that are cut, as `linkOf` names them. */
   protected readonly cuts = new Set<string>()
   /** Arrival time of the latest message on each lane of each link. */
   readonly #arrivals = new Map<string, number>()
@@ -68,7 +79,7 @@ export class MemoryNetwork {
 
   // ---------------------------------------------------------------------------------- the faults
 
-  /** Nothing passes between nodes of different groups; of the same, everything. */
+  /** Cuts the links between nodes of different groups, in both directions, and repairs all other links. */
   partition(...groups: readonly (readonly string[])[]): void {
     this.cuts.clear()
     for (const group of groups) {
@@ -82,7 +93,7 @@ export class MemoryNetwork {
     this.partition()
   }
 
-  /** Ends all connections between the two, as a reset does. */
+  /** Ends all connections between the two nodes, as a TCP reset does. */
   reset(one: string, other: string): void {
     const { nodeOf = itself } = this.hooks
     for (const session of this.#sessions()) {
@@ -96,9 +107,9 @@ export class MemoryNetwork {
     return !this.cuts.has(linkOf(nodeOf(from), nodeOf(to)))
   }
 
-  // -------------------------------------------------------------------------------- the stations
+  // ------------------------------------------------------------------------------- the endpoints
 
-  /** Returns the address: `host:0` gets a free port. Undefined when it is in use. */
+  /** Registers the endpoint, and returns its address, or undefined if that is in use. `host:0` gets a new port. */
   listen(address: string, endpoint: MemoryEndpoint): string | undefined {
     const at = address.endsWith(':0') ? `${address.slice(0, -1)}${++this.#ports}` : address
     if (this.#listening.has(at)) return undefined
@@ -127,6 +138,7 @@ export class MemoryNetwork {
     return this.#left.has(endpoint)
   }
 
+  /** Closes a connection, and sends each end a notice of that. */
   end(session: MemorySession): void {
     session.isOpen = false
     for (const endpoint of [session.dialler, session.listener]) {
@@ -139,7 +151,10 @@ export class MemoryNetwork {
     if (endpoint.sessions.delete(session) && !this.#left.has(endpoint)) endpoint.ended(session)
   }
 
-  /** Reports what could not be reported while a link was cut. */
+  /**
+   * Sends the notices of closed connections again, because a cut may have swallowed them. An end keeps a connection in
+   * its `sessions` until it gets the notice.
+   */
   #reportPending(): void {
     for (const session of this.#sessions()) if (!session.isOpen) this.end(session)
   }
@@ -148,11 +163,13 @@ export class MemoryNetwork {
     return new Set([...this.#listening.values()].flatMap(({ sessions }) => [...sessions]))
   }
 
-  // --------------------------------------------------------------------------------- the carrying
+  // --------------------------------------------------------------------------------- the delivery
 
   /**
-   * Calls `arrive` at the other end, unless the link is cut when the message is sent or when it arrives. A
-   * subclass can use `_what` to lose messages of one kind.
+   * Calls `arrive` after the link's delay, unless the link is cut when the message is sent or when it arrives.
+   *
+   * A subclass can use `_what` to lose messages of one kind. A `message` belongs to Raft, a `request` and an `answer`
+   * belong to a call, and `news` concerns the opening or the end of a connection.
    */
   deliver(
     from: NodeId,
