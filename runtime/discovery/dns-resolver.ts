@@ -1,7 +1,12 @@
 /**
- * Queries the DNS servers. The resolver of Node.js sends no EDNS, so Consul gives it only three records, and it does not
- * report the TTL of SRV records. Each query is therefore first sent with EDNS. If that gives no whole response, the
- * resolver of Node.js takes over: it retries, uses TCP, and names the failure.
+ * Asks the DNS servers for the records of one name, so that a node can find the other nodes of its cluster.
+ *
+ * The resolver of Node.js alone is not enough, for two reasons. It does not use EDNS, the extension with which a query
+ * allows a large UDP response, and so Consul's DNS server gives it only three records. It also does not report the TTL
+ * of SRV records, which is the time for which they may be cached.
+ *
+ * So this file first sends a query of its own over UDP, with EDNS. If that brings no complete and valid response, it
+ * falls back on the resolver of Node.js, which retries, can use TCP, and says in its error what went wrong.
  */
 import { createSocket } from 'node:dgram'
 import { Resolver } from 'node:dns/promises'
@@ -14,7 +19,10 @@ import type { Clock, Entropy } from '../../engine/ports.ts'
 import { decodeResponse, type DnsRecord, encodeQuery, type RecordType } from './dns-message.ts'
 
 export interface DnsAnswer {
-  /** See `DnsRecord.value`. Empty if there is no such name, or it has no records of this type. */
+  /**
+   * The IP addresses, or `target:port` for each SRV record. Empty if there is no such name, or if it has no records of
+   * this type.
+   */
   readonly values: readonly string[]
   /** The longest time for which a cache may still keep the records; undefined if unknown. */
   readonly ttlMs?: number | undefined
@@ -28,14 +36,18 @@ export interface DnsResolver {
 }
 
 const PORT = 53
+/** How long this file's own query waits for each server. */
 const EDNS_TIMEOUT_MS = 500
-/** For one server; the resolver of Node.js tries each twice. */
+/** The timeout that the resolver of Node.js gets for one server. It tries each server `TRIES` times. */
 const TIMEOUT_MS = 2000
 const TRIES = 2
-/** Codes that are responses, not failures: there is no such name, or it has no records of this type. */
+/** The error codes of Node.js that mean an empty answer: there is no such name, or it has no records of this type. */
 const NOTHING: ReadonlySet<string> = new Set(['ENOTFOUND', 'ENODATA'])
 
-/** Adds a second, because a cache rounds the remaining time down: in its last second it reports 0. */
+/**
+ * Converts a TTL to milliseconds, and adds one second. A cache rounds the remaining time down, so a record with a TTL
+ * of 0 may stay cached for up to a second more.
+ */
 export const ttlMsOf = (seconds: number): number => 1000 * (seconds + 1)
 
 export class SystemResolver implements DnsResolver {
@@ -43,6 +55,7 @@ export class SystemResolver implements DnsResolver {
   readonly #clock: Clock
   readonly #entropy: Entropy
   readonly #closing = new AbortController()
+  /** The resolvers of Node.js that have a query under way, so that `close` can cancel them. */
   readonly #busy = new Set<Resolver>()
 
   /**
@@ -56,6 +69,7 @@ export class SystemResolver implements DnsResolver {
     this.#servers = servers
     this.#clock = clock
     this.#entropy = entropy
+    // Create a resolver and discard it, so that an invalid server is reported now and not at the first query.
     this.#newResolver()
   }
 
@@ -76,7 +90,10 @@ export class SystemResolver implements DnsResolver {
     for (const resolver of this.#busy) resolver.cancel()
   }
 
-  /** Each query gets its own: a resolver keeps the servers that the system had at first, and a machine may change networks. */
+  /**
+   * Creates a resolver of Node.js. Each query gets a new one, because a resolver keeps the servers that the system had
+   * when it was created, and the machine may have moved to another network since.
+   */
   #newResolver(): Resolver {
     const resolver = new Resolver({ timeout: TIMEOUT_MS, tries: TRIES })
     try {
@@ -88,6 +105,10 @@ export class SystemResolver implements DnsResolver {
     return resolver
   }
 
+  /**
+   * Sends this file's own query to one server after another, until one responds. Returns undefined if the name cannot
+   * be encoded, if no server responds, or if the first response is unusable.
+   */
   async #askWithEdns(
     servers: readonly string[],
     name: string,
@@ -102,8 +123,12 @@ export class SystemResolver implements DnsResolver {
     return undefined
   }
 
-  /** Resolves with undefined if the server cannot be reached, or does not respond in time. */
+  /**
+   * Sends one UDP datagram, and resolves with the response. Resolves with undefined if the server cannot be reached, or
+   * does not respond in time.
+   */
   async #exchange(server: string, query: Buffer): Promise<Buffer | undefined> {
+    // A server is given either as `host:port` or as a bare IP address.
     const { host, port } = (isIP(server) === 0 ? parseAddress(server) : undefined) ?? {
       host: server,
       port: PORT,
@@ -123,6 +148,7 @@ export class SystemResolver implements DnsResolver {
     }
   }
 
+  /** Asks through the resolver of Node.js. */
   async #askPlainly(resolver: Resolver, name: string, type: RecordType): Promise<DnsRecord[]> {
     this.#closing.signal.throwIfAborted()
     this.#busy.add(resolver)

@@ -1,10 +1,17 @@
 /**
- * Discovery by multicast: each node announces its address to a group, frequently after its start and when it discovers
- * a new node, and seldom after that. A node that has sent nothing for a minute is removed. All traffic, memory
- * and work per second is bounded.
+ * Lets the nodes of a cluster find each other on a local network, without a list of addresses.
  *
- * IPv4, with a TTL of 1: announcements stay in their network segment. Most clouds and Kubernetes networks do not
- * support multicast; use DNS there.
+ * Each node regularly sends an announcement, a UDP datagram with its address, to a multicast group, and collects the
+ * announcements of the other nodes. By default, the pause between announcements begins at about 1 second and doubles up
+ * to 15 seconds. The pauses become short again when a new node appears, so that the new node soon learns of this one. A
+ * node that has sent nothing for a minute is forgotten. There are limits on the number of nodes that are stored, and on
+ * the datagrams that are processed each second.
+ *
+ * A node also receives its own announcements. If they stop arriving, its network interface may have disappeared, which
+ * ends its membership of the group. The node then joins the group again with a new socket.
+ *
+ * Only IPv4 is used, with a TTL of 1, so announcements stay in their network segment. Most clouds and Kubernetes
+ * networks do not support multicast. Use DNS there.
  */
 import { createSocket, type Socket } from 'node:dgram'
 
@@ -14,9 +21,11 @@ import { isAddress, sorted } from './addresses.ts'
 import { type Announcement, announcementKey, readAnnouncement, writeAnnouncement } from './announcement.ts'
 
 export interface MulticastOptions {
+  /** The name of the cluster. Announcements of other clusters are ignored. */
   readonly cluster: string
-  /** `cluster.secret`; without one any host can claim to belong to the cluster. */
+  /** `cluster.secret`, which authenticates announcements. Without one, any host can claim to belong to the cluster. */
   readonly secret?: string | readonly string[] | undefined
+  /** Identifies this node. It is created with the node's data, so it survives a restart that keeps the data. */
   readonly incarnation: string
   /** The address at which peers reach this node. */
   readonly address: string
@@ -26,12 +35,12 @@ export interface MulticastOptions {
   readonly port?: number | undefined
   /** The address of the interface to use; default: the system chooses. */
   readonly interface?: string | undefined
-  /** Time between announcements, at first and in a stable group. Defaults 1000 and 15,000. */
+  /** The shortest and the longest pause between announcements, before randomization. Defaults 1000 and 15,000. */
   readonly minIntervalMs?: number | undefined
   readonly maxIntervalMs?: number | undefined
   /** A node that has sent nothing for this long is removed. Default 60,000. */
   readonly forgetMs?: number | undefined
-  /** Reports why the group cannot be joined, once until it can. */
+  /** Called with the reason if the group cannot be joined. A retry that fails for the same reason is not reported. */
   readonly report?: ((problem: string) => void) | undefined
 }
 
@@ -39,11 +48,12 @@ const GROUP = '239.255.41.0'
 const PORT = 4100
 /** At most this many nodes of this cluster are stored; further ones are ignored. */
 const NODES_MAX = 256
-/** A node that has not received this many of its own announcements joins the group again. */
+/** A node joins the group again when this many of its own announcements in a row have not come back to it. */
 const MAX_MISSED = 2
-/** Datagrams that are processed each second. */
+/** At most this many datagrams are processed in a second. Further ones are ignored. */
 const DATAGRAMS_MAX = 1000
 
+/** The newest announcement of another node: its address, its sequence number, and when it arrived (monotonic time). */
 interface AnnouncedNode {
   readonly address: string
   readonly number: number
@@ -67,16 +77,22 @@ class MulticastDiscovery implements Discovery {
   readonly #options: MulticastOptions & { readonly group: string; readonly port: number }
   readonly #clock: Clock
   readonly #entropy: Entropy
-  /** One for each secret. The node announces itself with all of them. */
+  /**
+   * The keys that authenticate announcements (HMAC), one for each secret. The node sends each announcement once with
+   * each key, and accepts any of the keys.
+   */
   readonly #keys: readonly Buffer[]
+  /** The other nodes, by their incarnation. */
   readonly #announced = new Map<string, AnnouncedNode>()
   #socket: Socket | undefined
+  /** The sequence number of this node's last announcement. Receivers ignore a number that has not risen. */
   #number = 0
   /**
-   * Announcements since this node last received one of its own: an interface that disappears ends the membership of
-   * the group.
+   * How many announcements this node has sent since it last received one of its own. It begins at the limit, so that
+   * the first `#announce` joins the group.
    */
   #missed = MAX_MISSED
+  /** Why the last attempt to join the group failed. Empty if it succeeded. */
   #problem = ''
   #isJoining = false
   #isClosed = false
@@ -101,18 +117,20 @@ class MulticastDiscovery implements Discovery {
     return this.#options.minIntervalMs ?? 1000
   }
 
-  /** A machine without a network joins the group when it has one. */
+  /** Joins the group and begins to announce. If the machine has no network yet, it resolves anyway and keeps trying. */
   async start(): Promise<void> {
-    // Higher than the numbers of any earlier run of this incarnation.
+    // Begin the sequence numbers at the current time. Other nodes may remember this node's last number from before a
+    // restart, and would ignore lower numbers.
     this.#number = Math.max(0, Math.floor(this.#clock.wallMs()))
     await this.#announce()
   }
 
+  /** Replaces the socket and joins the group. If that fails, reports why, and the next `#announce` tries again. */
   async #rejoin(): Promise<void> {
     await this.#leave()
     if (this.#isClosed) return
     const socket = createSocket({ type: 'udp4', reuseAddr: true })
-    // An announcement that fails is followed by the next one.
+    // Ignore errors of the socket. If an announcement is lost, the next one makes up for it.
     socket.on('error', () => {})
     socket.on('message', (datagram) => this.#receive(datagram))
     socket.unref()
@@ -144,7 +162,8 @@ class MulticastDiscovery implements Discovery {
     await new Promise<void>((resolve, reject) => {
       socket.once('error', reject)
       socket.once('close', () => reject(new Error('closed')))
-      // Bound to the group, not to all addresses, so that only its datagrams are received.
+      // Bind to the group's address, so that other datagrams to this port are not received. On Windows, bind to all
+      // addresses instead.
       socket.bind({ port, address: process.platform === 'win32' ? '0.0.0.0' : group }, () => {
         socket.removeListener('error', reject)
         resolve()
@@ -156,17 +175,20 @@ class MulticastDiscovery implements Discovery {
     socket.setMulticastLoopback(true)
   }
 
+  /** Describes the state of the search, for the log of a node that waits for other nodes. */
   findings(): readonly string[] {
     if (this.#problem !== '') return [this.#cannotJoin()]
     return [`multicast has found ${this.#announced.size} other nodes`]
   }
 
+  /** Returns the addresses of the other nodes. */
   candidates(): readonly string[] {
     return sorted([...this.#announced.values()].map(({ address }) => address))
   }
 
   // ------------------------------------------------------------------------------------- announcing
 
+  /** Sends one announcement and schedules the next. First joins the group, if that is necessary. */
   async #announce(): Promise<void> {
     this.#forget()
     if (this.#missed >= MAX_MISSED) {
@@ -185,6 +207,7 @@ class MulticastDiscovery implements Discovery {
     this.#intervalMs = Math.min(2 * this.#intervalMs, maxIntervalMs)
   }
 
+  /** Schedules the next announcement in place of the pending one. The delay varies by a quarter in both directions. */
   #announceIn(ms: number): void {
     this.#clock.cancel(this.#timer)
     this.#timer = this.#clock.after(ms * (0.75 + 0.5 * this.#entropy.random()), () => void this.#announce())
@@ -204,19 +227,22 @@ class MulticastDiscovery implements Discovery {
     else this.#note(found, now)
   }
 
+  /** Records the announcement of another node. */
   #note({ incarnation, address, number }: Announcement, now: number): void {
     const known = this.#announced.get(incarnation)
-    // An old number means a replayed announcement, which must not keep a node alive.
+    // Ignore a number that has not risen. Otherwise, replaying an old announcement would keep a dead node in the list.
     if (known !== undefined && number <= known.number) return
     if (known === undefined && this.#announced.size >= NODES_MAX) return
     this.#announced.set(incarnation, { address, number, atMs: now })
     if (known === undefined) {
-      // The new node should discover this one soon, but not receive from all nodes at the same time.
+      // Announce soon, so that the new node learns of this one. The random delay keeps all nodes from answering the new
+      // node at the same moment.
       this.#intervalMs = this.#minMs
       this.#announceIn(this.#minMs / 2)
     }
   }
 
+  /** Removes the nodes that have sent nothing for `forgetMs`. */
   #forget(): void {
     const oldest = this.#clock.monotonicMs() - (this.#options.forgetMs ?? 60_000)
     for (const [incarnation, { atMs }] of this.#announced) {

@@ -1,37 +1,54 @@
-/** The records of one name and type: their addresses, and what the answers show about cuts and caches. */
+/**
+ * Queries the DNS records of one name and type, and remembers the node addresses in the last answer.
+ *
+ * Some callers must know all nodes of a cluster, and a single DNS answer can mislead them in two ways:
+ *
+ * - The answer may be incomplete. Some servers return only a few records, chosen at random, and do not mark the answer
+ *   as truncated. `complete` repeats the query and merges the answers, until a missing address is very unlikely.
+ * - The answer may come from a cache, and so lack a node that has just started. `maxAgeMs` estimates how old an answer
+ *   can be. It goes by the TTLs in the answers so far. A TTL is the time for which a record may be cached.
+ */
 import { formatAddress } from '../../engine/helpers/address.ts'
 import { messageOf } from '../../core/errors.ts'
 import { isAddress, MAX_ADDRESSES, sorted } from './addresses.ts'
 import type { RecordType } from './dns-message.ts'
 import { type DnsResolver, ttlMsOf } from './dns-resolver.ts'
 
-/** The accepted probability that all shuffled answers in a row omit the same address. */
+/** `complete` stops when the probability that it has missed a particular address has fallen to this value. */
 const MISS_CHANCE = 1e-9
-/** Docker's DNS server gives this TTL in every answer, and has no cache. */
+/** Docker's DNS server gives a TTL of 600 seconds in every answer, although it has no cache. */
 const DOCKER_TTL_MS = ttlMsOf(600)
-/** Assumed if the TTL is unknown or does not count down: the manual requires DNS to list an instance within this time. */
+/**
+ * How long a cache is assumed to keep an answer if the TTLs do not show it. The manual requires DNS to list a new node
+ * within this time.
+ */
 const USUAL_CACHE_MS = 30_000
-/** Bounds the wait: a longer TTL is taken to belong to addresses that do not change. */
+/**
+ * The upper limit of `maxAgeMs`, which keeps callers from waiting too long for caches to expire. A longer TTL is taken
+ * to belong to addresses that do not change.
+ */
 const MAX_CACHE_MS = ttlMsOf(300)
 
 export interface RecordSetParts {
   readonly resolver: DnsResolver
   readonly name: string
   readonly type: RecordType
-  /** Undefined for SRV records, which have their own. */
+  /** The port to add to each IP address. Undefined for SRV records, which contain a port. */
   readonly port?: number | undefined
 }
 
+/** The result of a query: addresses in the form `host:port`. */
 export interface Listing {
   readonly addresses: readonly string[]
-  /** Why addresses may be missing. */
+  /** Set if a query has failed, so that addresses may be missing. Says why. */
   readonly problem?: string | undefined
 }
 
 export class RecordSet {
   readonly #parts: RecordSetParts
-  /** The last response; undefined before the first. */
+  /** The addresses from the last answer, or those that `complete` has merged. Undefined before the first answer. */
   addresses: readonly string[] | undefined
+  /** The shortest and the longest TTL in all answers so far. */
   #leastTtlMs = Infinity
   #mostTtlMs: number | undefined
   #asking: Promise<Listing> | undefined
@@ -40,24 +57,33 @@ export class RecordSet {
     this.#parts = parts
   }
 
-  /** See `Discovery.maxAgeMs`. A cache reports only the time that remains, so the longest TTL so far counts. */
+  /**
+   * Estimates for how many milliseconds a cache may have kept an answer. A cache normally counts the TTL down, and
+   * reports only the time that remains. So the longest TTL seen is the best estimate of the full time. For example,
+   * after TTLs of 12, 7, 2 and 27 seconds, the estimate is 28 seconds, including one second for rounding.
+   */
   get maxAgeMs(): number {
     const most = this.#mostTtlMs
     if (most === undefined) return this.addresses?.length ? USUAL_CACHE_MS : 0
     const countsDown = this.#leastTtlMs < most
     if (countsDown) return Math.min(most, MAX_CACHE_MS)
-    // Distrust a constant TTL too: some caches do not count down.
+    // The TTL has been the same in all answers. That does not prove that there is no cache, because some caches do not
+    // count down. Only Docker's TTL is taken to mean that there is none.
     return most === DOCKER_TTL_MS ? ttlMsOf(0) : Math.min(most, USUAL_CACHE_MS)
   }
 
-  /** Shares the query that is under way. Never rejects. */
+  /** Sends the query, or shares the one that is under way. Never rejects, but returns a failure as `problem`. */
   ask(): Promise<Listing> {
     return (this.#asking ??= this.#query().finally(() => (this.#asking = undefined)))
   }
 
   /**
-   * Adds to an answer that the server may have cut without a flag: repeats the query until one more address would have
-   * appeared. Never rejects.
+   * Finds the addresses that the server may have left out of the answer `first`. Repeats the query until any further
+   * address would almost certainly have appeared. Never rejects, but returns a failure as `problem`.
+   *
+   * For example, suppose that 10 addresses are known, and that each answer holds 3. If there were an 11th address, each
+   * answer would include it with a probability of 3/11. After 66 answers in a row without a new address, the
+   * probability of having missed it is below `MISS_CHANCE`.
    */
   async complete(first: Listing): Promise<Listing> {
     if (first.addresses.length === 0) return first
@@ -68,6 +94,8 @@ export class RecordSet {
       if (next.problem !== undefined) return next
       const known = all.length
       this.addresses = all = sorted([...all, ...next.addresses])
+      // `share` is the probability that this answer would include one further address. A new address restarts the
+      // count.
       const share = Math.max(1, next.addresses.length) / (known + 1)
       missChance = all.length > known ? 1 : missChance * (1 - share)
     }
@@ -82,7 +110,8 @@ export class RecordSet {
         this.#leastTtlMs = Math.min(this.#leastTtlMs, ttlMs)
         this.#mostTtlMs = Math.max(this.#mostTtlMs ?? 0, ttlMs)
       }
-      // The targets of SRV records stay names, which are resolved when a connection is opened.
+      // The target of an SRV record stays a name, which is resolved when a connection is opened. Only its final dot is
+      // removed.
       const found = values.map((value) =>
         port === undefined ? value.replace('.:', ':') : formatAddress(value, port),
       )

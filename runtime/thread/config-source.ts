@@ -1,6 +1,16 @@
 /**
- * How a config reaches the node's thread. Code cannot be sent to a thread, so that one resolves the config again: it loads
- * the same file, or gets a copy of the object that `open` was given.
+ * Gets the config to the node's thread. With `thread: true`, the node runs on a worker thread instead of the
+ * application's thread. The config that the application's thread has resolved cannot simply be sent there, because it
+ * contains code, such as plugins, and a message between threads can carry only data.
+ *
+ * So the application's thread sends a `ConfigSource` (`sourceOf`), from which the node's thread resolves the config
+ * again (`configFrom`). There are two kinds:
+ *
+ * - If `open` was given an object, the source holds a copy of it. An object that contains code is refused. The
+ *   exception is a function that supplies the PostgreSQL password. It stays on the application's thread, and the node's
+ *   thread calls it by sending a message.
+ * - Otherwise the node's thread loads the same config file. A file is a program, and could give other values the second
+ *   time, for example by calling `Math.random()`. So the source includes hashes of the first result, for comparison.
  */
 import { isDate, isRegExp, isUint8Array } from 'node:util/types'
 import { deserialize, serialize } from 'node:v8'
@@ -28,28 +38,33 @@ import { requestPassword } from './password-requests.ts'
 export type ConfigSource = ObjectSource | FileSource
 
 interface ObjectSource {
-  /** Serialized, because a message would turn a `Buffer` into a `Uint8Array`. */
+  /** The config object, serialized with `node:v8`. Sent as it is, any `Buffer` in it would arrive as a `Uint8Array`. */
   readonly object: Uint8Array
+  /** The directory against which relative paths in the config are resolved. */
   readonly baseDir: string
   /** Set if the password is a function: how long to wait for its answer. */
   readonly passwordLimitMs: number | undefined
 }
 
+/** What is needed to load the config in the same way again. `mode` selects a section of the config's `env`. */
 interface FileSource extends Pick<ResolvedConfig, 'file' | 'mode'> {
   readonly cwd: string
   readonly env: Environment
-  /** What the file has resulted in on the application's thread. */
+  /** Hashes of the sections of the config, as the application's thread has loaded it. See `comparable`. */
   readonly expected: ConfigDigests
 }
 
+/** The password function of each source. It is kept outside the source, so that the source can be sent to a thread. */
 const passwordFunctions = new WeakMap<ConfigSource, PasswordFunction>()
 
-/** The function that was left out of a result of `sourceOf`. */
+/** Returns the password function that `sourceOf` has left out of this source, if there was one. */
 export const passwordFunctionOf = (source: ConfigSource): PasswordFunction | undefined =>
   passwordFunctions.get(source)
 
 /**
- * @param given the argument of `open`, from which `config` was resolved.
+ * Runs on the application's thread, and builds what it sends to the node's thread.
+ *
+ * @param given the argument of `open`, from which `config` was resolved. Undefined if `open` has loaded the config.
  * @throws `CONFIG_INVALID` - with every field that cannot be copied to a thread.
  */
 export function sourceOf(config: ResolvedConfig, given: Config | undefined): ConfigSource {
@@ -69,7 +84,12 @@ export function sourceOf(config: ResolvedConfig, given: Config | undefined): Con
   return source
 }
 
-/** @throws the errors of loading a config. `CONFIG_INVALID` - the file has resulted in other values this time. */
+/**
+ * Runs on the node's thread, and resolves the config from its source. `builtins` are the plugins that come with
+ * Concord.
+ *
+ * @throws the errors of loading a config. `CONFIG_INVALID` - the file has resulted in other values this time.
+ */
 export async function configFrom(source: ConfigSource, builtins: BuiltinPlugins): Promise<ResolvedConfig> {
   if ('object' in source) {
     const { object, baseDir, passwordLimitMs } = source
@@ -87,6 +107,10 @@ export async function configFrom(source: ConfigSource, builtins: BuiltinPlugins)
   return config
 }
 
+/**
+ * Returns what the two threads must agree on. `digestsOf` hashes the sections of the config, but leaves out the data
+ * directory and the option `shared`, so those two are added as plain text.
+ */
 const comparable = (config: ResolvedConfig): ConfigDigests => ({
   ...digestsOf(config),
   'storage.dir': filesIn(config)?.dir ?? '',
@@ -95,6 +119,10 @@ const comparable = (config: ResolvedConfig): ConfigDigests => ({
 
 const IN_FILE = 'move the config to concord.config.ts, which that thread loads itself, and call open()'
 
+/**
+ * Searches a config object for values that cannot be copied to a thread, and returns a problem with advice for each.
+ * `path` says where `value` is in the config, for example `log.logger` or `use[0]`.
+ */
 function problemsIn(value: unknown, path: string): Problem[] {
   const refuse = (found: string, advice: string): Problem[] => [
     {

@@ -1,7 +1,11 @@
 /**
- * Converts the Raft messages that nodes send each other to bytes and back. The transports call it (session.ts and
- * memory.ts). An encoded message consists of a format number, a type, the Raft term, and the fields of that type. Log
- * entries have the same encoding as in the log (core/codec/entry.ts). core/raft/message.ts explains the fields, and
+ * Converts the Raft messages that nodes send each other to bytes and back. In Raft, the nodes elect a leader for a
+ * numbered period, the "term". The leader then copies the entries of its log to the other nodes, or sends a snapshot of
+ * the data to a node that is too far behind.
+ *
+ * An encoded message consists of a format number (1 byte), a type (1 byte), the term, and the fields of that type. Most
+ * numbers are varints, which store seven bits in each byte. Times are 8-byte floats in milliseconds. Log entries have
+ * the same encoding as in the log (core/codec/entry.ts). core/raft/message.ts explains the fields, and
  * docs/internals/wire-format.md describes the format.
  *
  * A malformed message must not crash a node (H96 in docs/internals/hazards.md). So reading checks what can be checked
@@ -114,12 +118,14 @@ function writeFlag(writer: Writer, flag: boolean): void {
   writer.u8(flag ? 1 : 0)
 }
 
+/** Writes what a node says when it asks for votes: where its log ends, and why it wants an election. */
 function writeCandidate(writer: Writer, message: PreVote | RequestVote): void {
   writer.varint(message.lastIndex)
   writer.varint(message.lastTerm)
   writer.u8(REASONS.indexOf(message.reason))
 }
 
+/** A voter may have no estimate of the cluster's clock, so a flag says whether `clusterTime` follows. */
 function writeVoteResult(writer: Writer, vote: RequestVoteResult): void {
   const { granted, clusterTime, clockTerm, isUncertain } = vote
   writeFlag(writer, granted)
@@ -139,6 +145,10 @@ function writeAppendEntries(writer: Writer, message: AppendEntries): void {
   for (const entry of message.entries) writeEntry(writer, entry)
 }
 
+/**
+ * Writes a follower's answer to an AppendEntries. The last three fields are present only if the follower has refused,
+ * because it lacks the entry that comes before the ones sent.
+ */
 function writeAppendResult(writer: Writer, message: AppendEntriesResult): void {
   const { round, matchIndex, receivedIndex, refusal, promiseMs, roomBytes } = message
   writer.varint(round)
@@ -250,6 +260,7 @@ function readTime(reader: Reader): number {
   return finite(reader.f64le(), at)
 }
 
+/** Returns the time, or throws if it is NaN or infinite. `at` is the position in the input, for the error. */
 function finite(time: number, at: number): number {
   if (!Number.isFinite(time)) throw new MalformedError(`expected a time, found ${time}`, at)
   return time
@@ -319,6 +330,8 @@ function readAppendResult(reader: Reader, term: Term): AppendEntriesResult {
   const matchIndex = reader.varint()
   const at = reader.offset
   const receivedIndex = reader.varint()
+  // The follower has the leader's entries up to `receivedIndex`, and has stored them durably up to `matchIndex`. It
+  // cannot have stored more than it has received.
   if (receivedIndex < matchIndex) {
     throw new MalformedError(
       `expected a received index of at least ${matchIndex}, found ${receivedIndex}`,
@@ -334,6 +347,7 @@ function readAppendResult(reader: Reader, term: Term): AppendEntriesResult {
 
 function readInstallSnapshot(reader: Reader, term: Term): InstallSnapshot {
   const offset = reader.varint()
+  // Only the first chunk, at offset 0, carries all of the snapshot's metadata.
   const meta = offset === 0 ? readMeta(reader) : { index: reader.varint(), term: reader.varint() }
   const done = readFlag(reader)
   const clusterTime = readTime(reader)

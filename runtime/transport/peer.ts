@@ -1,7 +1,17 @@
 /**
- * A peer that this node keeps connected to, over two connections that it dials: `control` for votes, heartbeats,
- * and small calls, `bulk` for entries, snapshots and large calls, so that the first never wait behind
- * megabytes of the second (H10). The peer does the same in the other direction. A result returns where its request came.
+ * Keeps this node connected to one other node of the cluster, the peer.
+ *
+ * With a single connection, a heartbeat could wait behind megabytes of data, and the peer could conclude that the
+ * leader has died (H10 in docs/internals/hazards.md). So this node opens ("dials") two connections, called lanes:
+ *
+ * - `control` is for Raft's votes and heartbeats, and for small calls. A call is a request that gets an answer.
+ * - `bulk` is for log entries, snapshots and large calls.
+ *
+ * The peer dials two connections of its own in the other direction. The answer to a call returns on the connection that
+ * brought the request.
+ *
+ * Each lane is a `DialledConnection`, which dials again whenever its connection ends. Each time that a handshake
+ * succeeds, the lane gets a new `PeerSession`, which carries the traffic until that connection ends.
  */
 import type { ConcordError } from '../../core/errors.ts'
 import type { PeerAddress, PeerStats } from '../../engine/ports.ts'
@@ -13,17 +23,30 @@ import type { Secured } from './security.ts'
 import type { PeerSession } from './session.ts'
 import type { Closing } from './framed-socket.ts'
 
-/** Messages up to this size do not delay a heartbeat. */
+/** Data up to this size may use the control lane, because it is too small to hold up a heartbeat. */
 export const SMALL_BYTES = 16 * 1024
 
+/**
+ * The callbacks into the transport (tcp.ts). The inherited `otherRuns` serves the handshake. It tells whether a process
+ * from another start of the same node is connected too.
+ */
 export interface PeerOwner extends Pick<DialledConnectionOwner, 'otherRuns'> {
+  /** A connection on either lane has completed its handshake. */
   up(session: PeerSession): void
+  /** A connection on either lane has ended. `closing` says why. */
   down(session: PeerSession, closing: Closing): void
+  /**
+   * The control connection was reset and a new one was refused, so no process listens at the peer's address any more.
+   */
   lost(): void
+  /** An attempt to open the control connection has failed. Failed attempts on the bulk lane are not reported. */
   failed(failure: DialFailure): void
 }
 
-/** The connection that a message uses while both are open. */
+/**
+ * Returns the lane to which a Raft message belongs. An `appendEntries` without entries, such as a heartbeat, belongs to
+ * the control lane. The transport may still choose the other lane, for example if this one is not connected.
+ */
 export function laneOf(message: Message): Lane {
   switch (message.type) {
     case 'appendEntries':
@@ -40,8 +63,9 @@ export class Peer {
   readonly address: string
   readonly #control: DialledConnection
   readonly #bulk: DialledConnection
-  /** Totals of sessions that have ended. */
+  /** The totals of the sessions that have ended, so that the statistics do not begin at 0 after a reconnect. */
   #past = { sentBytes: 0, receivedBytes: 0, dropped: 0 }
+  /** How many messages the transport has dropped because no suitable connection to this peer was open. */
   dropped = 0
 
   constructor({ id, address }: PeerAddress, context: TransportContext, secured: Secured, owner: PeerOwner) {
@@ -52,7 +76,8 @@ export class Peer {
     const otherRuns: DialledConnectionOwner['otherRuns'] = (peer, runId) => owner.otherRuns(peer, runId)
     this.#bulk = dialled('bulk', {
       otherRuns,
-      // A peer that cannot be reached is dialled for one connection, not for both.
+      // Dial the bulk lane only while the control lane is open. An unreachable peer then costs one series of attempts
+      // instead of two.
       wants: () => this.session('control') !== undefined,
       up: (session) => owner.up(session),
       down: (session, closing) => {
@@ -69,7 +94,7 @@ export class Peer {
       },
       down: (session, closing) => {
         this.#remember(session)
-        // A peer that is dead on one connection is dead on the other, which would notice it later.
+        // The peer has stopped responding, so close the bulk connection too. It would notice the same only later.
         if (closing.cause === 'timeout') this.#bulk.session?.close('timeout')
         owner.down(session, closing)
       },
@@ -79,12 +104,17 @@ export class Peer {
     this.#control.dial()
   }
 
+  /** Returns the session of a lane, or undefined if that lane cannot be used now. */
   session(lane: Lane): PeerSession | undefined {
     const { session } = lane === 'control' ? this.#control : this.#bulk
     return session?.isOpen === true ? session : undefined
   }
 
-  /** Waits for the connection that the attempt in progress may bring. */
+  /**
+   * Resolves with the session of a lane, and waits for it if an attempt to connect is in progress. Rejects if that
+   * attempt fails, or if none is in progress. Waits for the control lane first, because the bulk lane is dialled after
+   * it.
+   */
   async reach(lane: Lane): Promise<PeerSession> {
     const control = await this.#control.reach()
     return lane === 'control' ? control : this.#bulk.reach()
@@ -113,7 +143,7 @@ export class Peer {
     }
   }
 
-  /** `why`: the error for calls that were not sent. */
+  /** Closes both connections for good. Calls that have not been sent yet are rejected with `why`. */
   stop(why: ConcordError): void {
     this.#control.stop(why)
     this.#bulk.stop(why)

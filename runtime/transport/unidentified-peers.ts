@@ -1,7 +1,13 @@
 /**
- * Connections to addresses whose node is not known yet: to found or join a cluster, and to search for
- * members. They are dialled for a call, and kept while they are used, but not for long: the name may lead to
- * another node by then.
+ * Lets this node send a request to an address without knowing which node is there. It needs that to create or join a
+ * cluster, and to search for the cluster's members.
+ *
+ * The first request to an address opens ("dials") a connection, and later requests reuse it. The connection is closed
+ * after `idleMs` without a request (default 10 seconds).
+ *
+ * A connection that is used regularly is not kept for ever either. The address may be a DNS name, which can point to
+ * another node by now, and an open connection would keep leading to the old node. So a request replaces a connection
+ * that is older than `idleMs`, unless the connection is busy at that moment.
  */
 import { ConcordError } from '../../core/errors.ts'
 import type { Timer } from '../../engine/ports.ts'
@@ -11,8 +17,14 @@ import type { TransportContext } from './options.ts'
 import type { Secured } from './security.ts'
 import type { PeerSession } from './session.ts'
 
+/** The most addresses for which a connection is kept at one time. */
 const MAX_PEERS = 256
 
+/**
+ * The callbacks into the transport (tcp.ts). `up` and `down` report that a connection has completed its handshake or
+ * has ended, and `failed` reports a failed attempt to connect. `otherRuns` tells the handshake whether a process from
+ * another start of the same node is connected too.
+ */
 export interface UnidentifiedPeersOwner extends Pick<DialledConnectionOwner, 'otherRuns' | 'up' | 'down'> {
   failed(address: string, failure: DialFailure): void
 }
@@ -21,6 +33,7 @@ interface UnidentifiedPeer {
   readonly connection: DialledConnection
   /** When it was first dialled, in monotonic time. */
   readonly sinceMs: number
+  /** Closes the connection when it has not been used for `idleMs`. */
   timer: Timer
 }
 
@@ -36,6 +49,10 @@ export class UnidentifiedPeers {
     this.#owner = owner
   }
 
+  /**
+   * Resolves with a session, which is a connection that has completed its handshake, to the node at this address. Dials
+   * if necessary. Rejects if that fails, or with `OVERLOADED` if too many other addresses are in use.
+   */
   reach(address: string): Promise<PeerSession> {
     if (!this.#peers.has(address) && this.#peers.size >= MAX_PEERS) {
       return Promise.reject(
@@ -50,7 +67,7 @@ export class UnidentifiedPeers {
     return peer.connection.reach()
   }
 
-  /** DNS may have led to another node, which would keep the connection open for as long as it gets requests. */
+  /** Whether to replace the connection so that its address is resolved again: it is old, and is not busy now. */
   #isOutdated({ connection, sinceMs }: UnidentifiedPeer): boolean {
     const { clock, settings } = this.#context
     return connection.isIdle && clock.monotonicMs() - sinceMs > settings.idleMs
@@ -59,6 +76,7 @@ export class UnidentifiedPeers {
   #dial(address: string): UnidentifiedPeer {
     const owner = this.#owner
     const connection = new DialledConnection(
+      // Use the kind of connection that is meant for small requests, and do not reconnect unless a request needs it.
       { address, lane: 'control', isKept: false },
       this.#context,
       this.#secured,
@@ -74,6 +92,7 @@ export class UnidentifiedPeers {
     return peer
   }
 
+  /** Restarts the timer that closes an unused connection. A connection that is busy by then gets another `idleMs`. */
   #keep(address: string, peer: UnidentifiedPeer): void {
     const { clock, settings } = this.#context
     clock.cancel(peer.timer)
@@ -89,6 +108,7 @@ export class UnidentifiedPeers {
     connection.stop(cannotReach(address, why))
   }
 
+  /** Closes all connections. Requests that have not been sent yet are rejected with `why`. */
   close(why: ConcordError): void {
     for (const { connection, timer } of this.#peers.values()) {
       this.#context.clock.cancel(timer)
