@@ -1,4 +1,16 @@
-/** Connects to a node's own protocol over its HTTP port, by an upgrade request. */
+/**
+ * Opens a client's connection to a node that is given by an `http:` or `https:` URL. Clients speak Concord's own binary
+ * protocol, but reach it through the node's HTTP port. As with a WebSocket, the client sends a request with an
+ * `Upgrade` header, and takes over the socket when the node answers 101.
+ *
+ * Most of this file turns a failure into an error that tells the user what is wrong, and tells the client whether
+ * another attempt may succeed (`retryable`). There are three kinds of failure:
+ * - No HTTP answer arrives, for example because nothing listens or TLS fails. This is retryable.
+ * - A node refuses the request, for example because of a wrong token. It sends a "problem document", a JSON body that
+ *   describes the error and says whether it is retryable.
+ * - Something else answers, such as a proxy. A status of 500 or more is retryable, because the node behind the proxy
+ *   may come back. Any other status suggests a wrong URL and is final, unless this URL has worked before.
+ */
 import { type IncomingMessage, request as requestHttp } from 'node:http'
 import { request as requestHttps } from 'node:https'
 import type { Socket } from 'node:net'
@@ -12,6 +24,7 @@ import { outside } from '../system/system-ports.ts'
 import { untraced } from '../../engine/helpers/untraced.ts'
 import type { Endpoint } from './dialer.ts'
 
+/** The error codes of Node.js for a certificate that no trusted authority has signed. */
 const UNKNOWN_AUTHORITY: ReadonlySet<string> = new Set([
   'DEPTH_ZERO_SELF_SIGNED_CERT',
   'SELF_SIGNED_CERT_IN_CHAIN',
@@ -19,7 +32,7 @@ const UNKNOWN_AUTHORITY: ReadonlySet<string> = new Set([
   'UNABLE_TO_GET_ISSUER_CERT_LOCALLY',
   'UNABLE_TO_VERIFY_LEAF_SIGNATURE',
 ])
-/** Most bytes that are read of a refusal. */
+/** At most this many bytes are read from the body of a response that refuses the upgrade. */
 const MAX_ANSWER_BYTES = 64 * 1024
 /** The beginning of `type` in the problem documents of a node. */
 const PROBLEM_TYPE = 'urn:concord-kv:problem:'
@@ -31,10 +44,13 @@ export interface HttpDialOptions {
   readonly clock: Clock
 }
 
+/** Returns an endpoint whose `dial` opens a new socket to the node at `url`, or rejects with a `ConcordError`. */
 export function httpEndpoint(url: URL, options: HttpDialOptions): Endpoint {
   let hasServed = false
   const dial = async (timeoutMs: number, signal: AbortSignal): Promise<Socket> => {
     try {
+      // The socket outlives the call that needs it first. So create it outside of that call's `AsyncLocalStorage`
+      // context, which it would keep in memory, and with tracing turned off.
       const socket = await outside(untraced, () => upgrade(url, options, timeoutMs, signal))
       hasServed = true
       return socket
@@ -46,8 +62,11 @@ export function httpEndpoint(url: URL, options: HttpDialOptions): Endpoint {
 }
 
 /**
- * Makes a refusal temporary, for an address at which a node has answered before: a proxy may answer anything while its node
- * is away. Only the node's refusal of the token stays final. Another cluster is recognized later, by its hello.
+ * Turns a final error into a retryable one. This is for a URL at which a node has answered before. The URL is then
+ * known to be right, and a proxy may answer anything, even 404, while its node is away.
+ *
+ * The node's refusal of the token stays final. `STOPPED` is also left as it is, because the client already treats it as
+ * temporary. If the URL now leads to another cluster, the client notices that later, from the node's first message.
  */
 function asOutage(endpoint: URL, error: ConcordError): ConcordError {
   const { code, message, retryable, details } = error
@@ -57,6 +76,7 @@ function asOutage(endpoint: URL, error: ConcordError): ConcordError {
   return new ConcordError('CANNOT_CONNECT', message, { retryable: true, details, cause: error })
 }
 
+/** Sends the upgrade request. Resolves with the socket once the server has switched to Concord's protocol. */
 function upgrade(
   endpoint: URL,
   { token, ca, clock }: HttpDialOptions,
@@ -66,11 +86,13 @@ function upgrade(
   const { promise, resolve, reject } = Promise.withResolvers<Socket>()
   const isTls = endpoint.protocol === 'https:'
   const url = new URL(CONNECT_PATH, endpoint)
-  // So that the node reports what it waits for before this request times out.
+  // Give the node a slightly shorter timeout than this request has. If the node cannot accept the client in time, its
+  // answer, which says what it is waiting for, then arrives before the timer below fires.
   url.searchParams.set('timeout_ms', String(Math.floor(nodesShareOf(timeoutMs))))
   const request = (isTls ? requestHttps : requestHttp)(url, {
     agent: false,
-    // `NODE_TLS_REJECT_UNAUTHORIZED=0` changes the default, and the token must reach only a trusted server.
+    // Check the certificate even if `NODE_TLS_REJECT_UNAUTHORIZED=0` is set, because the token must reach only a
+    // trusted server.
     rejectUnauthorized: true,
     signal,
     headers: {
@@ -93,6 +115,7 @@ function upgrade(
     }
     socket.setNoDelay(true)
     socket.setKeepAlive(true, KEEP_ALIVE_MS)
+    // `head` holds bytes that arrived right after the HTTP headers. Put them back for the socket's next reader.
     if (head.length > 0) socket.unshift(head)
     resolve(socket)
   })
@@ -104,6 +127,7 @@ function upgrade(
   return promise
 }
 
+/** Reads a response that is not an upgrade, and returns the error that it stands for. */
 async function refusalOf(endpoint: URL, response: IncomingMessage): Promise<ConcordError> {
   const chunks: Buffer[] = []
   let bytes = 0
@@ -116,7 +140,8 @@ async function refusalOf(endpoint: URL, response: IncomingMessage): Promise<Conc
   const { statusCode = 0 } = response
   if (problem === undefined || statusCode === 400 || statusCode === 404) return noNode(endpoint, statusCode)
   const { detail, retryable, details } = problem
-  // 426 is a status of HTTP, not an error of Concord: to a client this is not a node yet.
+  // A node answers 426 if the request has reached it without the upgrade. The code in that problem document exists
+  // only in the HTTP API, so report `CANNOT_CONNECT` instead.
   const code = statusCode === 426 ? 'CANNOT_CONNECT' : problem['code']
   const message = `${endpoint.origin}: ${String(detail)}`
   return errorOf(
@@ -125,7 +150,10 @@ async function refusalOf(endpoint: URL, response: IncomingMessage): Promise<Conc
   ) as ConcordError
 }
 
-/** The problem document of a node. Gateways send documents of the same format, but with types of their own. */
+/**
+ * Parses a response body as a node's problem document, or returns undefined. Gateways send documents of the same
+ * format, so only the prefix of `type` shows that a node has written it.
+ */
 function problemIn(text: string): Record<string, unknown> | undefined {
   try {
     const found = Object(JSON.parse(text)) as Record<string, unknown>
@@ -141,6 +169,7 @@ function nodeIsAway(endpoint: URL, status: number): ConcordError {
   return new ConcordError('CANNOT_CONNECT', text, { retryable: true, details: { status } })
 }
 
+/** The error for an HTTP answer that is neither a node's upgrade nor a node's refusal of this client. */
 function noNode(endpoint: URL, status: number): ConcordError {
   if (status >= 500) return nodeIsAway(endpoint, status)
   const why = status === 404 ? '; or there is one, and its server or a proxy does not pass Upgrade on' : ''
@@ -148,8 +177,9 @@ function noNode(endpoint: URL, status: number): ConcordError {
   return new ConcordError('CANNOT_CONNECT', text, { retryable: false, details: { status } })
 }
 
+/** The error for a request that has got no complete HTTP answer. */
 function unreachable(endpoint: URL, cause: Error): ConcordError {
-  // A name with several addresses has an error for each.
+  // If the host name has several IP addresses, Node.js tries each of them, and reports one error for each.
   const causes = cause instanceof AggregateError ? (cause.errors as Error[]) : [cause]
   const why = causes.map((each) => describeCause(endpoint, each)).join(', ')
   const isRefused = causes.every(({ code }: NodeJS.ErrnoException) => code === 'ECONNREFUSED')
@@ -157,7 +187,7 @@ function unreachable(endpoint: URL, cause: Error): ConcordError {
   return new ConcordError('CANNOT_CONNECT', `${endpoint.origin}: ${why}${advice}`, { retryable: true, cause })
 }
 
-/** The message of Node.js; for TLS errors, a text that says what to do. */
+/** Returns advice for the common mistakes with TLS, and otherwise the message of Node.js. */
 function describeCause({ protocol, host }: URL, cause: NodeJS.ErrnoException): string {
   const { code = '', message } = cause
   if (protocol === 'https:' && (code === 'EPROTO' || code.startsWith('ERR_SSL_'))) {

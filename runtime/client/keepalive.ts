@@ -1,50 +1,73 @@
 /**
- * Decides when a silent connection is given up. A machine that is lost, or a process that is paused, does not
- * end its connections: it only falls silent, and TCP keeps trying for a quarter of an hour. A missed deadline
- * alone proves nothing: it may have been a millisecond. So the client sends a small request, which every node
- * answers at once, except one that is not reading from this client at the moment: that node sends a sign of
- * life every second by itself. The connection is lost when no data has arrived before the timeout.
+ * Detects that the node at the other end of a client's connection is gone, although the socket is still open. A machine
+ * that is lost, or a process that is paused, does not close its connections. It only falls silent, and TCP keeps trying
+ * for a quarter of an hour.
+ *
+ * The client becomes suspicious in two cases:
+ * - A request has been given up, and nothing has arrived since it was sent. That alone proves nothing, because its
+ *   timeout may have been one millisecond.
+ * - A request without a deadline is open, such as the read of a stream, and nothing has arrived for 5 seconds.
+ *
+ * The client then sends a ping, which is a small request that a node answers at once. (A node that has paused reading
+ * from this client cannot see the ping, so it sends a sign of life every second by itself.) Any data that arrives ends
+ * the suspicion. If none arrives within about 3 seconds, the connection is reported as lost.
  */
 import type { Clock, Timer } from '../../engine/ports.ts'
 
-/** Longer than the timeout between peers: a leader that is silent for this long has been replaced. */
+/**
+ * How long the node has to answer a ping. This is longer than the nodes of a cluster wait for their leader, so a leader
+ * that is silent for this long has been replaced.
+ */
 export const SILENCE_MS = 3000
 /**
- * Checks in a row that must have the same result. The process that checks may have been paused itself, and
- * its timers run before it reads what has arrived in the meantime: only the next check can tell.
+ * The wait for the answer to a ping is split into this many timers, one after the other. With a single timer, a pause
+ * of the client's own process would look like a silent node, because an overdue timer runs before the data that has
+ * arrived meanwhile is read. Between two timers, the event loop reads that data.
  */
 const CHECKS = 2
-/** The lowest expected speed of data that this side still has to send: the ping waits behind it. */
+/**
+ * The lowest expected speed of sending. A ping queues behind the data that the client has not sent yet, so the wait for
+ * its answer is extended: by about one second for each MiB.
+ */
 const MIN_BYTES_PER_MS = 1024
 /**
- * While a stream is read, which may be quiet for any time, the node gets a ping after this long without a byte.
+ * While a request without a deadline is open, the node gets a ping after this long without any data. Such a request
+ * never times out, so nothing else would reveal the silence.
  */
 const QUIET_MS = 5000
+/** How often to check for silence and for suspension while a request without a deadline is open. */
 const TICK_MS = 1000
-/** A timer that is later than this by the wall clock: the machine was suspended, or the process, and connections may be dead. */
+/**
+ * If such a check runs at least this late by the wall clock, the machine or the process was suspended. Its connections
+ * may have died meanwhile.
+ */
 const SUSPENDED_MS = 5000
 
+/** What `Keepalive` needs from the connection that it watches. */
 export interface KeepaliveOwner {
   readonly clock: Clock
   /** Sends a ping. */
   ask(): void
   unsentBytes(): number
   /**
-   * The machine or the process was suspended for this long. Reported from 5 s on, and only while a stream is
-   * read.
+   * Reports that the machine or the process was suspended for this long. This is called only for 5 s or more, and only
+   * while a request without a deadline is open.
    */
   suspended(forMs: number): void
-  /** No answer has arrived. */
+  /** Reports that no data has arrived in time after a ping. */
   lost(error: Error): void
 }
 
 export class Keepalive {
   readonly #owner: KeepaliveOwner
   #heardAtMs = -Infinity
+  /** Runs while the client waits for data after a ping. */
   #timer: Timer | undefined
+  /** Whether a ping has been sent, and no data has arrived since. */
   #isAsked = false
-  /** Requests without a deadline. */
+  /** The number of open requests without a deadline. */
   #endless = 0
+  /** The timer of the periodic check, which runs while `#endless` is above 0. */
   #tick: Timer | undefined
 
   constructor(owner: KeepaliveOwner) {
@@ -59,12 +82,12 @@ export class Keepalive {
     this.#owner.clock.cancel(this.#timer)
   }
 
-  /** A call that was sent at this time has ended without an answer. */
+  /** Called when a request has been given up. Pings the node, unless data has arrived since the request was sent. */
   suspect(sentAtMs: number): void {
     if (this.#heardAtMs <= sentAtMs) this.#question()
   }
 
-  /** A request without a deadline was sent: until its answer comes, silence is noticed here. */
+  /** Called when a request without a deadline is sent. The periodic check runs until each has had its `endEndless`. */
   beginEndless(): void {
     if (this.#endless++ === 0) this.#tickLater(this.#owner.clock.monotonicMs())
   }
@@ -73,6 +96,7 @@ export class Keepalive {
     if (--this.#endless === 0) this.#owner.clock.cancel(this.#tick)
   }
 
+  /** Schedules the next periodic check. `sinceMs` is when the checks began, and silence before then does not count. */
   #tickLater(sinceMs: number): void {
     const { clock } = this.#owner
     const dueMs = clock.wallMs() + TICK_MS
@@ -84,6 +108,7 @@ export class Keepalive {
     })
   }
 
+  /** Sends a ping and begins to wait for data, unless a ping is under way already. */
   #question(): void {
     if (this.#isAsked) return
     this.#isAsked = true

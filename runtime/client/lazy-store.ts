@@ -1,7 +1,17 @@
 /**
- * The store of `connect(target, { lazy: true })`. A request can be built only with the node's hello, which has its limits,
- * defaults and plugins. So a call before the first connection takes a copy of its arguments, waits, and is then made on a
- * `RemoteStore` with the time that it has left. Later calls go there directly.
+ * The store that `connect(target, { lazy: true })` returns. The application can use it at once, before any node is up.
+ *
+ * The real store of a client, `RemoteStore`, cannot be built that early. It needs the node's "hello", the first message
+ * on a connection, which tells the node's limits, defaults and plugins. So this store stands in front of it. A call
+ * before the first connection copies its arguments, waits for the hello, and is then made on the `RemoteStore`. For
+ * example, a `get` with a timeout of 5 s that has waited for 2 s is made with a timeout of 3 s. Later calls are
+ * forwarded directly.
+ *
+ * Plugins add two kinds of functions to a store. An "operation" runs on the node, so it waits like any other call. A
+ * "method" runs in the caller's process, and reaches the node through calls of the store. A method that is called
+ * before the first connection is an "early method". It starts without waiting for the hello, and only its own calls of
+ * the store wait. The code of an early method may have to be loaded first. Later calls then queue behind the method, so
+ * that they do not overtake it.
  */
 import type { Store, StoreDefaults } from '../../engine/api/store.ts'
 import type { CallOptions, Entries, EntriesOptions } from '../../core/api/types.ts'
@@ -25,21 +35,24 @@ import {
 import type { Remote, RemoteStore } from './remote-store.ts'
 
 export interface LazyParts {
+  /** Makes the connections, and holds the calls that wait for one. */
   readonly client: EndpointClient
   /** How long a call without a timeout of its own waits for the first connection. */
   readonly timeoutMs: number
+  /** The plugins whose code this process has, and what is needed to run their methods. */
   readonly plugins: RemoteMethodsParts
-  /** Builds the store from the first hello. Returns it with the runner of its methods. */
+  /** Builds the `RemoteStore` from the first hello. Returns it with the object that runs the methods called on it. */
   readonly assemble: (hello: NodeHello) => { readonly store: RemoteStore; readonly methods: MethodRunner }
 }
 
-/** What a lazy client has in common with the stores that `with` derives from it. */
+/** The state that a lazy client shares with the stores that `db.with(defaults)` derives from it. */
 class Startup {
   readonly client: EndpointClient
+  /** The operations of plugins that the client knows without a hello, by name. */
   readonly operations: ReadonlyMap<string, PluginMethod>
-  /** Runs the methods that are called before the first connection, for as long as they last. */
+  /** Runs the early methods. One that has started here stays here, even after the client has connected. */
   readonly earlyMethods: MethodRunner
-  /** Of the first connection. */
+  /** The hello of the first connection. Undefined until then. */
   hello: NodeHello | undefined
   isClosing = false
   readonly parts: LazyParts
@@ -53,16 +66,21 @@ class Startup {
     this.earlyMethods = methodsBeforeHello(this.operations, parts.plugins)
     parts.client.keepDialling((hello) => {
       this.hello = hello
-      // Now, because it adds the operations of the node's other plugins to the store.
+      // Build the `RemoteStore` at once, because that also adds the operations that only the node knows to the store.
+      // If building fails, the next call tries again and reports the error.
       unlessThrown(() => this.root(hello))
     })
   }
 
+  /** Returns the `RemoteStore` without any defaults from `with`, and builds it the first time. */
   root(hello: NodeHello): RemoteStore {
     return (this.#assembled ??= this.parts.assemble(hello)).store
   }
 
-  /** Checks the values of the store's own options. Any other name may belong to a plugin of the node. */
+  /**
+   * Validates the options of a call without the hello, and computes the call's deadline. Only the options named in
+   * `own` are checked. Any other name is accepted for now, because it may belong to a plugin of the node.
+   */
   check(defaults: StoreDefaults, options: unknown, own: ReadonlySet<string>): Call {
     const others = Object.keys(Object(options) as object).filter((name) => !own.has(name))
     const rules: CallRules = {
@@ -74,35 +92,51 @@ class Startup {
     return checkCall(rules, defaults, options as object | undefined, own)
   }
 
+  /**
+   * Ends the methods first and the client afterwards, because a method may need the node to clean up, for example to
+   * release a lock.
+   */
   async close(): Promise<void> {
     const started = this.earlyMethods.started()
     if (started !== undefined) await started
     this.isClosing = true
     const early = this.earlyMethods.close()
-    // The further steps of a method could not be made once the client refuses calls.
+    // If an early method is still in progress without a connection, try to connect now. The method may have further
+    // calls to make, and `client.finish` below would refuse them.
     if (this.hello === undefined && this.earlyMethods.isBusy)
       await Promise.race([this.client.dialNow(), early])
     const cleanups = [early, this.#assembled?.methods.close()]
-    // Without a first connection nothing needs to be released, and a cleanup would only wait for one.
+    // Wait for the cleanups only if the client has ever connected. Otherwise the methods hold nothing on a node, and a
+    // cleanup would merely wait for a connection.
     const isCleaning = this.hello !== undefined && cleanups.some((cleanup) => cleanup !== undefined)
     if (isCleaning) for (const cleanup of cleanups) await cleanup
     await this.client.finish((this.#assembled?.methods ?? this.earlyMethods).shutdownLeftMs)
   }
 }
 
+/**
+ * A store that holds calls back until the hello has arrived, and forwards them to its own `RemoteStore`. The public
+ * functions, such as `get`, come from `StoreMethods`, and call the symbol-named functions below.
+ */
 class LazyClientStore extends StoreMethods {
   readonly #startup: Startup
-  /** Only the deadline and the signal are used here. */
+  /**
+   * The timeout and the signal from `with`, which limit a call's wait. The `RemoteStore` applies the other defaults.
+   */
   readonly #defaults: StoreDefaults
   readonly #derive: (hello: NodeHello) => RemoteStore
+  /** Takes the calls that wait for the first connection. */
   readonly #later: DeferredStore
-  /** For calls that must not overtake an early method whose code is loading. */
+  /** Takes the calls that queue behind an early method whose code is loading. Each is then made on this store again. */
   readonly #afterMethods: DeferredStore
   #remote: RemoteStore | undefined
-  /** The stores that methods get before the first connection, by the name of the method. */
+  /** The results of `#forMethod`, by the name of the method. */
   #forMethods: Map<string, LazyClientStore> | undefined
 
-  /** @param derive makes the store that takes the calls. What it throws, such as an unknown option, is the error of each call. */
+  /**
+   * @param derive builds the `RemoteStore` to which calls are forwarded. If it throws, for example because `with` was
+   *   given an unknown option, each call fails with that error.
+   */
   constructor(startup: Startup, defaults: StoreDefaults, derive: (hello: NodeHello) => RemoteStore) {
     super()
     this.#startup = startup
@@ -128,18 +162,23 @@ class LazyClientStore extends StoreMethods {
     return (this.#remote ??= this.#derive(hello))
   }
 
-  /** Undefined if calls have to wait, or to report the error of `derive`. */
+  /**
+   * The `RemoteStore`, if calls can be forwarded to it now. Undefined before the hello, and also if `derive` throws.
+   * The call then goes through `#later`, which runs `derive` again and rejects with its error.
+   */
   get #direct(): RemoteStore | undefined {
     const { hello } = this.#startup
     return this.#remote ?? (hello && unlessThrown(() => this.#remoteFor(hello)))
   }
 
+  /** Whether a new call has to queue behind an early method that has not started yet. */
   get #mustWait(): boolean {
     return this.#startup.earlyMethods.order.mustWait
   }
 
   override readonly with = (given: StoreDefaults): Store => {
-    // `limitsOf` asks for this store's timeout and signal. It makes no call, so it cannot overtake an early method.
+    // The helper `limitsOf` learns a store's timeout and signal by passing the callback `report` to `with`. It makes no
+    // call on the resulting store, so it cannot overtake an early method, and need not heed `#mustWait`.
     const report = (given as LimitsRequest | undefined)?.[REPORT_LIMITS]
     const direct = this.#mustWait && report === undefined ? undefined : this.#direct
     if (direct !== undefined) return direct.with(given)
@@ -150,7 +189,8 @@ class LazyClientStore extends StoreMethods {
       isProvisional: this.#defaults.timeoutMs === undefined,
     })
     const changed = copyOptions(given)
-    // `withoutGuards` passes no option, but a mark for the store that takes the calls.
+    // A guard is a condition on a store's writes. `{ guard: NO_GUARD }` is an internal request to remove the guards. It
+    // is not a valid option, so skip the check, and leave the request to the `RemoteStore`.
     const checked = (changed?.guard as unknown) === NO_GUARD ? {} : changed
     const { timeoutMs, signal } = this.#startup.check(this.#defaults, checked, OPTIONS.with).options
     return new LazyClientStore(this.#startup, { timeoutMs, signal }, (hello) =>
@@ -158,6 +198,7 @@ class LazyClientStore extends StoreMethods {
     )
   }
 
+  /** Makes one of the store's own calls, such as `get` or `put`. */
   override [INVOKE](operation: StoreOperation, ...given: unknown[]): Promise<unknown> {
     if (this.#mustWait) return this.#afterMethods.invoke(operation, given)
     return this.#direct?.[INVOKE](operation, ...given) ?? this.#later.invoke(operation, given)
@@ -175,18 +216,24 @@ class LazyClientStore extends StoreMethods {
       : this.#direct[IS_BUILTIN_METHOD](name)
   }
 
+  /** Calls a method of a plugin. Returns undefined if no method of that name is known. */
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
     const { earlyMethods, isClosing } = this.#startup
-    // It may have to follow an early method, or be a step of one that `close` waits for.
+    // Even with a connection, use `earlyMethods` in two cases. The call may have to queue behind an early method. Or it
+    // may come from an early method that `close` is waiting for. (`owners` maps each known method to its plugin.)
     const isEarly = (this.#mustWait || (isClosing && earlyMethods.isBusy)) && name in earlyMethods.owners
     const direct = isEarly ? undefined : this.#direct
     if (direct !== undefined) return direct[INVOKE_METHOD](name, given)
     const plugin = earlyMethods.owners[name]
-    // Call the method before there is a connection: only it knows which arguments are its deadline and signal.
+    // Start the method without waiting for a connection. A wait here could not honour the caller's timeout and signal,
+    // because only the method knows which of its arguments hold them.
     return plugin === undefined ? undefined : earlyMethods.call(name, this.#forMethod(name, plugin), given)
   }
 
-  /** This store, except that its calls fail if the node turns out to lack the plugin. */
+  /**
+   * Returns the store on which an early method makes its calls. It acts like this store, except that its calls fail if
+   * the hello shows that the node lacks the method's plugin.
+   */
   #forMethod(name: string, plugin: string): LazyClientStore {
     const derive = (hello: NodeHello): RemoteStore => {
       checkOffered(name, plugin, hello)
@@ -197,6 +244,7 @@ class LazyClientStore extends StoreMethods {
     return stores.get(name)!
   }
 
+  /** Calls an operation of a plugin. Despite its name, `method` describes that operation. */
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
     const known = this.#startup.operations.get(name) ?? method
     if (this.#mustWait && !known.isStream) return this.#afterMethods.invokePlugin(name, known, given)
@@ -206,10 +254,14 @@ class LazyClientStore extends StoreMethods {
   }
 }
 
+/** The store that the application gets. Unlike the stores from `with`, it also has `ready` and `close`. */
 export class LazyClient extends LazyClientStore implements Remote {
   readonly #startup: Startup
 
-  /** Begins to dial. @throws `PLUGIN_INVALID` - for a plugin of `use`. */
+  /**
+   * Begins to connect in the background.
+   * @throws `PLUGIN_INVALID` - a plugin in the option `use` is invalid.
+   */
   constructor(parts: LazyParts) {
     const startup = new Startup(parts)
     super(startup, {}, (hello) => startup.root(hello))

@@ -1,23 +1,37 @@
 /**
- * Tells the reader of a resumable stream that it has no node, and when it has one again. Without these reports a lost
- * node would look like a store in which nothing changes. No sockets here.
+ * Tells the code that reads a stream, such as a `watch`, that the stream has lost its node, and when it has one again.
+ * The client reopens such a stream by itself (resumable-stream.ts), so the reader sees no error. Without these reports,
+ * a lost node would look like a store in which nothing changes.
+ *
+ * A report is an extra record in the stream. It has no changes, but has the fields `disconnectedMs` and
+ * `disconnectReason`. For example, if a watch loses its node for 10 s, the reader gets a report with a `disconnectedMs`
+ * of about 2000 after 2 s. The first record after the outage has `disconnectedMs: 0`.
+ *
+ * A reader can ask for heartbeats, which are records that arrive every `heartbeatMs` even if nothing changes. That
+ * reader gets a report in place of each heartbeat. Other readers get one report for each outage.
  */
 import { withDeadline } from '../../core/base/time.ts'
 import type { Clock } from '../../engine/ports.ts'
 import type { ResumableRecord, StreamPosition } from '../protocol/stream-position.ts'
 
-/** A shorter outage is not reported, unless a heartbeat is due: the stream has only moved to another node, or its node has restarted. */
+/**
+ * An outage is first reported after this long, or after `heartbeatMs` if that is shorter. A brief outage usually means
+ * only that the stream has moved to another node, or that its node has restarted.
+ */
 const REPORT_MS = 2000
 
 const DUE = Symbol('a report is due')
 
 export class Outage {
   readonly #clock: Clock
+  /** Knows how far the reader has got, and builds a record without changes at that position. */
   readonly #position: StreamPosition
-  /** Undefined while the stream has a node. */
+  /** When the current outage began. Undefined while the stream has a node. */
   #sinceMs: number | undefined
   #reason = ''
+  /** When the next report of the current outage is due. */
   #reportAtMs = Infinity
+  /** Whether the reader has been told of the current outage, and so must be told of its end. */
   #isReported = false
 
   constructor(clock: Clock, position: StreamPosition) {
@@ -42,7 +56,10 @@ export class Outage {
     const clock = this.#clock
     const silentAtMs = clock.monotonicMs() + silenceMs
     for (;;) {
+      // During an outage, wake up for the next report. Otherwise wake up when the silence would begin an outage.
       const dueMs = this.#sinceMs === undefined ? silentAtMs : this.#reportAtMs
+      // Just wait if nothing will fall due, or if no report can be made. A report needs an earlier record to take its
+      // position from, and a reader that expects records without changes.
       if (dueMs === Infinity || !this.#position.hasEmptyRecord) return await work
       const leftMs = Math.max(0, dueMs - clock.monotonicMs())
       const result = await withDeadline(clock, leftMs, work, (): typeof DUE => DUE, { keepAlive: false })
@@ -60,7 +77,8 @@ export class Outage {
     this.#reportAtMs = nowMs + (heartbeatMs ?? Infinity)
     return {
       ...this.#position.emptyRecord(),
-      // A reader that judges heartbeats by this field alone must not take this one for a good sign.
+      // In a heartbeat, `leaderlessMs` says how long the node has had no leader. Set it here too, so that a reader that
+      // looks only at this field does not take the report for a sign of health.
       ...(heartbeatMs !== undefined && { leaderlessMs: disconnectedMs }),
       disconnectedMs,
       disconnectReason: this.#reason,
@@ -68,9 +86,10 @@ export class Outage {
   }
 
   /**
-   * A record has arrived, which ends the outage. Returns what the reader gets.
+   * Ends the outage, if there is one, because a record has arrived from a node. Returns the record for the reader, or
+   * undefined if there is none. If the outage was reported, the reader gets a record with `disconnectedMs: 0`.
    *
-   * @param record undefined: it has no news for the reader.
+   * @param record undefined if the record that has arrived holds nothing new for the reader.
    */
   end(record: ResumableRecord | undefined): ResumableRecord | undefined {
     this.#sinceMs = undefined

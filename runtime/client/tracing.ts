@@ -1,7 +1,11 @@
 /**
- * Calls of a client in a traced application: each one within a sampled span has a span of its own, and
- * requests tell the node which span is active, so that its spans are in the same trace. Without tracing a
- * call costs a few checks.
+ * Makes a client's calls appear in the application's OpenTelemetry traces. It does two things:
+ * - `traced` gives a call a span of its own, if the call is made within a sampled span (one that is being recorded).
+ * - `traceFields` describes the active span for a request, so that the node's spans become part of the same trace.
+ *
+ * This file does not import `@opentelemetry/api`. `traceRegistry` returns the global object in which that package
+ * registers the application's tracer provider and context manager. The interfaces below declare the few parts of the
+ * API that are used. If the application does not trace, a call costs only a few checks.
  */
 import { VERSION } from '../../engine/helpers/version.ts'
 import { codeOf } from '../../engine/calls/call-events.ts'
@@ -31,12 +35,17 @@ interface TracerProvider {
   ): { startSpan(name: string, options: { readonly kind: number }, within: TraceContext): Span }
 }
 
+/** The bit in `traceFlags` that marks a span as sampled. */
 const SAMPLED = 1
 /** `SpanKind.CLIENT` and `SpanStatusCode.ERROR`. */
 const CLIENT = 2
 const ERROR = 2
+/** The trace id by which OpenTelemetry marks a span that belongs to no trace. */
 const INVALID_TRACE = '0'.repeat(32)
-/** Whether to set the old attribute names, by the same rule as for the spans of a node. */
+/**
+ * Whether to set OpenTelemetry's former attribute names, such as `db.system`, beside the current ones. The user asks
+ * for that by listing `database/dup` in this environment variable. A node follows the same rule for its spans.
+ */
 const hasOldNames = /(?:^|,)\s*database\/dup\s*(?:,|$)/.test(
   process.env['OTEL_SEMCONV_STABILITY_OPT_IN'] ?? '',
 )
@@ -45,8 +54,11 @@ const spanIn = (context: TraceContext | undefined): Span | undefined =>
   context?.getValue(SPAN) as Span | undefined
 
 /**
- * Trace context of the active span; undefined outside of one. Also for a span that is not sampled: then the
- * node records nothing either. Background work gets `NO_TRACE`.
+ * Returns the W3C Trace Context fields of the active span, or undefined if there is no such span. The fields are also
+ * returned for a span that is not sampled, because they then tell the node to record nothing either.
+ *
+ * Concord's own background work runs with tracing turned off. It gets the special value `NO_TRACE`, for which the node
+ * creates no spans.
  */
 export function traceFields(): TraceFields | undefined {
   if (isUntraced()) return { traceparent: NO_TRACE }
@@ -64,11 +76,11 @@ export const mayTrace = (): boolean => traceRegistry() !== undefined
 
 /** One call of the client. */
 export interface TracedCall {
-  /** `put`, `putMany`. */
+  /** The name of the store's function, such as `put` or `putMany`. */
   readonly operation: string
   /** The number of items of a bulk call; otherwise 0. */
   readonly items: number
-  /** The endpoint that was used last, once the call has ended. */
+  /** Returns the URL of the node that the call used last, if it has one. Called when the call has ended. */
   readonly server: () => URL | undefined
 }
 
@@ -85,7 +97,7 @@ export function traced<R>(call: TracedCall, work: () => Promise<R>): Promise<R> 
   const done = context!.with(active!.setValue(SPAN, span), work)
   const end = (code?: string): void => {
     span.setAttributes(attributesOf(call, name, code))
-    // The code alone: messages name keys.
+    // Record only the error's code, because its message may contain keys of the store.
     if (code !== undefined) span.setStatus({ code: ERROR, message: code })
     span.end()
   }
@@ -96,7 +108,10 @@ export function traced<R>(call: TracedCall, work: () => Promise<R>): Promise<R> 
   return done
 }
 
-/** By the conventions, the name of the operation. */
+/**
+ * Returns the span's name, which by OpenTelemetry's conventions for databases is the name of the operation. A bulk call
+ * such as `putMany` is named `BATCH put`.
+ */
 function nameOf({ operation }: TracedCall): string {
   const one = /^(put|get|delete|touch)Many$/.exec(operation)?.[1]
   return one === undefined ? operation : `BATCH ${one}`

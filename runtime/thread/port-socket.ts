@@ -1,16 +1,23 @@
 /**
- * A `MessagePort` with those methods of a socket that the client and the node's sessions use. It needs no file and no address,
- * so a node in memory can be reached, too.
+ * Makes a `MessagePort` look like a socket, so that an application can talk to a node on a worker thread with the same
+ * code that serves network connections. Each thread wraps its end of a `MessageChannel`. This needs no socket file and
+ * no address, so it also works for a node that keeps its data only in memory. Only the socket methods that the client
+ * and the node use are provided.
+ *
+ * A socket slows down a writer whose reader does not keep up, but a port would queue messages without a bound. So this
+ * file adds flow control. The reading side confirms the bytes that it has received, by sending their number back when
+ * its stream asks for more data. The writing side pauses while 8 MiB or more are unconfirmed.
  */
 import type { Socket } from 'node:net'
 import { Duplex } from 'node:stream'
 import type { MessagePort } from 'node:worker_threads'
 
-/** A port queues without a bound. Writes wait while this much is unread, as they do for the buffer of a socket. */
+/** Writing pauses while at least this many bytes are sent but not confirmed. */
 const WINDOW_BYTES = 8 * 1024 * 1024
+/** The reading side sends a confirmation only when it has at least this many bytes to confirm. */
 const CONFIRM_BYTES = WINDOW_BYTES / 8
 
-/** Data, or the number of bytes that have been read since the last such number. */
+/** A `Uint8Array` is data. A number confirms that many bytes, counted since the previous confirmation. */
 type PortMessage = Uint8Array | number
 
 export const socketOver = (port: MessagePort): Socket => new PortSocket(port) as unknown as Socket
@@ -22,14 +29,15 @@ class PortSocket extends Duplex {
   #sentBytes = 0
   /** Received, and not yet confirmed. */
   #receivedBytes = 0
-  /** Completes the write that has filled the window. */
+  /** The callback of the write that has reached `WINDOW_BYTES`. The stream writes nothing more until it is called. */
   #resumeWriting: (() => void) | undefined
 
   constructor(port: MessagePort) {
     super({ allowHalfOpen: false })
     this.#port = port
     port.on('message', (message: PortMessage) => this.#receive(message))
-    // After the last message, which is still read.
+    // A port emits `close` after its last message, so no data is lost by ending the stream here. No confirmation can
+    // come any more, so also release a paused write.
     port.on('close', () => {
       this.push(null)
       this.#confirmed(Infinity)
@@ -46,7 +54,10 @@ class PortSocket extends Duplex {
     return this
   }
 
-  /** The other side is a thread of this process: silence means that it is busy, and its end closes the port. */
+  /**
+   * Does nothing, because no idle timeout is needed. The other side is a thread of this process. If it is silent, it is
+   * merely busy, and if it ends, the port closes.
+   */
   setTimeout(): this {
     return this
   }
@@ -56,7 +67,8 @@ class PortSocket extends Duplex {
   }
 
   override _writev(chunks: { readonly chunk: Buffer }[], done: () => void): void {
-    // A copy, because the chunks are views of larger buffers, which a message would copy as a whole.
+    // Copy the chunks into one new buffer, and transfer that buffer. A chunk may be a view of a larger buffer, and
+    // posting the chunk itself would copy all of the larger buffer.
     const { buffer } = Buffer.allocUnsafeSlow(chunks.reduce((sum, { chunk }) => sum + chunk.length, 0))
     const bytes = new Uint8Array(buffer)
     let at = 0
@@ -70,6 +82,7 @@ class PortSocket extends Duplex {
     else this.#resumeWriting = done
   }
 
+  /** The stream calls this when it has room for more data. So a reader that has stopped sends no confirmations. */
   override _read(): void {
     if (this.#receivedBytes < CONFIRM_BYTES) return
     this.#port.postMessage(this.#receivedBytes)

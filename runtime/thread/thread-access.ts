@@ -1,4 +1,15 @@
-/** `thread: true` without `shared`: the node runs on one thread for its whole life, and the client reaches it through a port. */
+/**
+ * Gives the application access to a node that runs on a worker thread, for `open({ thread: true })` without the option
+ * `shared`. (With `shared`, several processes use one node, and thread-participant.ts takes the place of this file.)
+ *
+ * The application cannot call a node on another thread directly. So `ThreadAccess` starts the worker, and creates the
+ * same kind of client that would talk to a remote node. To connect, it creates a `MessageChannel`, sends one port to
+ * the worker, and wraps the other port as a socket.
+ *
+ * The worker is started once, and is not replaced if it ends. But some configs let the node start again on the same
+ * worker after certain failures, such as its removal from the cluster. The client then connects again, and its calls
+ * wait for the restarted node.
+ */
 import type { Socket } from 'node:net'
 import { MessageChannel } from 'node:worker_threads'
 import type { Closed } from '../../core/api/types.ts'
@@ -22,7 +33,14 @@ import { socketOver } from './port-socket.ts'
 /** The pause before a node that has refused the connection is asked again. */
 const RETRY_MS = 20
 
-/** It connects as a standby, for `ready` and for exact outcomes when the node stops. The node has a successor only if it can start again. */
+/**
+ * A client that connects as a "standby", which is the kind of client for a node that the application runs itself. That
+ * lets it use `ready`. A node that stops also tells a standby which requests it has started, so the errors of the other
+ * calls can say that they were not applied.
+ *
+ * A standby normally expects a successor when its node ends, and lets calls wait for that successor (`awaitsTakeover`).
+ * This client does so only if the node can start again.
+ */
 class ThreadClient extends EndpointClient {
   hasSuccessor = (): boolean => false
 
@@ -32,14 +50,21 @@ class ThreadClient extends EndpointClient {
 }
 
 export class ThreadAccess implements JoinableAccess {
+  /** The config option that error messages name as the reason why the node cannot be used directly. */
   readonly option = 'thread'
+  /** Always undefined, because no node on the application's thread can take direct calls. */
   readonly node = undefined
   readonly client: EndpointClient
+  /** The node's first message on the latest connection, which lists its operations and limits. Set during `join`. */
   hello!: NodeHello
   readonly #nodeLog: NodeLog
   readonly #thread: NodeThread
 
-  /** @throws `CONFIG_INVALID`, `UNSUPPORTED` - the config cannot be passed to a thread, or none can be started. */
+  /**
+   * @param given the config as the application passed it to `open`.
+   * @param act the second argument of `open`: options that apply only to this start of the node.
+   * @throws `CONFIG_INVALID`, `UNSUPPORTED` - the config cannot be passed to a thread, or none can be started.
+   */
   constructor(config: ResolvedConfig, given: Config | undefined, act: StartAct) {
     const start = { source: sourceOf(config, given), act, hasSeenNode: false }
     this.#nodeLog = createLog({ node: config.node.id, ...config.log, logger: config.logger })
@@ -53,9 +78,11 @@ export class ThreadAccess implements JoinableAccess {
         await sleep(systemPorts.clock, RETRY_MS, { signal, keepAlive: false })
       },
     }
+    // `outside` leaves the caller's `AsyncLocalStorage` context, which the long-lived port would keep in memory.
     const dial = async (): Promise<Socket> => outside(() => this.#dial())
     const dialer = { alternatives: 1, endsInSilence: false, dial, moveOn: () => undefined, standby }
     const client = (this.client = new ThreadClient(dialer, systemPorts))
+    // If the config lets the node start again, expect a successor for as long as the worker lives.
     if (restartReasons(config).length > 0) client.hasSuccessor = () => this.#thread.result === undefined
   }
 
@@ -63,6 +90,7 @@ export class ThreadAccess implements JoinableAccess {
     return this.#nodeLog.log
   }
 
+  /** The object through which the application gets the node's events. Undefined while the worker runs no node. */
   get owned(): OwnedNode | undefined {
     return this.#thread.node?.owned
   }
@@ -71,11 +99,15 @@ export class ThreadAccess implements JoinableAccess {
     return this.#thread.ended
   }
 
-  /** The owner is announced before there is a handle, and stays the same when its node starts again. */
+  /**
+   * Would register a listener for the moment when this process begins to run a node, but has nothing to report. That
+   * moment comes before `open` returns, so before anyone can listen. A restarted node keeps the same `owned` object.
+   */
   onOwner(): () => void {
     return () => undefined
   }
 
+  /** Resolves when the node has opened and the client is connected to it. Rejects with the errors of `open`. */
   async join(): Promise<void> {
     await this.#thread.started
     await this.client.hello(JOIN_MS)
