@@ -115,6 +115,15 @@ export function held<T extends object>(target: T, holding: Holding): T {
   const shape = Object.create(Object.getPrototypeOf(target) as object | null) as T
   return new Proxy(shape, {
     has: (_, property) => Reflect.has(target, property),
+    set: (_, property, value) => Reflect.set(target, property, value),
+    defineProperty: (_, property, descriptor) => Reflect.defineProperty(target, property, descriptor),
+    deleteProperty: (_, property) => Reflect.deleteProperty(target, property),
+    ownKeys: () => Reflect.ownKeys(target),
+    getOwnPropertyDescriptor: (_, property) => {
+      const own = Reflect.getOwnPropertyDescriptor(target, property)
+      // A proxy may report a property as non-configurable only if `shape` has it too.
+      return own && { ...own, configurable: true }
+    },
     get: (_, property) => {
       const value: unknown = Reflect.get(target, property, target)
       if (typeof value === 'function') {

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { ConcordError } from '../../../core/errors.ts'
+import { definePlugin } from '../../../engine/plugin.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 
 describe('a test cluster', () => {
@@ -24,6 +25,29 @@ describe('a test cluster', () => {
       [id],
     )
     await cluster.close()
+  })
+
+  test('the fields of a lock or a service can be listed, set and mocked, as on a real node', async (t) => {
+    const mailer = definePlugin({
+      name: 'mailer',
+      version: '1.0.0',
+      apiVersion: 1,
+      setup() {
+        const service = { isDown: false, send: (): string => (service.isDown ? 'failed' : 'sent') }
+        return service
+      },
+    })
+    const config = { use: [mailer], plugins: { coordination: true, mailer: true } }
+    await using cluster = await testCluster({ nodes: 1, config })
+    const { db } = cluster.node('n1')
+    const lock = await db.lock('job')
+    const { name, token, release } = { ...lock }
+    assert.deepEqual([name, token], ['job', lock.token])
+    await release()
+    db.plugin(mailer).isDown = true
+    assert.equal(db.plugin(mailer).send(), 'failed')
+    t.mock.method(db.plugin(mailer), 'send', () => 'mocked')
+    assert.equal(db.plugin(mailer).send(), 'mocked')
   })
 
   test('time stands still unless a call waits, and a key expires when time is advanced', async () => {
