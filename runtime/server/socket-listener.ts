@@ -1,6 +1,16 @@
 /**
- * Listens on a unix socket or a named pipe. When a server closes, Node.js deletes whatever file has its path by then, which
- * may be the socket of another node. This listener deletes only its own.
+ * Listens on a Unix socket or a named pipe, and takes care not to delete another node's socket when it closes.
+ *
+ * When a server closes, Node.js deletes whatever file is at the server's path by then. Suppose that a node's directory
+ * is moved or deleted while the node runs, and that a second node starts at the same path. Closing the first node would
+ * then delete the socket of the second. Two measures prevent that:
+ *
+ * - On Linux, the listener keeps the directory open, and listens at `/proc/self/fd/<descriptor>/<name>`. That path
+ *   keeps leading to the original directory, even if the directory is moved.
+ * - The listener remembers the device and inode of its socket file. If another file is at the path when it closes, it
+ *   renames that file for a moment, so that Node.js does not find it.
+ *
+ * A named pipe on Windows is not a file, and needs neither measure.
  */
 import { once } from 'node:events'
 import fs from 'node:fs'
@@ -15,11 +25,14 @@ const closeFd = promisify(fs.close)
 const IS_PIPE = process.platform === 'win32'
 
 export class SocketListener {
+  /** The path at which clients connect. */
   readonly path: string
   readonly #server: Server
-  /** The path that the server was given. On Linux it leads through `#fd`, and so follows the directory if that is moved. */
+  /** The path that was passed to `listen`. On Linux it normally leads through `#fd`, and otherwise it equals `path`. */
   #boundPath: string
+  /** The descriptor of the socket's directory. Linux only. */
   #fd: number | undefined
+  /** The device and inode of this listener's socket file. */
   #id: string | undefined
 
   private constructor(path: string, server: Server) {
@@ -27,6 +40,10 @@ export class SocketListener {
     this.#server = server
   }
 
+  /**
+   * Starts listening, without keeping the process alive. Rejects if that fails. Later errors of the server go to
+   * `failed`.
+   */
   static async open(
     path: string,
     accept: (socket: Socket) => void,
@@ -46,12 +63,13 @@ export class SocketListener {
   async #listen(): Promise<void> {
     if (process.platform === 'linux') {
       this.#fd = await openFd(dirname(this.path), fs.constants.O_RDONLY)
-      // Fails where /proc is not mounted.
+      // This fails where /proc is not mounted. The plain path is then used below.
       await this.#bind(`/proc/self/fd/${this.#fd}/${basename(this.path)}`).catch(() => undefined)
     }
     if (!this.#server.listening) await this.#bind(this.path)
     if (IS_PIPE) return
     this.#id = await idAt(this.#boundPath)
+    // Let only our own user connect.
     await chmod(this.#boundPath, 0o600)
   }
 
@@ -60,7 +78,7 @@ export class SocketListener {
     await once(this.#server.listen({ path, exclusive: true }), 'listening')
   }
 
-  /** Whether clients reach this listener at its path. */
+  /** Whether clients still reach this listener at `path`. False if the socket file was deleted, moved or replaced. */
   async isInPlace(): Promise<boolean> {
     return IS_PIPE || (await idAt(this.path)) === this.#id
   }
@@ -72,13 +90,15 @@ export class SocketListener {
       const isReplaced = this.#id !== undefined && (await idAt(path)) !== this.#id
       if (isReplaced) await closeKeepingFile(path, () => this.#server.close())
     } finally {
-      // The number of the descriptor must not be reused while the server still has it in its path.
+      // Close the server before the descriptor. The server's path contains the descriptor's number. If that number were
+      // reused first, Node.js could delete a file in another directory.
       if (this.#server.listening) this.#server.close()
       if (this.#fd !== undefined) await closeFd(this.#fd)
     }
   }
 }
 
+/** Identifies the file at `path` by its device and inode. Undefined if the file cannot be found. */
 async function idAt(path: string): Promise<string | undefined> {
   const found = await lstat(path, { bigint: true }).catch(() => undefined)
   return found && `${found.dev}:${found.ino}`

@@ -1,4 +1,15 @@
-/** A process whose only job is to run a shared node: `concord start`. */
+/**
+ * Opens the node for `concord start` if the config has the option `shared`.
+ *
+ * With that option, several processes use one data directory. One of them, the owner, runs the node, and the others
+ * connect to it and stand by to take over. A `Participant` plays this part for one process. The process of
+ * `concord start` is "dedicated": its only job is to run the node. So if another process is the owner, it waits for its
+ * turn. And when its own node ends, it ends too, instead of going on as a client.
+ *
+ * There is one exception. With some configs, a node that fails for certain reasons (`restartReasons`) is replaced by a
+ * new node. For example, a node that was removed from its cluster may start again to rejoin it. `acrossRestarts` makes
+ * such a series of nodes look like one node.
+ */
 import type { Closed } from '../../core/api/types.ts'
 import { CONTROL } from '../../engine/calls/internal.ts'
 import type { ResolvedConfig } from '../config/index.ts'
@@ -8,14 +19,16 @@ import type { OpenNode } from '../lifecycle/embedded-node.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { Participant } from './participant.ts'
 
-/** What `concord start` uses of its node. */
+/** The part of a node that `concord start` uses. `CONTROL` is the key of the node's internal interface. */
 export type DedicatedNode = Pick<OpenNode, 'close' | 'closed' | 'on' | 'plugin' | typeof CONTROL>
 
 /**
- * Opens the node. If another process runs it, waits until that one ends, and is its first choice as a successor.
+ * Opens the node. If another process runs it, this waits until this process has taken over. A closing owner prefers a
+ * dedicated process as its successor, unless another process is better equipped with plugins.
  *
- * @param onStandby called if it has to wait, with a way to give up.
- * @returns undefined if it has given up.
+ * @param act the options that apply only to this start of the node.
+ * @param onStandby called if this process has to wait. Its argument has a `close` that gives up waiting.
+ * @returns undefined if the caller has given up.
  */
 export async function openDedicated(
   config: ResolvedConfig,
@@ -34,20 +47,27 @@ export async function openDedicated(
   const node = await owned.promise
   if (node !== undefined && restartReasons(config).length > 0)
     return acrossRestarts(participant, node, config)
-  // When the node ends, so does this process: it must not take over again.
+  // Close the participant's connection to the node. Otherwise the participant would try to take over again when the
+  // node ends, but this process should end then.
   await participant.client.close()
   return node
 }
 
-/** The nodes that this process runs one after the other, until one of them ends for good. */
+/**
+ * Returns one object for the nodes that this process runs one after the other. It forwards calls to the current node,
+ * and adds the event listeners to each new node. Its `closed` resolves when a node ends for a reason that causes no
+ * restart, or after `close`.
+ */
 function acrossRestarts(participant: Participant, first: OpenNode, config: ResolvedConfig): DedicatedNode {
   const closed = Promise.withResolvers<Closed>()
+  /** One function for each event listener, which adds that listener to a new node. */
   const listeners = new Set<(node: OpenNode) => void>()
   let current = first
   const end = async (why: Closed): Promise<void> => {
     await participant.close()
     closed.resolve(why)
   }
+  /** Makes `node` the current node. If it fails for a restart reason, the participant opens the next one. */
   const follow = (node: OpenNode): void => {
     current = node
     for (const listenTo of listeners) listenTo(node)
@@ -58,9 +78,11 @@ function acrossRestarts(participant: Participant, first: OpenNode, config: Resol
   return {
     closed: closed.promise,
     close: async () => {
+      // Withdraw first, so that the participant does not open another node when this one closes.
       participant.withdraw()
       await current.close()
       const why = await current.closed
+      // The node may have failed already, and been waiting for its restart. Report that as a normal close.
       await end(restartReasonOf(config, why.error) === undefined ? why : { reason: 'closed' })
     },
     plugin: (ref) => current.plugin(ref),
