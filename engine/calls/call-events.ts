@@ -1,7 +1,16 @@
 /**
- * Emits the events of calls, on the node where each is made: one when it starts and one when it ends, also if it is refused,
- * and for the store's own calls a third, specific one. They never contain a value. Without listeners and without a tracer a
- * call costs four checks.
+ * Emits the events by which listeners, such as metrics or an audit log, follow the calls that are made on this node.
+ *
+ * A call emits `call.started` and `call.finished`, even if it is refused. Most of the store's own calls also have a
+ * specific event, such as `api.put`, and a stream has `call.opened`. No event contains a stored value.
+ *
+ * The code that runs a call creates a `CallRecord`, and fills it in as the call proceeds. It then uses `CallEvents` in
+ * one of two ways. Calls such as `put` use `start`, `end` and `flush` (see reported-call.ts), so that the many writes
+ * of one log entry can be reported together. Streams and the operations of plugins use `begin`, which wraps those
+ * three.
+ *
+ * Reporting must cost almost nothing when nobody listens. So the store first asks `isWanted` and `startSpan`, which
+ * takes four checks, and creates no record if there is neither a listener nor a tracer.
  */
 import { AbortError, ConcordError, type ErrorCode, type Outcome } from '../../core/errors.ts'
 import type { Caller, Write } from '../../core/api/hook-events.ts'
@@ -14,26 +23,28 @@ import type { HoldAnswer } from './write/held-answers.ts'
 type Finished = TelemetryEvents['call.finished']
 
 /**
- * The data of `call.finished`, filled in during the call. Listeners get this object itself, because a copy for each call
- * would cost more than most of them do.
+ * The data of `call.finished`, filled in during the call. Listeners get this object itself, because a copy for each
+ * call would cost more than most listeners do.
  */
 export type CallRecord = { -readonly [N in keyof Finished]: Finished[N] }
 
-/** The operation of a call. */
+/** What was called: the name of the operation, and the kind of effect that it can have, such as `read` or `write`. */
 export interface Called {
   readonly name: string
   readonly effect: Effect
 }
 
-/** What call events report about a verb. */
+/** Describes a call that reaches a plugin without going through the store, such as a subcommand of the command line. */
 export interface CalledVerb extends Called {
+  /** Who has made the call, if that is known. */
   readonly actor: string | undefined
+  /** What the call acts on other than keys, such as the id of a token or the name of a role. */
   readonly target: string | undefined
   /** Set if the `authorize` hooks have yet to see the call, and may refuse it. */
   readonly toAdmit?: { readonly isDryRun: boolean } | undefined
 }
 
-/** Fields that few calls have. */
+/** The fields of a record that few calls set. `callRecord` leaves them out. */
 type Rare =
   | 'within'
   | 'target'
@@ -48,10 +59,10 @@ type Rare =
   | 'ttl'
 
 /**
- * Fields that few calls have are added only when they are set, because the time to create a record depends on its size.
- * Until then they are absent, which a listener reads as undefined.
+ * Creates the record of a call. The `Rare` fields are added only when they are set, because a larger object takes
+ * longer to create. Until then they are absent, which a listener reads as undefined.
  *
- * @param within as in `call.finished`.
+ * @param within the name of the plugin's operation that makes this call on behalf of its own caller, if any.
  */
 export function callRecord({ name, effect }: Called, caller: Caller, within?: string): CallRecord {
   const common: Omit<CallRecord, Rare> = {
@@ -75,7 +86,10 @@ export function callRecord({ name, effect }: Called, caller: Caller, within?: st
   return record
 }
 
-/** Records the TTL of the checked writes of a call. */
+/**
+ * Notes in the record whether any of a call's validated writes has a TTL. `ttl` gets that TTL in seconds, but stays
+ * undefined if the writes have different TTLs.
+ */
 export function recordTtl(record: CallRecord | undefined, writes: readonly Write[]): void {
   if (record === undefined) return
   let firstMs: number | undefined
@@ -103,7 +117,10 @@ export interface BegunCall {
       readonly result?: unknown
     },
   ) => void
-  /** Delays the answer of a command, a route or a service's method that may write: see `Context.holdAnswers`. */
+  /**
+   * Delays the result of a subcommand, an HTTP route or a service's method that may write. The result waits for the
+   * functions that plugins have registered with `Context.holdAnswers`.
+   */
   readonly hold?: HoldAnswer | undefined
 }
 
@@ -113,13 +130,15 @@ export class CallEvents {
   readonly #telemetry: Telemetry
   readonly #started: CoreEvent<TelemetryEvents['call.started']>
   readonly #finished: CoreEvent<Finished>
-  /** The third event of a stream. */
+  /** Emitted when the first record of a stream is available. */
   readonly opened: CoreEvent<TelemetryEvents['call.opened']>
+  /** The specific events that `own` has looked up so far. */
   readonly #own = new Map<ApiEvent, CoreEvent<object>>()
-  /** Events of the calls that have a fast path. */
+  /** The specific events of the calls that have a fast path. They are fields, so that these calls need no lookup. */
   readonly put: CoreEvent<object>
   readonly get: CoreEvent<object>
   readonly getEntry: CoreEvent<object>
+  /** The number of calls that have started. It gives each call the id that its events share. */
   #calls = 0
   /** Number of calls in progress: reported as started, and not as ended. */
   underWay = 0
@@ -138,7 +157,7 @@ export class CallEvents {
     this.getEntry = this.own('api.get_with_ttl')
   }
 
-  /** Starts the span of a call; called once for each. Undefined if the call is not traced. */
+  /** Starts the tracing span of a call. Call it once for each call. Returns undefined if the call is not traced. */
   startSpan(operation: string, caller: Caller, within: string | undefined): FollowedCall | undefined {
     return this.#telemetry.tracer?.call(operation, caller, within)
   }
@@ -148,7 +167,7 @@ export class CallEvents {
     return this.#started.isWanted || this.#finished.isWanted || own?.isWanted === true
   }
 
-  /** The event of one of the store's own calls. */
+  /** Returns the specific event of one of the store's own calls, such as `api.put`. */
   own(name: ApiEvent): CoreEvent<object> {
     const known = this.#own.get(name)
     if (known !== undefined) return known
@@ -167,7 +186,8 @@ export class CallEvents {
       this.opened.emit({ call, operation, caller, durationMs: this.nowMs() - startedMs })
     }
     const run: BegunCall['run'] = (work) => (span === undefined ? work() : span.run(work))
-    // The last record of a stream is read in the context of its reader.
+    // A stream ends while its reader asks for a record, and so in the reader's async context. `run` switches back to
+    // the trace of this call before the end is reported.
     const ended: BegunCall['ended'] = ({ error, revision, records, result }) =>
       run(() => {
         record.revision = revision
@@ -191,7 +211,10 @@ export class CallEvents {
     return startedMs
   }
 
-  /** Records the end of a call. `flush` reports it, together with all calls that ended at the same time. */
+  /**
+   * Records the end of a call, which the next `flush` reports. All calls between two flushes get the same end time, so
+   * the clock is read only once for them.
+   */
   end(record: CallRecord, startedMs: number, error: unknown, span: FollowedCall | undefined): void {
     this.underWay--
     if (this.#ended.length === 0) this.#endedMs = this.nowMs()
@@ -222,6 +245,7 @@ function withCreatedId(target: string, done: unknown): string {
   return typeof id !== 'string' || target.split(' ').includes(id) ? target : `${target} ${id}`
 }
 
+/** The code by which events name an error. Undefined if it is neither an error of Concord nor an abort. */
 export function codeOf(error: unknown): ErrorCode | 'ABORT_ERR' | undefined {
   if (ConcordError.is(error)) return error.code
   return error instanceof AbortError || (error as Error | undefined)?.name === 'AbortError'
@@ -229,10 +253,11 @@ export function codeOf(error: unknown): ErrorCode | 'ABORT_ERR' | undefined {
     : undefined
 }
 
+/** What the error says about whether the failed call was applied. */
 const outcomeOf = (error: unknown): Outcome | undefined =>
   ConcordError.is(error) || error instanceof AbortError ? error.outcome : undefined
 
-/** Fields of the results of writes. */
+/** The fields of a write's result that show whether the write has changed anything. */
 interface Done {
   readonly revision?: unknown
   readonly deleted?: unknown
@@ -240,8 +265,9 @@ interface Done {
 }
 
 /**
- * The revision of the change that a write has made; undefined when it changed nothing, since its result then has the revision
- * of another write. The results of a list, and of a transaction, belong to one change.
+ * Finds the revision that a write has created in its result. Returns undefined if the write changed nothing, such as a
+ * `delete` of an absent key, because the revision in its result is then that of another write. A batch or a transaction
+ * has a list of results. Its changes share one revision, so the first result that changed something is enough.
  */
 export function revisionIn(result: unknown): number | undefined {
   const all = Array.isArray(result)

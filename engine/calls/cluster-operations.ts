@@ -1,16 +1,20 @@
 /**
  * Implements `db.status` and the methods of `db.cluster`, such as adding a member or transferring the leadership. Each
- * method is declared as a `StoreOperation`: its name, parameters and options, and a `run` function. store-methods.ts
- * combines this list with the operations on keys.
+ * method is declared as a `StoreOperation`: its name, parameters and options, and a `run` function. Its `target` picks
+ * the argument that the call's events name. store-methods.ts combines this list with the operations on keys.
  *
- * This file checks the arguments, and has each call authorized ("admitted"). Most of the real work is done by `log`,
- * the node's replicated log. Calls that only report need the permission `read`, and the others need `admin`.
+ * This file checks the arguments, and has each call authorized ("admitted") by the hooks of plugins. Most of the real
+ * work is done by `log`, the node's replicated log. Calls that only report need the permission `read`, and the others
+ * need `admin`.
  *
- * This node may not have learned yet that a token was revoked. So if a hook has allowed an `admin` call on the basis of
- * a stored key, the call is checked again on a state that is confirmed to be current (`log.readPoint` waits for that).
- * The calls that go through `operate`, and `cluster.retire`, also carry `rights`, the revision of that key. If the
- * leader or the state machine finds that the key has changed before the call has had any effect, the call is authorized
- * again.
+ * A hook may base its decision on a stored key, such as the record of the caller's token. But this node may lag behind,
+ * and not know yet that the token was revoked. So if a hook has relied on such a key, the call is checked twice more:
+ *
+ * - Before an `admin` call begins, the node waits until its state is confirmed to be current (`log.readPoint`), and
+ *   authorizes the call again.
+ * - The token may still be revoked after that. So the calls that go through `operate`, and `cluster.retire`, carry
+ *   `rights`, the revision of that key. If the leader or the state machine finds that the key has changed before the
+ *   call has had any effect, the call is authorized again.
  */
 import { type Call, NO_DETAILS, OPTIONS, throwIfAborted, withGrace } from './call-options.ts'
 import type { Status } from '../../core/api/types.ts'
@@ -50,6 +54,7 @@ async function operate(
 
 const named = (found: unknown): string | undefined => (typeof found === 'string' ? found : undefined)
 
+/** Declares a method that takes the name of a member, and has the leader remove, promote or demote that member. */
 const ofMember = (name: string, kind: 'remove' | 'promote' | 'demote'): StoreOperation =>
   storeOperation<string>({
     name: `cluster.${name}`,
@@ -177,6 +182,7 @@ export const clusterOperations: readonly StoreOperation[] = [
     effect: 'cluster',
     result: 'data',
     run: (backend, call, plugin) => {
+      // Retiring a plugin lets nodes start without it. It is a command in the log, so it does not use `operate`.
       checkPluginName(plugin)
       const retire = async (admitted: Admitted): Promise<unknown> => {
         const done = await withCurrentRights(backend, admitted, call, ({ request, rights }) => {

@@ -1,6 +1,14 @@
 /**
- * Reads of many or large values: a bound on the bytes of one result, checked before any value is decoded, and steps of a
- * few milliseconds that yield to other work of the node. All values still belong to one consistent view.
+ * Keeps a read of many keys, such as `getMany`, from exhausting the node's memory or blocking its event loop.
+ *
+ * Before any value is decoded, `answerBytes` adds up their sizes, and refuses a result that is too large. A small
+ * result is then decoded at once. A larger one goes through `readInSteps`, which decodes for a few milliseconds at a
+ * time, and lets other work run between these steps.
+ *
+ * Writes can be applied between two steps, but the result must show the state of one moment. So the read opens a
+ * "view", which saves the old record of a key that changes while the view is open.
+ *
+ * `users` is the table of the application's keys. A "slot" is the position of a record in that table.
  */
 import { TimeSlice } from '../../core/base/time.ts'
 import { compareKeys } from '../../core/codec/index.ts'
@@ -27,12 +35,12 @@ const STEP_BYTES = 256 * 1024
 export const STEP_MS = 2
 
 /**
- * Whether the values of these keys are decoded in steps.
+ * Whether the values of these keys are large enough to be decoded in steps.
  *
- * @throws like `answerBytes`.
+ * @throws `BATCH_TOO_LARGE` - see `answerBytes`.
  */
 export const needsSteps = (users: Keyspace, keys: readonly Key[]): boolean =>
-  // One value is at most as large as its own limit.
+  // A single key needs neither check: its value cannot be split into steps, and the limit on one value bounds its size.
   keys.length > 1 && answerBytes(users, keys) > STEP_BYTES
 
 /**
@@ -68,6 +76,7 @@ export async function readInSteps<R>(
   resume: () => void,
   answer: (record: RecordView) => R | undefined,
 ): Promise<(R | undefined)[]> {
+  // A key may be listed more than once. Read it once, and remember each place in the result that it has to fill.
   const positions = new Map<Key, number[]>()
   for (const [position, key] of keys.entries()) {
     const known = positions.get(key)
@@ -80,12 +89,14 @@ export async function readInSteps<R>(
   const take = (record: RecordView): void => {
     for (const position of positions.get(record.key)!) answers[position] = answer(record)
   }
+  // The view calls `slot` for a record that is unchanged, and `kept` with the saved copy of one that has changed.
   const sink = {
     hasRoom: true,
     slot: (slot: number) => take(recordAt(users, slot)),
     kept: (record: Parameters<typeof recordOf>[0]) => take(recordOf(record)),
   }
-  // A separate budget, so that changes during these milliseconds do not cost an iterator its view.
+  // Give the view its own memory budget for saved records. When views exceed a budget that they share, the oldest is
+  // dropped. With the shared budget, this short read could therefore make a long-running iterator fail.
   const view = openView(log.machine, { budget: createBudget(MAX_ANSWER_BYTES) })
   const slice = new TimeSlice(clock, STEP_MS)
   try {

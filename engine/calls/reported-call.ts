@@ -1,6 +1,13 @@
 /**
- * Reports a call of the store while its events have listeners: collects the data during the call, and emits the events at its
- * end. A single object, because one is created for every call.
+ * Reports one of the store's own calls, such as a `put`, to event listeners and to the tracer. The store creates a
+ * `ReportedCall` only if a listener or the tracer wants the call.
+ *
+ * The constructor emits `call.started`. While the call runs, details are collected in `record`, which becomes the data
+ * of `call.finished`. The object is also the call's `Observer`, which means that it is told the outcome through `done`
+ * or `failed`. It then emits the operation's specific event, such as `api.put`. After `done`, `call.finished` waits for
+ * `flush`, so that all writes of one log entry are reported together.
+ *
+ * All of this is one object without closures, because it is allocated for each reported call.
  */
 import type { Caller } from '../../core/api/hook-events.ts'
 import type { Observer } from '../node/waiters.ts'
@@ -16,9 +23,9 @@ export interface CalledOn {
   readonly events: CallEvents
   readonly caller: Caller
   readonly consistency: Consistency
-  /** See `within` in `call.finished`. */
+  /** The name of the plugin's operation that makes calls on this store on behalf of its own caller, if any. */
   readonly within: string | undefined
-  /** The caller of a call that was refused before it was admitted. */
+  /** Finds out who made a call that failed before it was authorized. Normally the authorization records that. */
   actorOf(operation: string, options: object | undefined): string | undefined
 }
 
@@ -29,10 +36,12 @@ export class ReportedCall implements Observer {
   /** A further observer, which also receives the outcome. */
   next: Observer | undefined
   readonly #operation: StoreOperation
+  /** The operation's specific event, if it has one. */
   readonly #own: CoreEvent<object> | undefined
   readonly #store: CalledOn
+  /** The first argument of the call, such as a key or a list of keys. */
   readonly #first: unknown
-  /** Those of the caller, until they are checked and copied. */
+  /** The call's options. At first this is the caller's own object. `checked` replaces it with the validated copy. */
   #options: object | undefined
   readonly #span: FollowedCall | undefined
 
@@ -53,14 +62,14 @@ export class ReportedCall implements Observer {
     this.#operation = operation
     this.#own = own
     this.#store = store
-    // The specific event has the length of a list, which the caller may change before the call ends.
+    // Copy a list, because the specific event reports its length, and the caller may change it before the call ends.
     this.#first = own?.isWanted === true && Array.isArray(first) ? first.slice() : first
     this.#options = options
     this.#span = span
     this.startedMs = store.events.start(this.record)
   }
 
-  /** Records the options that the events report. */
+  /** Called once the options are validated. Records those that the events report. */
   checked({ consistency, options }: Call): void {
     this.#options = options
     if (this.#operation.acceptsConsistency) this.record.consistency = consistency
@@ -68,7 +77,8 @@ export class ReportedCall implements Observer {
   }
 
   done(result: unknown): void {
-    // The user's value may have a field `revision`; transaction functions report the revision themselves.
+    // Take the revision from the result, unless the result is the application's own value, whose field `revision` could
+    // mean anything. A transaction function returns such a value too, and records its revision itself.
     const isOfUser = this.#operation.result === 'value' || this.#operation.result === 'values'
     if (!isOfUser) this.record.revision = revisionIn(result)
     this.next?.done(result)
@@ -93,6 +103,9 @@ export class ReportedCall implements Observer {
     if (this.#own?.isWanted === true) this.#own.emit(this.#ownEvent(error))
   }
 
+  /**
+   * Builds the data of the specific event: the fields from the operation's `describe`, the outcome and the duration.
+   */
   #ownEvent(error: unknown): object {
     const { durationMs } = this.record
     const given = Object(this.#options) as CopiedOptions // may be invalid, if the call is refused
@@ -104,6 +117,6 @@ export class ReportedCall implements Observer {
   }
 }
 
-/** Whether the arguments are invalid: such a call is refused before it is authorized. */
+/** Whether the error means that the call's arguments are invalid. Such a call is refused before it is authorized. */
 export const isInvalidCall = (error: unknown): boolean =>
   /^(?:INVALID_|VALUE_TOO_|BATCH_TOO_)/.test(codeOf(error) ?? '')

@@ -1,6 +1,12 @@
 /**
- * Converts results of the machine to those of the caller: records to entries, stored values to decoded ones,
- * and the outcome of a transaction to that of the call which was implemented by it.
+ * Converts the results of the state machine, which applies the log's commands to the keys, into what a caller gets.
+ *
+ * The two differ in three ways. The machine has records with a time of expiry, while the caller gets entries with the
+ * seconds that are left. The machine's values may still be encoded, so the functions here take the decoded value or a
+ * callback that decodes it. And some calls, such as `putIf`, run as a transaction, whose result has to be translated
+ * back.
+ *
+ * "Cluster time" is the clock, in milliseconds, by which the cluster expires keys.
  */
 import type { Stored } from '../../core/codec/index.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -20,7 +26,10 @@ import type {
   TxnResult,
 } from '../../core/api/types.ts'
 
-/** Seconds left at a cluster time: more than 0 while the key is visible, null for a key that does not expire. */
+/**
+ * The seconds until a key expires, or null if it never does (`expiresAt` is 0). The result is at least 0.001, so that a
+ * key that can still be read never shows a TTL of 0.
+ */
 export function secondsLeft(expiresAt: number, clusterTime: number): number | null {
   return expiresAt === 0 ? null : Math.max(1, Math.ceil(expiresAt - clusterTime)) / 1000
 }
@@ -36,6 +45,7 @@ export function toEntry(record: RecordView, clusterTime: number, value: unknown)
   }
 }
 
+/** The result of an increment. If it was refused, it includes the key's current value, which `open` decodes. */
 export function toIncrement(
   result: CommandResult | OpResult,
   open: (stored: Stored) => unknown,
@@ -44,7 +54,12 @@ export function toIncrement(
   return done.ok ? done : { ok: false, reason: done.reason, current: open(done.current) }
 }
 
-/** The result of a put or delete with one compare; `absentWanted`: the compare required an absent key. */
+/**
+ * The result of `putIf` or `deleteIf`, which ran as a transaction with one comparison. If the comparison failed,
+ * `reason` says why: the key is `absent`, is `present` although it should not be, or has `changed`.
+ *
+ * @param absentWanted whether the condition was that the key does not exist.
+ */
 export function toConditional(
   done: TxnDone,
   absentWanted: boolean,
@@ -56,11 +71,12 @@ export function toConditional(
   return { ok: false, reason: absentWanted ? 'present' : 'changed', current: entry(current) }
 }
 
+/** The result of a transaction, with the records that it has read converted to entries. Throws like `throwIfFailed`. */
 export function toTxn(done: TxnDone, entry: (record: RecordView) => Entry): TxnResult {
   throwIfFailed(done)
   const results = done.results.map((result): TxnOperationResult => {
     if ('entry' in result) return { entry: result.entry === undefined ? undefined : entry(result.entry) }
-    // No increment has failed, so none has a stored value.
+    // The other results need no decoding. Only a failed increment carries a stored value, and that has thrown above.
     return result
   })
   return { succeeded: done.succeeded, revision: done.revision, results }
@@ -73,7 +89,10 @@ export function toMany(result: CommandResult): OpResult[] {
   return done.results as OpResult[]
 }
 
-/** Throws `INVALID_VALUE` if an increment was impossible, so that nothing was written. */
+/**
+ * Throws `INVALID_VALUE` if a batch or a transaction contained an impossible increment. None of its writes was then
+ * made.
+ */
 export function throwIfFailed({ failed }: BatchDone | TxnDone): void {
   if (failed === undefined) return
   const { index, reason } = failed

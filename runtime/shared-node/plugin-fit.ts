@@ -1,4 +1,20 @@
-/** Compares the plugins of a process and their settings with those of the shared node and of its data, and says what to do if they do not fit. */
+/**
+ * Checks that a process fits the node that it shares with other processes, and builds errors that say what to do if
+ * not.
+ *
+ * With the config option `shared`, several processes open one data directory. One of them, the owner, runs the node,
+ * and the others are its clients. Each has its own config, so their plugins may differ, for example during a
+ * deployment. The node describes itself to a process in a `NodeProfile`, and participant.ts uses this file to look for
+ * two problems:
+ *
+ * - The process is "unfit" if it could not run the node after the owner has gone. For example, the data needs a plugin
+ *   that the process has turned off.
+ * - The process is "unserved" if the node lacks one of its plugins, or its settings for a plugin. The process can
+ *   "claim" the node, which asks the owner to hand the node over. The errors here are for a claim that has not helped.
+ *
+ * A plugin's "slice" is its part of the replicated state, and has a version. Its "settings" are the values that the
+ * plugin derives from its options and stores with the slice, so that all members of a cluster use the same ones.
+ */
 import { retireCommand } from '../../core/base/hints.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { slicesOf } from '../../engine/plugin-host/host.ts'
@@ -12,14 +28,21 @@ import {
   unmetPlugins,
 } from '../protocol/standby.ts'
 
+/** A config is compared by one hash ("digest") for each section. A plugin's section is this prefix plus its name. */
 const SECTION = 'plugins.'
 
+/** Maps each plugin that the config turns on to the version of its slice, or to 0 if it has no slice. */
 export function pluginVersionsOf({ definitions }: ResolvedConfig): PluginVersions {
   const slices = new Map(slicesOf(Object.values(definitions)).map(({ name, version }) => [name, version]))
   return Object.fromEntries(Object.keys(definitions).map((name) => [name, slices.get(name) ?? 0]))
 }
 
-/** Throws like `wantedSettingsOf`. */
+/**
+ * Maps each plugin that has settings to a digest of the settings that this config wants, and the version of its slice.
+ *
+ * @throws `PLUGIN_FAILED`, `PLUGIN_INVALID`, `CONFIG_INVALID` - a plugin's function for its settings has thrown, has
+ *   not returned JSON data, or has returned too much.
+ */
 export function settingsOf({ definitions, plugins }: ResolvedConfig): Record<string, WantedSettings> {
   const settings: Record<string, WantedSettings> = {}
   for (const { name, version } of slicesOf(Object.values(definitions))) {
@@ -30,8 +53,11 @@ export function settingsOf({ definitions, plugins }: ResolvedConfig): Record<str
 }
 
 /**
- * The plugins whose settings a node of an earlier version may lack. It does not compare settings, so they are those with settings
- * whose options differ. COMPAT(wire, e996b295)
+ * Guesses for which plugins the node has other settings than this process. A current node compares the settings itself
+ * and sends the answer as `unserved`, so no guess is needed and the list is empty.
+ *
+ * COMPAT(wire, e996b295): a node of an earlier version sends no `unserved`. The guess is then every plugin that has
+ * settings, and whose config section has another digest on the node. The option that differs need not affect a setting.
  */
 export const doubtedPlugins = (
   settings: Readonly<Record<string, WantedSettings>>,
@@ -42,16 +68,20 @@ export const doubtedPlugins = (
     (name) => (config[SECTION + name] ?? digests[SECTION + name]) !== digests[SECTION + name],
   )
 
+/** The plugins that the node has turned on. Each of them has a section among the digests of the node's config. */
 const pluginsOfNode = ({ config = {} }: NodeProfile): string[] =>
   Object.keys(config)
     .filter((section) => section.startsWith(SECTION))
     .map((section) => section.slice(SECTION.length))
 
-/** The plugins that the node has on, and `plugins` lacks. */
+/** The plugins that are on in the node, but not in the process whose plugins are `plugins`. */
 export const onlyOnNode = (plugins: PluginVersions, profile: NodeProfile): string[] =>
   pluginsOfNode(profile).filter((name) => !Object.hasOwn(plugins, name))
 
-/** The error for a process that could never take over. */
+/**
+ * Returns an error if the process could not start a node on this data, because it lacks a plugin that the data
+ * requires, or has a lower version of that plugin's slice.
+ */
 export function unfitForData(
   plugins: PluginVersions,
   { required = {} }: NodeProfile,
@@ -64,8 +94,11 @@ export function unfitForData(
 }
 
 /**
- * The error for a process that would refuse all calls after a takeover. A node of an earlier version has tokens if it
- * checks them. COMPAT(wire, e996b295)
+ * Returns an error if the store has access tokens, and the config turns the plugin that checks them neither on nor off.
+ * A node with that config would refuse all calls, so this process must not take over.
+ *
+ * COMPAT(wire, e996b295): a node of an earlier version does not send `hasTokens`. Its store is assumed to have tokens
+ * if the node runs that plugin.
  */
 export function unfitForTokens(
   { tokenPlugin: name, plugins }: ResolvedConfig,
@@ -78,7 +111,7 @@ export function unfitForTokens(
   return new ConcordError('SLICE_MISSING', text, { details: { plugin: name, dir } })
 }
 
-/** The error for a process whose settings of the plugins `names` the node lacks, although it has claimed the node. */
+/** Returns the error for a node that still lacks this process's settings for the plugins `names`, if there are any. */
 export function unservedSettings(
   names: readonly string[],
   plugins: PluginVersions,
@@ -90,7 +123,7 @@ export function unservedSettings(
   return new ConcordError('SLICE_MISSING', text, { details: { plugin: names[0], plugins: names, dir } })
 }
 
-/** The error for a process whose plugins the node lacks, although it has claimed the node. */
+/** Returns an error if the node still lacks a plugin that this process has turned on. */
 export function unservedPlugins(
   plugins: PluginVersions,
   profile: NodeProfile,
@@ -106,6 +139,7 @@ export function unservedPlugins(
   })
 }
 
+/** Says why the owner has not handed the node over, and what the operator can do. The text ends an error message. */
 function obstacleOf(plugins: PluginVersions, profile: NodeProfile): string {
   const restart = 'stop all processes that have opened the directory, and start them with the new config'
   if (profile.required === undefined)

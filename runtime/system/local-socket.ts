@@ -1,17 +1,33 @@
-/** Unix sockets and named pipes: what the client, the server and the directory lock share. */
+/**
+ * Helpers for local sockets, which are Unix sockets or, on Windows, named pipes. Processes on one machine use them to
+ * call a node, and the lock of a data directory uses them too.
+ *
+ * The helpers work around three habits of Node.js:
+ *
+ * - It allocates a large buffer for each read. The sockets of `localServer` and `dialPath` share one buffer instead.
+ * - It drops unread data when a write fails. `ignoreFailedWrites` keeps that data.
+ * - It deletes the file at a server's path when the server closes, even if the file now belongs to another process.
+ *   `closeKeepingFile` protects that file.
+ */
 import { once } from 'node:events'
 import { lstat, rename } from 'node:fs/promises'
 import { type OnReadOpts, type Server, Socket, createConnection, createServer } from 'node:net'
 
-/** Whether sockets use `onread`. Other runtimes lack it or imitate it, and Windows may keep the buffer during a read. */
+/**
+ * Whether sockets read into one shared buffer, through the option `onread` of Node.js. Deno and Bun lack that option or
+ * only imitate it. Windows may hold on to the buffer while a read is pending, so sockets cannot share it there.
+ */
 const SHARES_BUFFER =
   process.platform !== 'win32' && !('deno' in process.versions) && !('bun' in process.versions)
-/** All sockets of this thread read into it. */
+/** The buffer that the sockets of this thread share. Each chunk is copied out of it before the next read. */
 let readBuffer: Buffer | undefined
 
 /**
- * The option with which a socket emits `data` as usual, at a lower cost. Without it, Node.js allocates 64 KiB for each read,
- * and schedules a tick after it: a tenth of a small call.
+ * Returns the socket option that makes a socket read into the shared buffer, and still emit `data` as usual. Without
+ * the option, Node.js allocates 64 KiB for each read and schedules a tick after it. That is a tenth of the cost of a
+ * small call to the node.
+ *
+ * @param socketOf returns the socket, which does not exist yet when its options are built.
  */
 function readsOf(socketOf: () => Socket): { readonly onread?: OnReadOpts } {
   if (!SHARES_BUFFER) return {}
@@ -20,6 +36,8 @@ function readsOf(socketOf: () => Socket): { readonly onread?: OnReadOpts } {
     const socket = socketOf()
     const chunk = Buffer.allocUnsafe(bytes)
     buffer.copy(chunk, 0, 0, bytes)
+    // If the stream is not flowing, or still holds earlier chunks, queue this chunk behind them. `push` returns false
+    // when the stream is full, which stops the reading. Otherwise skip the stream's queue, and emit the chunk directly.
     if (socket.readableFlowing !== true || socket.readableLength > 0) return socket.push(chunk)
     socket.emit('data', chunk)
     return true
@@ -27,10 +45,14 @@ function readsOf(socketOf: () => Socket): { readonly onread?: OnReadOpts } {
   return { onread: { buffer, callback } }
 }
 
-/** A server for a path, whose sockets read like those of `dialPath`. */
+/**
+ * Creates a server whose accepted sockets read into the shared buffer where that is possible. It does not listen yet.
+ */
 export function localServer(accept: (socket: Socket) => void): Server {
   if (!SHARES_BUFFER) return createServer(accept)
-  // A server has no option `onread`, so the handle moves to a new socket before its first read.
+  // `createServer` has no option `onread`, but `new Socket` has. So accept each connection paused, take its native
+  // handle away before anything is read, and wrap the handle in a new socket. If the internals of Node.js do not look
+  // as expected, use the accepted socket as it is.
   return createServer({ pauseOnConnect: true }, (accepted) => {
     /* oxlint-disable no-underscore-dangle -- Node.js has no public name for the handle */
     const owner = accepted as { _handle?: { readonly useUserBuffer?: unknown } | null }
@@ -53,8 +75,9 @@ export async function dialPath(path: string): Promise<Socket> {
 }
 
 /**
- * Node.js destroys a socket when a write fails, together with the data that has arrived and is not read yet. This socket
- * ends by its reading side instead, so that the last answers of a peer that has closed are not lost.
+ * Makes a socket ignore `EPIPE`, the error of a write to a peer that has closed. Normally Node.js destroys a socket
+ * when a write fails, and drops the data that has arrived but is not read yet. That data may be the peer's last
+ * answers. With this change, the socket ends only when its reading side does.
  */
 export function ignoreFailedWrites(socket: Socket): Socket {
   /* oxlint-disable no-underscore-dangle -- the interface of Node.js for implementing a stream */
@@ -76,8 +99,8 @@ export const isListening = (path: string, onError: (error: unknown) => boolean):
   }, onError)
 
 /**
- * Closes a server whose path no longer leads to its own socket. Node.js deletes whatever file has that path, so the socket
- * of another process is moved aside until `close` has returned.
+ * Closes a server whose socket file has been deleted, or replaced by that of another process. When a server closes,
+ * Node.js deletes whatever file is at its path. So that file is renamed first, and gets its name back after `close`.
  */
 export async function closeKeepingFile(path: string, close: () => unknown): Promise<void> {
   const aside = `${path}.tmp`

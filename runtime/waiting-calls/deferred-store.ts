@@ -1,6 +1,12 @@
 /**
- * Takes the calls of a store that has no node at the moment. A call copies its arguments, waits, and is then made with the time
- * that it has left.
+ * Accepts the calls of a store that cannot run them yet, and makes them later. For example, the node is restarting, a
+ * client is not connected, or an earlier call is still loading the code of a plugin's method.
+ *
+ * Each call goes through three steps. Its arguments are copied, because the caller may change them meanwhile. It then
+ * waits. Finally it is made on the real store, normally with the time that it has left. So a `put` with a timeout of 5
+ * s that has waited for 2 s is made with a timeout of 3 s. Streams and `entries` keep their whole timeout.
+ *
+ * This file does not know what the calls wait for. The store that uses it supplies that in a `Deferral`.
  */
 import { firstBatchMs } from '../../engine/helpers/first-batch.ts'
 import type { StoreDefaults } from '../../engine/api/store.ts'
@@ -16,11 +22,21 @@ import type { PluginMethod, StoreMethods } from '../../engine/calls/store-method
 
 export interface Deferral {
   readonly clock: Clock
+  /** The default options of the store on which the calls are made. */
   readonly defaults: StoreDefaults
-  /** Whether `check` has the node's default timeout. If not, a call without a timeout gets all of it after the wait. */
+  /**
+   * Whether `check` knows the node's default timeout. A client that has not connected yet does not know it. A call that
+   * sets no timeout is then passed on without one, and so gets the node's whole default after its wait.
+   */
   readonly knowsTimeout: boolean
+  /**
+   * Validates a call's options, of which `allowed` has the names. The result includes the call's deadline and signal.
+   */
   readonly check: (options: unknown, allowed: ReadonlySet<string>) => Call
-  /** Like `WaitingCalls.add`. */
+  /**
+   * Calls `run` when the wait is over, and settles as `run` does. Rejects if the deadline passes or its signal aborts
+   * first. `held` is the arguments that stay in memory meanwhile, so that their size can be limited.
+   */
   readonly wait: <R>(deadline: Deadline, held: unknown, run: () => R) => Promise<Awaited<R>>
   /** The store that takes a call after its wait. */
   readonly store: () => InstanceType<typeof StoreMethods>
@@ -33,6 +49,7 @@ export class DeferredStore {
     this.#deferral = deferral
   }
 
+  /** Defers one of the store's own calls, such as `put`. `given` has its `arity` parameters, and then its options. */
   async invoke(operation: StoreOperation, given: readonly unknown[]): Promise<unknown> {
     const { check, wait, store, knowsTimeout } = this.#deferral
     const params = given.slice(0, operation.arity).map(copyArgument)
@@ -44,18 +61,21 @@ export class DeferredStore {
     )
   }
 
+  /** Defers `db.entries`. The wait begins only when the caller asks for the first entry. */
   entries<T>(options: EntriesOptions | undefined): Entries<T> {
     const { check, wait, store } = this.#deferral
     const copy = copyOptions(options)
     return relayedEntries(() => wait(check(copy, OPTIONS.entries), copy, () => store().entries<T>(copy)))
   }
 
+  /** Defers an operation that a plugin adds to the store. Its one argument holds both its input and its options. */
   invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
     const invoke = (input: unknown): unknown => this.#deferral.store()[INVOKE_PLUGIN](name, method, input)
     const input = copyOptions(given)
     return method.isStream ? this.#stream(name, input, invoke) : this.#result(input, invoke)
   }
 
+  /** Whether the caller has chosen a timeout, for this call or as a default of the store. */
   #hasTimeout({ options }: Call): boolean {
     return (options.timeoutMs ?? this.#deferral.defaults.timeoutMs) !== undefined
   }
@@ -65,13 +85,19 @@ export class DeferredStore {
     return { ...(options as object | undefined), timeoutMs }
   }
 
-  /** The other fields are input, which only the node can check. */
+  /**
+   * Finds the deadline and the signal of a plugin's call. Checks only `timeoutMs` and `signal`, because the other
+   * fields are the operation's input, which only the node can check.
+   */
   #callOf(input: unknown): Call {
     const { timeoutMs, signal } = Object(input) as CallOptions
     return this.#deferral.check({ ...(timeoutMs !== undefined && { timeoutMs }), signal }, OPTIONS.call)
   }
 
-  /** A call without a timeout of its own gets the whole default of its operation, which may be a day. */
+  /**
+   * Defers a plugin's operation that returns a promise. If the caller has chosen no timeout, none is added. The call
+   * then gets the whole default timeout of its operation, which may be as long as a day.
+   */
   async #result(input: unknown, invoke: (input: unknown) => unknown): Promise<unknown> {
     const call = this.#callOf(input)
     const isObject =
@@ -83,14 +109,20 @@ export class DeferredStore {
   }
 
   /**
-   * Waits from the call on, so that a watch begins before the writes that follow it. The stream then gets its whole timeout,
-   * which also limits each later page and each attempt to resume it.
+   * Defers a plugin's operation that returns a stream, such as `watch`. Returns an outer stream at once, which passes
+   * on the records of the real stream after the wait.
+   *
+   * The wait begins now, and not with the first `next`, so that a watch is opened before the writes that are called
+   * after it. The real stream gets the whole timeout, not what is left of it, because the same timeout also limits each
+   * later page and each attempt to resume the stream.
    */
   #stream(name: string, input: unknown, invoke: (input: unknown) => unknown): OperationStream {
     const { clock, wait, defaults } = this.#deferral
+    // Aborts when the outer stream ends, and so cancels a wait that is still in progress.
     const ended = new AbortController()
     const stream: OperationStream = new OperationStream(
       async () => {
+        // For a watch that begins with a snapshot, the caller's timeout also limits the time until the first batch.
         stream.limitFirstBatch(firstBatchMs(name, input, defaults))
         const records = await opening
         return { source: async () => sourceOf(records.unref()) }
@@ -104,16 +136,17 @@ export class DeferredStore {
       return await wait({ deadlineMs, signal: ended.signal }, input, () => invoke(input) as OperationStream)
     }
     const opening = open()
-    // The first `next` reports the error, if it is called.
+    // Avoid an unhandled rejection if nobody reads the stream. A reader gets the error from its first `next`.
     opening.catch(() => undefined)
     return stream
   }
 }
 
 /**
- * The entries that `open` returns. Like those of a node, they begin with the first `next`.
+ * Returns an iterator that passes on the entries of the iterator that `open` returns, and its `revision`. `open` is
+ * called only on the first `next`, which is also when a node's own `entries` begins to read.
  *
- * @param rethrow converts their errors.
+ * @param rethrow gets each error, and may throw another in its place.
  */
 export function relayedEntries<T>(
   open: () => Entries<T> | Promise<Entries<T>>,
@@ -136,6 +169,7 @@ export function relayedEntries<T>(
   })
 }
 
+/** Adapts the real stream as the source of the outer one, which reads the revision from the field `viewRevision`. */
 function sourceOf(records: OperationStream): AsyncIterable<unknown> {
   const iterator = {
     next: () => records.next(),

@@ -1,6 +1,11 @@
 /**
- * The calls that wait for a node: a bounded queue, which each call leaves at its deadline. No promise is shared, because it
- * would keep the calls that have given up for as long as the wait lasts.
+ * A queue for calls that cannot run until a node is available, for example while the node restarts or a client
+ * reconnects. The owner of the queue calls `release` to start the calls, or `reject` to fail them. A call also leaves
+ * the queue when its deadline passes or its signal aborts. The number of calls is limited, and so optionally is their
+ * memory.
+ *
+ * It would be simpler to let all calls await one shared promise. But a handler cannot be removed from a promise, so the
+ * calls that have timed out would stay in memory for as long as the node is away.
  */
 import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 import type { Clock, Deadline } from '../../core/base/time.ts'
@@ -10,9 +15,9 @@ import { AbortError } from '../../core/errors.ts'
 export interface WaitingRules {
   readonly clock: Clock
   readonly maxCalls: number
-  /** Of the arguments of all calls. Default: no bound. */
+  /** New calls are refused while the arguments of the waiting calls take more bytes than this. Default: no bound. */
   readonly maxBytes?: number
-  /** The error of a call beyond a bound, from what waits already. */
+  /** Creates the error for a call that finds the queue full. It gets the number and the bytes of the waiting calls. */
   readonly overloaded: (calls: number, bytes: number) => Error
   /** The error of a call whose deadline has passed. */
   readonly tooLate: () => Error
@@ -25,7 +30,7 @@ interface Waiter<T> {
   readonly fail: (error: unknown) => void
 }
 
-/** `T` is what the calls wait for. */
+/** `T` is the type of the value that `release` passes to each call. */
 export class WaitingCalls<T = void> {
   readonly #rules: WaitingRules
   readonly #waiters = new Set<Waiter<T>>()
@@ -40,22 +45,25 @@ export class WaitingCalls<T = void> {
     return this.#waiters.size
   }
 
-  /** The number of calls so far, including those that have left. */
+  /** The number of calls that were ever added, including those that have left. See `reject` for its use. */
   get added(): number {
     return this.#added
   }
 
   /**
-   * Settles as `run` does, which `release` calls. Keeps the process alive until then.
+   * Adds a call. `release` will call `run`, and the returned promise then settles as `run` does. While the call waits,
+   * its timer keeps the process alive.
    *
-   * @param held the arguments that the call keeps meanwhile.
-   * @throws the errors of the rules and of `reject`, `AbortError`.
+   * @param held the call's arguments, whose size counts towards `maxBytes` while it waits.
+   * @throws the error of `overloaded` or `tooLate`, the error that is passed to `reject`, or `AbortError`.
    */
   add<R>({ deadlineMs, signal }: Deadline, held: unknown, run: (awaited: T) => R): Promise<Awaited<R>> {
     const { clock, maxCalls, maxBytes = Infinity, overloaded, tooLate } = this.#rules
     return new Promise((resolve, reject) => {
       if (this.size >= maxCalls || this.#bytes > maxBytes) return reject(overloaded(this.size, this.#bytes))
       const bytes = heldBytes(held)
+      // Takes the call out of the queue, and settles it with what `outcome` returns or throws. Only the first `end`
+      // counts.
       const end = (outcome: () => R): void => {
         if (!this.#waiters.delete(waiter)) return
         this.#bytes -= bytes
@@ -88,9 +96,9 @@ export class WaitingCalls<T = void> {
   }
 
   /**
-   * Rejects the waiting calls.
+   * Rejects the waiting calls, by default all of them.
    *
-   * @param added an earlier value of `added`. The calls that have come since keep waiting.
+   * @param added a value that the getter `added` had earlier. Calls that were added after that moment keep waiting.
    */
   reject(error: unknown, added = this.#added): void {
     for (const { number, fail } of this.#waiters) if (number < added) fail(error)

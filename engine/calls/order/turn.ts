@@ -1,4 +1,19 @@
-/** One call in the order of its caller. Only `CallOrder` changes it. */
+/**
+ * A `Turn` is one call's place in the queue that keeps a caller's writes in the order in which it made them. This file
+ * holds the state of a turn, and the rule for when the call may go on (`may`). `CallOrder` in call-order.ts owns the
+ * queue, and is the only code that changes a turn.
+ *
+ * Suppose that an application calls a plugin's operation that reads and then writes key k, and calls `put` on k without
+ * awaiting it. Both calls take a turn. The `put` waits until the operation has "proposed" its write, that is, handed it
+ * to the log. The write is "applied" later, and only then do reads see it.
+ *
+ * A call can also leave the queue before it is done, so that unrelated calls can pass. From then on, only the calls
+ * that "overlap" it wait for it. Two calls overlap if one writes a key that the other reads or writes. To arrange this,
+ * the earlier call registers a "hold" on its keys, and the later call registers a "wait", which is free once the
+ * overlapping holds are released. Holds and waits both have the type `Claim`.
+ *
+ * Time is counted in ticks of 50 ms, which pass only while some call is waiting.
+ */
 import type { Linked } from '../../helpers/linked-list.ts'
 import { type Claim, type Touches, isFree } from './overlaps.ts'
 import type { TimedWait } from './timed-waits.ts'
@@ -7,9 +22,15 @@ import type { TimedWait } from './timed-waits.ts'
 export interface TurnRules {
   /** The call reads before it writes, so it starts only when the earlier writes that overlap it are applied. */
   readonly readsFirst: boolean
-  /** The call loses its order once it has run for a second, because it may be waiting for a later write. */
+  /**
+   * Later calls stop waiting for this call once it has run for a second, because it may itself be waiting for one of
+   * them.
+   */
   readonly hasTimeLimit: boolean
-  /** The operation declares no order. Its calls also lose their order when their backlog has delayed a call for a second. */
+  /**
+   * The plugin's operation declares neither its keys nor how it is to be ordered, so its calls run one at a time. If a
+   * backlog of them has delayed a call for a second, they are allowed to run side by side (see `isUnordered`).
+   */
   readonly isUndeclared?: true
   /** The call runs together with the call before it, if that is of the same operation. */
   readonly isGrouped?: true
@@ -17,7 +38,7 @@ export interface TurnRules {
   readonly isDryRun?: true
 }
 
-/** What a call may have to wait for. */
+/** What a call asks permission for: to start running, or to propose a write. */
 export type Step = 'start' | 'write'
 
 export class Turn implements Linked<Turn> {
@@ -25,46 +46,79 @@ export class Turn implements Linked<Turn> {
   earlier: Turn | undefined
   later: Turn | undefined
   readonly rules: TurnRules
-  /** What the call reads or writes. If undefined, it overlaps every call, and is never `finishing` or `aside`. */
+  /**
+   * The keys that the call reads or writes. If undefined, the call overlaps every other call. No call could then pass
+   * it, so it never becomes `finishing` or `aside`.
+   */
   readonly touches: Touches
-  /** The name of the plugin's operation. Undefined for a call of `CallOrder.inTurn`. */
+  /** The name of the plugin's operation. Undefined for other calls, such as a `put`. */
   readonly operation: string | undefined
   /** The tick count at which the call was made. It never decreases along the queue. */
   readonly takenAtTick: number
   /**
-   * The state in the diagram of call-order.ts. It only moves forward.
+   * How far the call has come:
+   *
+   * - `queued`: it has writes to make, and later writes wait for it.
+   * - `finishing`: it has proposed its last write, but may repeat it after a conflict. Overlapping calls wait for it.
+   * - `aside`: it is slow, and has left the queue so that others can pass. Overlapping calls wait for it.
+   * - `proposed`: later writes need not wait for it. Overlapping calls that read first may still wait for it to end.
+   *
+   * A turn goes from `queued` to `proposed`, either directly or through one of the other two states, and never back.
    * Invariant: the turn is in the queue if and only if its state is `queued`.
    */
   state: 'queued' | 'finishing' | 'aside' | 'proposed' = 'queued'
-  /** Whether the call has been allowed to start. Never reset. A call that reads first may start before it is first in the queue. */
+  /**
+   * Whether the call has been allowed to start. Never reset. A call that reads first may start before it reaches the
+   * front of the queue.
+   */
   hasStarted = false
   /** Whether the turn has reached the front of the queue. Never reset. */
   hasBeenFirst = false
   /**
-   * Whether the turn is near enough to the front to read ahead. Never reset.
-   * Invariant: if it holds for a queued turn, it holds for all turns before that one.
+   * Whether the turn is near enough to the front that a call which reads first may start. Without this limit, all calls
+   * of a burst would read at once. Never reset. Invariant: if it is true for a queued turn, it is true for all turns
+   * before that one.
    */
   isNearFront = false
   /**
-   * Whether an undeclared call has lost its order in a backlog. It then waits for no write to be applied, and later calls wait
-   * only for its start. Invariant: if set, `unappliedWait` is free.
+   * Whether a call with `rules.isUndeclared` was part of a long backlog, and so no longer runs alone. It does not wait
+   * for earlier writes to be applied, and later calls wait only for its start. Invariant: if set, `unappliedWait` is
+   * free.
    */
   isUnordered = false
   /** The number of ticks for which the call has run. Counted only if `rules.hasTimeLimit`. */
   runTicks = 0
-  /** The tick count at which the call began to wait for all members. Undefined while it does not wait for them. */
+  /**
+   * The tick count at which the call began to wait for an answer from every member of the cluster. If that takes long,
+   * the call is set aside. Undefined while the call waits for no such answer.
+   */
   asksSinceTick: number | undefined
-  /** The wait of the call; it has at most one. A wait that has timed out stays here until the turn is resumed or ends. */
+  /**
+   * The promise and the deadline of a call that is blocked until `may(waitsTo)` is true. A call has at most one at a
+   * time. After a timeout it stays here until the turn is resumed or ends.
+   */
   waiting: TimedWait | undefined
-  /** The step that `waiting` is for. Meaningless without a wait. */
+  /** What the blocked call wants to do. Meaningless while `waiting` is undefined. */
   waitsTo: Step = 'start'
-  /** Delays later overlapping calls that read first. Held from `take` to `end`. Optimistic calls and dry runs have none. */
+  /**
+   * The hold that makes later overlapping calls that read first wait until this call has ended, so that they see its
+   * writes. It lasts as long as the turn. Dry runs have none, nor have transaction functions and writes with a
+   * condition on the value.
+   */
   unappliedHold: Claim | undefined
-  /** Delays later overlapping calls. Invariant: it is held if and only if `state` is `finishing` or `aside`. */
+  /**
+   * The hold that makes later overlapping calls wait after this call has left the queue. Invariant: it is held if and
+   * only if `state` is `finishing` or `aside`.
+   */
   unproposedHold: Claim | undefined
-  /** The wait for earlier overlapping writes to be applied. Set only by `take`, and only if `rules.readsFirst`. */
+  /**
+   * The wait for earlier overlapping writes to be applied. Set when the turn is created, and only if
+   * `rules.readsFirst`.
+   */
   unappliedWait: Claim | undefined
-  /** The wait for overlapping calls that are `finishing`. Set only when the turn becomes first without having started. */
+  /**
+   * The wait for overlapping calls that are `finishing`. Set only if the turn reaches the front before it has started.
+   */
   finishingWait: Claim | undefined
   /** The wait for overlapping calls that are `aside`. Set at the same moment as `finishingWait`. */
   asideWait: Claim | undefined
@@ -76,12 +130,16 @@ export class Turn implements Linked<Turn> {
     this.takenAtTick = tick
   }
 
-  /** Whether no earlier call prevents the step. */
+  /** Whether the call may start, or write, without overtaking an earlier call that it has to follow. */
   may(step: Step): boolean {
     const { rules, earlier } = this
+    // A call may write when no call is ahead of it in the queue. Grouped calls write together once they have started.
     if (step === 'write') return earlier === undefined || rules.isGrouped === true
+    // A grouped call starts as soon as the call before it has, if both are of the same operation.
     if (rules.isGrouped && earlier?.hasStarted === true && earlier.operation === this.operation) return true
+    // A call that reads first need not wait for the front, only for the earlier writes that overlap it.
     if (rules.readsFirst && !this.isUnordered) return this.isNearFront && isFree(this.unappliedWait)
+    // Any other call must reach the front, and then wait for the overlapping calls that left the queue unfinished.
     return this.hasBeenFirst && isFree(this.finishingWait) && isFree(this.asideWait)
   }
 

@@ -1,4 +1,15 @@
-/** The record that a scan has reached (key-scan.ts), read in place: only a value that is accessed is decoded and copied. */
+/**
+ * Lets a scan look at many records without copying or decoding each of them. A scan passes every record to a function,
+ * `pick`, which often needs only the key. So `pick` gets a `CurrentRecord`, a cursor that reads each field from the
+ * store when it is accessed. A value is decoded ("opened") only if `pick` asks for it.
+ *
+ * A scan shows the keys as they were when it began, so the cursor points to one of two things. An unchanged record is
+ * read from its "slot", its position in the table of keys (`Keyspace`). For a record that has changed since, the scan
+ * has a saved ("kept") copy, whose `envelope` is the encoded value.
+ *
+ * A scan reads one page at a time, and lets other work run in between. For each page, scan-step.ts calls `begin`, then
+ * `atSlot` or `asKept` for each record, and then `end`.
+ */
 import type { Admitted, Admission } from '../admission.ts'
 import { secondsLeft } from '../results.ts'
 import type { ReadMemory } from '../read-memory.ts'
@@ -24,19 +35,29 @@ const ENTRY_BYTES = 200
 
 /** The record that `pick` gets: one object for all of them, valid until `pick` returns. */
 export class CurrentRecord implements ScannedRecord {
+  /** Runs the read hooks of plugins, which may transform a value before the caller sees it. */
   readonly #admission: Admission
+  /** The time, on the cluster's clock, from which the `ttl` of the entries counts. */
   readonly #clusterTime: number
+  /** Counts the scan's results against the node's memory budget for reads. Undefined if they are not counted. */
   readonly #memory: ReadMemory | undefined
   /** Set while a page is read. */
   #space: Keyspace | undefined
+  /** The authorized call, whose request the read hooks get. */
   #admitted: Admitted | undefined
   #slot = -1
+  /** The saved copy that the cursor points to. If undefined, the cursor points to `#slot`. */
   #kept: RawRecord | undefined
   #value: unknown
+  /** Whether `#value` holds the decoded value of the current record. */
   #isOpen = false
+  /** The bytes that `takeOpenedBytes` has collected since `begin`. */
   #pageBytes = 0
   key: Key = ''
-  /** Bytes that were decoded since the clock was last read. */
+  /**
+   * The bytes of values that were read since the last `takeOpenedBytes`. After many bytes, the scan checks sooner
+   * whether its time for this page is up.
+   */
   openedBytes = 0
 
   constructor(admission: Admission, clusterTime: number, memory: ReadMemory | undefined) {
@@ -51,7 +72,10 @@ export class CurrentRecord implements ScannedRecord {
     this.#pageBytes = 0
   }
 
-  /** Drops the decoded value, which no budget counts: each of many scans would keep one between its steps. */
+  /**
+   * Ends a page, and drops the last decoded value. No budget counts that value, and many paused scans could each hold
+   * one.
+   */
   end(): void {
     this.#space = undefined
     this.#kept = undefined
@@ -71,6 +95,7 @@ export class CurrentRecord implements ScannedRecord {
     this.key = record.key
   }
 
+  /** The size of the value as it is stored, which may be compressed. */
   get bytes(): number {
     return this.#kept?.envelope.content.length ?? bytesAt(this.#space!, this.#slot)
   }
@@ -88,6 +113,7 @@ export class CurrentRecord implements ScannedRecord {
     return this.#value
   }
 
+  /** Copies the record into an entry that stays valid after `pick` returns, and counts the entry's memory. */
   entry(withValue = true): Entry {
     const { key, revision, createRevision, version, expiresAt } = this.#about
     const ttl = secondsLeft(expiresAt, this.#clusterTime)
@@ -95,17 +121,20 @@ export class CurrentRecord implements ScannedRecord {
     return { key, value: withValue ? this.#keep() : undefined, revision, createRevision, version, ttl }
   }
 
-  /** Whether the read budget has room for its entry. */
+  /** Whether the memory budget for reads has room for this record as an entry with its value. */
   fits(): boolean {
     return this.#memory?.hasRoom(ENTRY_BYTES + this.key.length + this.#uncompressedBytes) !== false
   }
 
-  /** For `asKept` in a later step. */
+  /** Returns a copy of the record, so that the next page can begin with it by calling `asKept`. */
   save(): RawRecord {
     return this.#kept ?? rawAt(this.#space!, this.#slot)
   }
 
-  /** The value for a result. */
+  /**
+   * Returns the value for an entry, and counts its memory. If the caller is in another process (`isEncoded`), the
+   * stored bytes are passed on without decoding them. That is impossible if a read hook has to see the value.
+   */
   #keep(): unknown {
     const memory = this.#memory
     if (memory === undefined) return this.value
@@ -120,13 +149,14 @@ export class CurrentRecord implements ScannedRecord {
     return kept === undefined ? openedBytesAt(this.#space!, this.#slot) : uncompressedBytes(kept.envelope)
   }
 
+  /** Whether the key has expired at this time. An `expiresAt` of 0 means that it never expires. */
   isDueAt(clusterTime: number): boolean {
     const kept = this.#kept
     if (kept === undefined) return dueAt(this.#space!, this.#slot, clusterTime)
     return kept.expiresAt !== 0 && kept.expiresAt <= clusterTime
   }
 
-  /** Bytes of the values that were opened since `begin`. */
+  /** Adds `openedBytes` to the total of this page and resets it. Returns the total since `begin`. */
   takeOpenedBytes(): number {
     this.#pageBytes += this.openedBytes
     this.openedBytes = 0
@@ -137,6 +167,7 @@ export class CurrentRecord implements ScannedRecord {
     return this.#kept ?? aboutAt(this.#space!, this.#slot)
   }
 
+  /** Decodes the value, and passes it through the read hooks if any apply to this key. */
   #open(): unknown {
     const kept = this.#kept
     if (!this.#admission.hasReadHookFor(this.key)) {
