@@ -1,6 +1,13 @@
 /**
- * Finds out which plugin transforms a stored value, by running its taps. `apply` knows no hooks, so indexes, increments
- * and slices are right only where the taps leave unchanged what these see.
+ * Finds out whether plugins transform a value, by running their hook functions on it as a trial.
+ *
+ * A plugin may add functions, called taps, to the `write` and `read` hooks. For example, its `write` tap encrypts a
+ * value, and its `read` tap decrypts the value again. The replicated state machine runs no taps, and sees only the
+ * stored form. So indexes, increments and the replicated code of plugins are right only if the taps leave unchanged
+ * what they work on.
+ *
+ * `tryRead` and `tryWrite` run taps on a copy of a value, with `isDryRun` set in the request. Nothing is stored. The
+ * code that uses them compares the outcome with the original, and can refuse a call with `refusedFor`.
  */
 import type { CallRequest, ReadRequest, Write, WriteRequest } from '../../core/api/hook-events.ts'
 import type { Key, Revision } from '../../core/api/types.ts'
@@ -9,20 +16,24 @@ import { ConcordError } from '../../core/errors.ts'
 import type { Hooks } from '../../core/hooks/hooks.ts'
 import type { ReadTaps } from '../../core/hooks/read-taps.ts'
 
-/** Whether two values are the same for an index, or for whatever else works on stored values. */
+/** Compares two values in the respect that matters. For an index, for example, it compares the indexed fields. */
 export type IsSame = (stored: unknown, read: unknown) => boolean
 
+/** A result that is a promise only if something had to wait, so that the synchronous case stays synchronous. */
 export type MaybeLate<T> = T | Promise<T>
 type WriteTapCall = (request: WriteRequest, done: (error: unknown, result?: WriteRequest) => void) => void
 
 export interface TrialRead {
   /** What the last tap returns. */
   readonly value: unknown
-  /** The first plugin that changes the value; undefined if the last tap returns the same value as the stored one. */
+  /**
+   * The plugin that has changed the value, or undefined if the final value is the same as the stored one. If several
+   * have, it is the first whose change was not undone by a later tap.
+   */
   readonly transformer: string | undefined
-  /** The plugins whose taps may return something else to another caller: they have looked at the caller. */
+  /** The plugins whose taps have looked at who is calling. They may return something else to another caller. */
   readonly callerDependent: readonly string[]
-  /** The plugins whose taps have thrown. The next tap got the value that they were given. */
+  /** The plugins whose taps have thrown. Such a tap is skipped: the next tap gets the value that it was given. */
   readonly failed: readonly string[]
 }
 
@@ -33,7 +44,7 @@ export interface StoredRecord {
   readonly value: unknown
 }
 
-/** What the taps are told when no caller reads. */
+/** The request that the taps get when the store checks values for itself, and not for a caller. */
 export const OWN_READ: CallRequest = Object.freeze({
   operation: 'entries',
   access: [],
@@ -45,6 +56,7 @@ export const OWN_READ: CallRequest = Object.freeze({
   visible: undefined,
 })
 
+/** The fields of a request that tell callers apart. A tap that reads one of them has looked at the caller. */
 const CALLER_FIELDS: ReadonlySet<unknown> = new Set<keyof CallRequest>([
   'actor',
   'caller',
@@ -53,7 +65,7 @@ const CALLER_FIELDS: ReadonlySet<unknown> = new Set<keyof CallRequest>([
   'options',
 ])
 
-/** Runs the `read` taps on a value that no caller gets. Never throws. */
+/** Runs the `read` taps on a stored value as a trial, and reports what they did. Errors of taps are not thrown. */
 export function tryRead(
   taps: Pick<ReadTaps, 'tapsOf'>,
   { key, revision, value: stored }: StoredRecord,
@@ -64,6 +76,7 @@ export function tryRead(
   const failed: string[] = []
   let plugin = ''
   const trial: ReadRequest = { ...request, key, revision, isDryRun: true }
+  // The taps see the request through a proxy, which notes the plugins that look at the caller.
   const observed = new Proxy(trial, {
     get: (target, field) => {
       if (CALLER_FIELDS.has(field)) callerDependent.push(plugin)
@@ -77,7 +90,7 @@ export function tryRead(
     try {
       const returned = tap.call(value, trial, observed)
       if (returned !== undefined) value = returned
-      // Also if it has returned nothing: it may have changed its argument.
+      // Compare even if the tap has returned nothing, because it may have changed its argument in place.
       transformer = isSame(stored, value) ? undefined : (transformer ?? plugin)
     } catch {
       failed.push(plugin)
@@ -86,12 +99,13 @@ export function tryRead(
   return { value, transformer, callerDependent, failed }
 }
 
+/** Whether the plugin has a `write` tap. */
 export const tapsWrite = ({ write }: Hooks, plugin: string): boolean =>
   write.taps.some(({ name }) => name === plugin)
 
 /**
- * How the `write` taps of these plugins would store a value, which stays unchanged. A tap that refuses it is skipped. Returns a
- * promise only if a tap is asynchronous, and never throws.
+ * Returns the value that would be stored after the `write` taps of these plugins. The given value stays unchanged. A
+ * tap that refuses the value is skipped. Returns a promise only if a tap is asynchronous, and never throws.
  */
 export function tryWrite(
   hooks: Hooks,
@@ -106,6 +120,9 @@ export function tryWrite(
   return andThen(trial, ({ writes }) => (writes[0] as Write & { op: 'put' }).value)
 }
 
+/**
+ * Calls one tap, and returns the request as the tap has rewritten it. Returns a promise if the tap calls back later.
+ */
 function afterTap(tap: WriteTapCall, request: WriteRequest): MaybeLate<WriteRequest> {
   let result: WriteRequest | undefined
   let resolve: ((result: WriteRequest) => void) | undefined
@@ -116,7 +133,7 @@ function afterTap(tap: WriteTapCall, request: WriteRequest): MaybeLate<WriteRequ
   return result ?? new Promise((given) => void (resolve = given))
 }
 
-/** The first of these plugins whose `write` taps change the value. */
+/** Returns the first of these plugins whose `write` taps change the value. Each is tried alone on the same value. */
 export function changerAmong(
   hooks: Hooks,
   plugins: readonly string[],
@@ -135,6 +152,10 @@ export function changerAmong(
 export const andThen = <T, R>(first: MaybeLate<T>, next: (value: T) => MaybeLate<R>): MaybeLate<R> =>
   first instanceof Promise ? first.then(next) : next(first)
 
-/** @param why follows the name of the plugin in the message. */
+/**
+ * Creates the `UNSUPPORTED` error for a call that cannot work because of a plugin's taps.
+ *
+ * @param why follows the name of the plugin in the message.
+ */
 export const refusedFor = (plugin: string, why: string, details: object): ConcordError =>
   new ConcordError('UNSUPPORTED', `plugin "${plugin}" ${why}`, { details: { plugin, ...details } })

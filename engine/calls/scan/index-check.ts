@@ -1,9 +1,18 @@
 /**
- * Checks that the `read` taps leave the fields of an index as they are stored; otherwise a scan must not use the index. Writes
- * are checked on their own (write/transformed-writes.ts), but other values come from a restore, from a node that did not know
- * the index yet, or from the time before a plugin was turned on.
+ * Decides whether a scan may use an index although plugins change values as they are read.
  *
- * Each value is checked once, and again after it has changed. Taps that look at the caller are checked for each caller.
+ * An index is built from the stored values. A caller gets these values only after they have passed the plugins' `read`
+ * hook functions, which the code calls taps. Suppose that `city` is stored encrypted, and a tap decrypts it. A look-up
+ * of 'Oslo' in an index on `city` would then miss keys. So a scan may use an index only if the taps leave the indexed
+ * fields as they are stored. Such an index is called sound.
+ *
+ * New writes have their own check (write/transformed-writes.ts), but that is not enough. A value may also come from a
+ * restore, from a node that did not know the index yet, or from the time before a plugin was turned on. So an
+ * `IndexCheck` runs the taps on the values under the index's prefix, in short steps. It checks each value once, and
+ * again after the value has changed.
+ *
+ * A tap may treat callers differently, for example by masking a field for some of them. Once a tap has looked at who is
+ * calling, the check holds only for that caller, and other callers get their own checks.
  */
 import { inspect } from 'node:util'
 import type { CallRequest } from '../../../core/api/hook-events.ts'
@@ -25,26 +34,35 @@ import { keysInOrder } from '../../../core/machine/keyspace/keyspace.ts'
 import { OPTIONS } from '../call-options.ts'
 import { tryRead } from '../transforms.ts'
 
-/** Bounds of one step, which takes about a millisecond. */
+/**
+ * One step checks at most this many keys, and stops early after `STEP_BYTES` of values. It takes about a millisecond.
+ */
 const STEP_KEYS = 256
 const STEP_BYTES = 256 * 1024
-/** Beyond this number of changed keys, a check finds them by their revisions. */
+/**
+ * If a write makes more keys than this wait, the check forgets them to save memory, and walks over all keys again. It
+ * then recognizes the changed keys by their revisions.
+ */
 const MAX_CHANGED = 16_384
-/** Checks of one index, for different callers. */
+/** The most checks, for different callers, that are kept for one index. */
 const MAX_CHECKS = 32
 
-/** `pending`: further steps are needed. `plugin` transforms an indexed field; `isByCaller`: perhaps only for some callers. */
+/**
+ * The result of a step. `sound` means that all values have passed, and `pending` that more steps are needed. An object
+ * names the plugin that changes an indexed field. `isByCaller` says that this plugin has looked at the caller, and so
+ * may change the field only for some callers.
+ */
 type Verdict = 'sound' | 'pending' | { readonly plugin: string; readonly isByCaller: boolean }
 
 export class IndexCheck {
   readonly #definition: IndexDefinition
   /** The caller for whom the result holds; undefined while no tap has looked at a caller. */
   #caller: string | undefined
-  /** The keys to check next. One whose field is transformed stays the first. */
+  /** The keys to check next. A key that fails stays first in the set, so the next step tries it again. */
   readonly #waiting = new Set<Key>()
-  /** The last key that the pass over all keys has reached; `''` before the first, undefined after the last. */
+  /** The last key that the walk over all keys has reached. It is `''` before the walk, and undefined after it. */
   #cursor: Key | undefined = ''
-  /** All values up to this revision have passed. */
+  /** The store's revision when the verdict was last `sound`. Values that have not changed since then are skipped. */
   #soundUpTo: Revision = -1
 
   constructor(definition: IndexDefinition) {
@@ -55,6 +73,7 @@ export class IndexCheck {
     return this.#caller === undefined || this.#caller === callerOf(request)
   }
 
+  /** Notes that a key has changed, and so must be checked again. A walk that has not begun will reach it anyway. */
   written(key: Key): void {
     if (!key.startsWith(this.#definition.prefix) || this.#cursor === '') return
     this.#waiting.add(key)
@@ -63,7 +82,7 @@ export class IndexCheck {
     this.#cursor = ''
   }
 
-  /** Checks some more keys. The check must hold for the request. */
+  /** Checks the next few keys. `holdsFor(request)` must be true. */
   step(machine: Machine, taps: ReadTaps, request: CallRequest): Verdict {
     const { users, clusterTime } = machine
     const definition = this.#definition
@@ -72,6 +91,8 @@ export class IndexCheck {
     let [keys, bytes] = [0, 0]
     for (const key of this.#waiting) {
       if (++keys > STEP_KEYS || bytes > STEP_BYTES) return 'pending'
+      // A slot is the position of a key's record, or -1. Skip keys that no tap handles, that no longer exist, that have
+      // passed before, or that have expired (`dueAt`).
       const slot = taps.concernsKey(key) ? find(users, key) : -1
       if (slot >= 0 && revisionAt(users, slot) > this.#soundUpTo && !dueAt(users, slot, clusterTime)) {
         bytes += openedBytesAt(users, slot)
@@ -88,6 +109,7 @@ export class IndexCheck {
     return 'sound'
   }
 
+  /** Continues the walk over all keys with the index's prefix, by adding the next keys to `#waiting`. */
   #takeNextKeys({ users }: Machine): void {
     const cursor = this.#cursor
     if (cursor === undefined) return
@@ -101,16 +123,20 @@ export class IndexCheck {
 }
 
 /**
- * A check that has not ended after this many steps is overtaken by writes, or displaced by those for other callers. Reading all keys
- * is cheaper then.
+ * Returns after how many steps to give up on a check. That is enough to check each key twice, plus `MAX_CHANGED` keys.
+ * A check takes longer if writes arrive faster than it works, or if the checks of other callers keep evicting it. It is
+ * then cheaper for a scan to read all keys without the index.
  */
 export const maxCheckSteps = ({ users }: Machine, { prefix }: IndexDefinition): number =>
   (2 * countKeys(users, prefix) + MAX_CHANGED) / STEP_KEYS
 
-/** In the order of their last use. A restore or a snapshot replaces the lists, and with them their checks. */
+/**
+ * The checks of each index, with the least recently used first. A restore, or a snapshot from the leader, replaces the
+ * `FieldIndex` objects, and so discards their checks too.
+ */
 const checksByIndex = new WeakMap<FieldIndex, IndexCheck[]>()
 
-/** The check of an index that holds for this caller, and that writes keep up to date. */
+/** Returns a check of the index that holds for this caller, and creates one if needed. The index tells it of writes. */
 export function indexCheckOf(index: FieldIndex, request: CallRequest): IndexCheck {
   let checks = checksByIndex.get(index)
   if (checks === undefined) {
@@ -126,7 +152,11 @@ export function indexCheckOf(index: FieldIndex, request: CallRequest): IndexChec
   return check
 }
 
-/** What a tap may know of a caller, as text. `credential` stands for the token, which must not be kept. */
+/**
+ * Describes a caller as text, so that callers can be compared. The text has what a tap may know of the caller,
+ * including the call options that plugins define. The token is a secret that must not be kept, so `credential` stands
+ * for it.
+ */
 function callerOf({ actor, caller, credential, operation, options }: CallRequest): string {
   const ofPlugins = Object.entries(options).filter(([name]) => name !== 'token' && !OPTIONS.entries.has(name))
   const all = [actor, caller, credential, operation, ofPlugins]

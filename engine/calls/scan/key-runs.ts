@@ -1,18 +1,28 @@
 /**
- * The keys that an index has found, in order and without duplicates. They are extracted from the index entries and
- * sorted in runs of a few milliseconds each; the runs are merged while the keys are read.
+ * Puts the keys that an index has found into key order, without blocking the event loop for long.
+ *
+ * An entry of an index is the string `indexKey + key`, where the index key is the encoded value of the indexed fields.
+ * So a look-up returns entries in the order of the fields, and may return one key several times. A scan needs each key
+ * once, in key order. For example, the entries (Bergen, user/7), (Oslo, user/2) and (Oslo, user/7) must become user/2,
+ * user/7.
+ *
+ * Sorting all keys at once could take too long. So the entries are cut into pieces called runs, and each run is sorted
+ * in a few milliseconds. The runs are merged with a heap while the keys are read.
  */
 import { addToHeap, removeFirst, replaceFirst } from '../../../core/base/heap.ts'
 import { compareKeys } from '../../../core/codec/index.ts'
 import type { FieldIndex } from '../../../core/machine/index.ts'
 import type { Key } from '../../../core/api/types.ts'
 
+/** The most entries in one run. */
 const RUN_KEYS = 4096
 
 interface Run {
-  /** Texts in the order of their keys, which begin at `keyStart`. */
+  /** Either whole entries or plain keys, in ascending order of the keys. */
   readonly texts: readonly string[]
+  /** Where the key begins in each text: after the index key, or at 0 if the texts are plain keys. */
   readonly keyStart: number
+  /** The position in `texts` of the next key to read. */
   at: number
   /** The key of the text at `at`. */
   key: Key
@@ -22,7 +32,11 @@ export class KeyRuns {
   /** A heap, whose first run has the next key. */
   readonly #runs: Run[] = []
   readonly #isBefore: (a: Run, b: Run) => boolean
+  /** 1 to read the keys in ascending order, -1 for descending order. */
   readonly #step: 1 | -1
+  /**
+   * The key that was returned last. Duplicates follow each other in the merged order, so this is enough to skip them.
+   */
   #last: Key | undefined
 
   private constructor(step: 1 | -1) {
@@ -30,7 +44,12 @@ export class KeyRuns {
     this.#isBefore = (a, b) => step * compareKeys(a.key, b.key) < 0
   }
 
-  /** @param pause yields to other work. */
+  /**
+   * Cuts the entries into runs, and sorts the runs.
+   *
+   * @param entries in ascending order, as the index returns them.
+   * @param pause yields to the event loop. It is called between two sorts.
+   */
   static async of(
     index: FieldIndex,
     entries: readonly string[],
@@ -42,7 +61,8 @@ export class KeyRuns {
     for (let from = 0; from < entries.length; from += RUN_KEYS) {
       const run = entries.slice(from, from + RUN_KEYS)
       const indexKey = index.indexKeyOf(run[0]!)
-      // Entries with one index key are in the order of their keys: a page extracts only the keys that it reads.
+      // If the first and the last entry have the same index key, so have all between them, and the run is in key order
+      // already. Keep its entries whole, so that only the keys that are really read have to be cut out.
       if (run.at(-1)!.startsWith(indexKey)) all.#add(run, indexKey.length)
       else {
         if (hasSorted) await pause()
@@ -58,7 +78,7 @@ export class KeyRuns {
     addToHeap(this.#runs, { texts, keyStart, at, key: texts[at]!.slice(keyStart) }, this.#isBefore)
   }
 
-  /** Undefined after the last one. */
+  /** Returns the next key, or undefined after the last one. */
   next(): Key | undefined {
     for (;;) {
       const [run] = this.#runs
@@ -76,7 +96,7 @@ export class KeyRuns {
     }
   }
 
-  /** The next `max` keys that are wanted. */
+  /** Returns the next `max` keys that `isWanted` accepts, or fewer if the keys run out. */
   async take(max: number, isWanted: (key: Key) => boolean, pause: () => Promise<void>): Promise<Key[]> {
     const keys: Key[] = []
     for (let seen = 1; keys.length < max; seen++) {

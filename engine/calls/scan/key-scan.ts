@@ -1,6 +1,19 @@
 /**
- * Scans a consistent view of the keys for operations that read many and return few, in steps of a few milliseconds that
- * yield to other work (scan-step.ts).
+ * Implements `call.scan`, with which a plugin's operation, such as a query, reads many keys to return a few.
+ *
+ * A scan must show the store at one moment, and yet must not block the event loop. So it reads from a view, which keeps
+ * the old version of any key that changes before the scan reaches it. It works in steps of a few milliseconds
+ * (scan-step.ts). A step passes records to the plugin's function `pick`, and the results of one step form a page.
+ *
+ * A scan has three phases:
+ *
+ * 1. `#open` has the caller admitted, which means authorized to read the range.
+ * 2. `#begin` opens the view, and chooses the keys: those that an index finds, those that the range lists, or all keys
+ *    in the range. An index is only a shortcut. If it cannot be used, the scan reads the range without it.
+ * 3. The iterator yields the pages. Before each step, it checks that the caller is still authorized.
+ *
+ * Pages may count against the read budget, which is the node's limit on the memory of results. `range.memory` is this
+ * call's account in that budget.
  */
 import { TimeSlice } from '../../../core/base/time.ts'
 import { compareKeys } from '../../../core/codec/index.ts'
@@ -36,21 +49,25 @@ export interface ScanParts extends Backend {
 
 export class KeyScan<T> implements Scan<T> {
   readonly #parts: ScanParts
+  /** Validates the options of the call, and returns the call. */
   readonly #check: () => Call
   readonly #range: KeyRange
   readonly #pick: (record: ScannedRecord) => T | undefined
   #opening: Promise<{ readonly call: Call; readonly clusterTime: number }> | undefined
   #admitted: Admitted | undefined
+  /** Drops the view if the reader abandons the scan. Used only if the range has `releaseIdle`. */
   #idle: IdleRelease | undefined
+  /** How much of `range.memory` the last page holds. */
   #pageBytes = 0
   #checkSteps = 0
-  /** False once the `read` taps rule the index out. */
+  /** Becomes false if the check of the index (`#checkIndex`) fails, or takes too many steps. */
   #mayUseIndex = true
   revision: Revision | undefined
   clusterTime: number | undefined
+  /** For a scan with `index` or `last`: whether it has found `all` keys in question, or there are `more`. */
   found: Scan<T>['found']
 
-  /** @param check makes the call; its errors are thrown by `opened`, or by the first page. */
+  /** @param check validates and returns the call. Its errors are thrown by `opened`, or by the first page. */
   constructor(
     parts: ScanParts,
     check: () => Call,
@@ -68,7 +85,7 @@ export class KeyScan<T> implements Scan<T> {
     await this.#opening
   }
 
-  /** Allocates nothing until the first page is requested. */
+  /** Authorizes the caller. It does not open the view yet, so a scan whose pages are never requested holds no view. */
   async #open(): Promise<{ readonly call: Call; readonly clusterTime: number }> {
     const call = this.#check()
     const { admitted, clusterTime } = await admitRange(this.#parts, this.#range, call)
@@ -77,6 +94,7 @@ export class KeyScan<T> implements Scan<T> {
     return { call, clusterTime }
   }
 
+  /** Whether the caller may still see this key. Throws if it has lost all access. Counts as a use of the scan. */
   sees(key: Key): boolean {
     if (this.#admitted === undefined) return false
     this.#idle?.used()
@@ -84,6 +102,7 @@ export class KeyScan<T> implements Scan<T> {
     return this.#admitted.request.visible?.(key) !== false
   }
 
+  /** Returns the memory of the last page to the read budget. */
   releasePage(): void {
     this.#range.memory?.hold(-this.#pageBytes)
     this.#pageBytes = 0
@@ -101,7 +120,9 @@ export class KeyScan<T> implements Scan<T> {
     const { view, step } = begun
     try {
       for (;;) {
-        // A small result never waits: the loop over another stream may need it to go on.
+        // Wait for room in the read budget only if the last step stopped at a record that did not fit. So a small
+        // result never waits. If it did, it could wait forever: the budget may be held by another stream, whose reader
+        // needs this result to go on.
         const { needsBudget } = step
         const room = needsBudget ? memory?.wait(PAGE_BYTES) : undefined
         if (room !== undefined) await room
@@ -110,8 +131,9 @@ export class KeyScan<T> implements Scan<T> {
         const before = memory?.bytes ?? 0
         const page = step.take(view, this.#admitted, hasBudget)
         if (page.length > 0) this.#pageBytes = (memory?.bytes ?? 0) - before
-        // Once everything has been found, a slow or abandoned reader holds no resources.
+        // Close the view before the last page is yielded, so that a slow or absent reader does not keep it open.
         if (step.isLast) view.close()
+        // A client in another process may take any time over a page, so its pauses do not show that it has left.
         const seemsIdleInUse = (memory as ReadMemory | undefined)?.isReadInPages === true
         if (seemsIdleInUse) view.markReadInPages()
         else if (releaseIdle === true && !step.isLast) this.#idle ??= new IdleRelease(clock, view, log)
@@ -131,8 +153,11 @@ export class KeyScan<T> implements Scan<T> {
   }
 
   /**
-   * Opens the view to read; undefined when no keys are wanted. The generator, which a slow reader keeps alive, must reference
-   * nothing else of the state, which may be replaced.
+   * Chooses the keys to read, and opens the view. Returns undefined if the limit allows no results.
+   *
+   * This is a separate method so that its variables, such as the index, are not kept by the generator. A slow reader
+   * keeps the generator alive, and would so keep these parts of the node's state in memory after a restore has replaced
+   * them.
    */
   async #begin(
     clusterTime: number,
@@ -141,6 +166,8 @@ export class KeyScan<T> implements Scan<T> {
   ): Promise<{ readonly view: View; readonly step: ScanStep<T> } | undefined> {
     const { log, admission, iterators } = this.#parts
     const { prefix, from, after, limit = Infinity } = this.#range
+    // Bring the index up to date, and check it. Both may take many steps. Look the index up again after each pause,
+    // because it may have been dropped or replaced.
     let index = this.#index()
     while (index !== undefined && !(index.catchUp(log.machine.users) && this.#checkIndex(index, slice))) {
       await pause()
@@ -162,7 +189,11 @@ export class KeyScan<T> implements Scan<T> {
     }
   }
 
-  /** Continues the check of the index until the time is used up. True if this caller sees its fields as they are stored. */
+  /**
+   * Checks that the plugins' `read` hooks leave the indexed fields as they are stored, for this caller. Otherwise the
+   * index could miss keys (index-check.ts). Returns true if the check has passed. Returns false if the time slice is
+   * used up, or if the index must not be used. In the second case, it also clears `#mayUseIndex`.
+   */
   #checkIndex(index: FieldIndex, slice: TimeSlice): boolean {
     const { log, admission } = this.#parts
     if (!admission.hasReadHooks || !admission.readTaps.concernsPrefix(index.definition.prefix)) return true
@@ -177,12 +208,16 @@ export class KeyScan<T> implements Scan<T> {
     }
   }
 
-  /** Undefined if the range has no list of keys. */
+  /** Returns the keys of `range.keys`, sorted and without duplicates. Undefined if the range has no such list. */
   #listedKeys(): SortedKeys | undefined {
     if (this.#range.keys === undefined) return undefined
     return readerOf([...new Set(this.#range.keys)].sort(compareKeys))
   }
 
+  /**
+   * Returns the keys of the index entries in ascending order. With `range.last`, returns only that many of the highest
+   * keys in the range.
+   */
   async #keysOf(
     index: FieldIndex,
     { entries }: FoundEntries,
@@ -191,12 +226,13 @@ export class KeyScan<T> implements Scan<T> {
     const { last } = this.#range
     if (last === undefined) return KeyRuns.of(index, entries, pause)
     const runs = await KeyRuns.of(index, entries, pause, 'descending')
+    // Take one extra key, to learn whether there are more.
     const keys = await runs.take(last + 1, (key) => isInRange(key, this.#range), pause)
     this.found = keys.length > last ? 'more' : 'all'
     return readerOf(keys.slice(0, last).reverse())
   }
 
-  /** Undefined if the whole range is wanted. */
+  /** Returns the key at which to begin in order to read the last `range.last` keys. Undefined: read the whole range. */
   #startOfLast(): Key | undefined {
     const { last } = this.#range
     if (last === undefined) return undefined
@@ -205,7 +241,10 @@ export class KeyScan<T> implements Scan<T> {
     return start
   }
 
-  /** Undefined if the index does not exist, is not built on this node, has been replaced, or has failed its check. */
+  /**
+   * Returns the index that the range names, if it can be used. It cannot if it does not exist, is not built on this
+   * node, has been replaced by another definition, or has failed its check.
+   */
   #index(): FieldIndex | undefined {
     const { log, plugin } = this.#parts
     const { index } = this.#range
@@ -214,11 +253,15 @@ export class KeyScan<T> implements Scan<T> {
     return this.#mayUseIndex && isCurrent && found?.isBuilt === true ? found : undefined
   }
 
+  /**
+   * Returns the entries of the index whose fields are in the requested ranges (`members`). Returns undefined if there
+   * are too many to collect, and the scan then does without the index.
+   */
   #lookUp(index: FieldIndex): FoundEntries | undefined {
     const { members, some } = this.#range.index!
     const { last } = this.#range
     const ranges = indexRanges(index.definition, members, this.#range)
-    // One key more shows whether there are more.
+    // With `last`, ask for one extra entry, to learn whether there are more.
     const found = last === undefined ? index.find({ ranges, some }) : index.findLast(ranges, last + 1)
     this.found = found && (found.hasMore ? 'more' : 'all')
     return found

@@ -1,4 +1,15 @@
-/** Releases the memory that only idle readers keep: replaced states, and old versions of keys. */
+/**
+ * Frees the memory that readers hold when they have stopped reading.
+ *
+ * A reader, such as an iterator or a scan, sees the store as it was when the reader began. It reads through a view,
+ * which keeps old data in memory for it. If an application abandons the reader without closing it, that data would
+ * stay. There are two cases:
+ *
+ * - The node's whole state has been replaced, and the view keeps the old state alive. `OpenReaders` handles this.
+ * - Keys have changed, and the view keeps their old versions. `IdleRelease` handles this for a scan.
+ *
+ * Both drop a reader that has been idle for at least `IDLE_MS`. Its next read then throws `SNAPSHOT_TOO_OLD`.
+ */
 import type { MemoryLimits } from '../../../core/api/types.ts'
 import {
   type Budget,
@@ -17,16 +28,22 @@ import type { Clock, Timer } from '../../ports.ts'
 const IDLE_MS = 60_000
 
 /**
- * When a restore, or a snapshot from the leader, replaces the state, all of the old one is kept for its open readers: idle
- * readers lose it after a while, and all of them do when the node has closed. A client may be working through a page
- * while it seems idle, so it loses the old state only when that does not fit into the memory quota beside the current one.
+ * Drops the idle readers of an old state, after a restore or a snapshot from the leader has replaced that state.
+ *
+ * There is one exception. A client in another process gets its records in pages, and seems idle while it works through
+ * a page. Such a reader has a `pagedView`. It is dropped only if its old state does not fit into the memory quota
+ * beside the current state.
  */
 export class OpenReaders {
   readonly #clock: Clock
+  /** The memory limit that the node's readers share. It also lists the open readers. */
   readonly #budget: Budget
   readonly #machine: () => Machine
   readonly #limits: MemoryLimits
-  /** Readers of a replaced state, with the number of reads at the last check. */
+  /**
+   * The readers of a replaced state, each with its count of reads at the last check. If the count has not risen by the
+   * next check, the reader is idle.
+   */
   readonly #past = new Map<ViewReader, number>()
   #timer: Timer | undefined
 
@@ -37,12 +54,13 @@ export class OpenReaders {
     this.#limits = limits
   }
 
-  /** The state of the node has been replaced. */
+  /** Call this when the node's state has been replaced. All readers that are open now read an old state. */
   replaced(): void {
     for (const reader of this.#budget.readers) this.#past.set(reader, reader.reads)
     this.#wait()
   }
 
+  /** Drops all readers, idle or not, because the node has closed. */
   close(): void {
     this.#clock.cancel(this.#timer)
     this.#past.clear()
@@ -65,7 +83,10 @@ export class OpenReaders {
     this.#wait()
   }
 
-  /** The replaced spaces that clients read, as far as the quota has room for them. */
+  /**
+   * Returns the old keyspaces (sets of keys with their values) that may stay because clients read them in pages. They
+   * are taken one by one, and a keyspace is left out if it would bring the total use above the memory quota.
+   */
   #spacesThatFit(): Set<Keyspace | undefined> {
     const spaces = new Set<Keyspace | undefined>()
     let use = memoryUse(this.#machine())
@@ -83,8 +104,9 @@ export class OpenReaders {
 }
 
 /**
- * Releases the old versions that a scan keeps when its reader does not continue, such as a query that was started manually
- * and abandoned. While no old versions are kept, because nothing has changed, a reader may take any time.
+ * Drops the view of a scan whose reader does not ask for the next page, such as a query that was iterated by hand and
+ * then abandoned. This frees the old versions of keys that the view keeps. While the view keeps no old versions, the
+ * reader may take any time.
  */
 export class IdleRelease {
   readonly #clock: Clock
@@ -100,13 +122,13 @@ export class IdleRelease {
     view.whenClosed(() => this.stop())
   }
 
-  /** The reader has requested something. */
+  /** Notes that the reader is active, so that its idle time begins again. */
   used(): void {
     this.#usedMs = this.#clock.monotonicMs()
     this.#view.used()
   }
 
-  /** Starts waiting for the reader. */
+  /** Starts the timer. Call this when a page is handed to the reader, and `stop` when the reader asks for the next. */
   start(): void {
     this.used()
     this.#wait(IDLE_MS)

@@ -1,4 +1,14 @@
-/** One step of a scan (key-scan.ts): a page of records, and when to yield to other work. */
+/**
+ * Produces the pages of a scan (key-scan.ts), without blocking the event loop or using much memory.
+ *
+ * Each call of `take` is one step. It reads records from a view, which shows the store as it was when the scan began.
+ * It skips the keys that have expired or that the caller may not see, and passes the other records to the plugin's
+ * function `pick`. The results of `pick` form the page.
+ *
+ * A step ends when its time slice of a few milliseconds is over, or when the page is full. It also ends at a record
+ * that does not fit into the read budget, which is the node's limit on the memory of results. The scan then waits for
+ * room, and the next step begins with that record.
+ */
 import type { TimeSlice } from '../../../core/base/time.ts'
 import type { Admitted, Admission } from '../admission.ts'
 import { compareKeys } from '../../../core/codec/index.ts'
@@ -9,16 +19,16 @@ import { withCursor } from '../hidden-keys.ts'
 import type { ReadMemory } from '../read-memory.ts'
 import type { Key } from '../../../core/api/types.ts'
 
-/** Keys that are read from the sorted order at once. */
+/** The most keys that are requested from the view in one go. */
 const READ_KEYS = 256
-/** The clock is read after this many records, or this many bytes of values. */
+/** To save time, the clock is read only after this many records, or after `CLOCK_BYTES` of decoded values. */
 const CLOCK_RECORDS = 4
 const CLOCK_BYTES = 16 * 1024
 /** The clock is also read after a key of this length, on which a regular expression may take milliseconds. */
 const CLOCK_KEY_LENGTH = 256
 /** At most this many records in a page, however fast they are found. */
 const PAGE_RECORDS = 4096
-/** Bound of the values that are decoded for one page. */
+/** A step ends once it has decoded this many bytes of values. */
 export const PAGE_BYTES = 1024 * 1024
 
 /** The keys to look up, in ascending order. */
@@ -27,25 +37,33 @@ export interface SortedKeys {
   next(): Key | undefined
 }
 
-/** Reads records from a view until its time is used up, and passes each to `pick`. */
+/**
+ * One object serves all steps of a scan. The view hands it each record by calling `slot` or `kept`, for as long as
+ * `hasRoom` is true.
+ */
 export class ScanStep<T> implements RecordSink {
   readonly #slice: TimeSlice
+  /** The keys to look up, from an index or a list. Undefined if all keys of the view are read. */
   readonly #keys: SortedKeys | undefined
   readonly #to: string | undefined
   readonly #pick: (record: ScannedRecord) => T | undefined
+  /** The object that `pick` gets. It is reused for all records, and decodes a value only on demand. */
   readonly #record: CurrentRecord
   readonly #clusterTime: number
+  /** How many more results the scan's limit allows. */
   #left: number
   #page: T[] = []
   #admitted: Admitted | undefined
+  /** The number of records since the clock was last read. */
   #sinceClock = 0
   /** The last processed key that the caller may see. */
   #last: Key | undefined
   #hasBudget = true
   /** The record for which the read budget had no room. The next step begins with it. */
   #deferred: RawRecord | undefined
+  /** Whether the current step may take another record. */
   hasRoom = true
-  /** Nothing follows. */
+  /** True once the scan has ended, so that the current page is its last. */
   isLast = false
 
   constructor(
@@ -70,7 +88,13 @@ export class ScanStep<T> implements RecordSink {
     return this.#deferred !== undefined
   }
 
-  /** @param hasBudget the read budget has room for a page. Without it, the step reads only as much as never has to wait. */
+  /**
+   * Runs one step, and returns its page, which may be empty.
+   *
+   * @param admitted the caller's authorization, which says which keys it may see.
+   * @param hasBudget whether the read budget has room for a whole page. If not, the step asks for each record whether
+   *   it fits, and stops at the first that does not.
+   */
   take(view: View, admitted: Admitted, hasBudget: boolean): readonly T[] {
     const deferred = this.#deferred
     const cursor = this.#last
@@ -88,6 +112,8 @@ export class ScanStep<T> implements RecordSink {
         else if (view.read(Math.min(READ_KEYS, this.#left), this) === undefined) this.isLast = true
       }
     } catch (error) {
+      // `SNAPSHOT_TOO_OLD` names a key after which to resume. The view's own position may be a key that the caller must
+      // not see. This page is lost too, so name the last visible key of the earlier steps.
       throw withCursor(error, cursor)
     } finally {
       this.#record.end()
@@ -95,26 +121,32 @@ export class ScanStep<T> implements RecordSink {
     return this.#page
   }
 
+  /** Looks up the next few of `keys` in the view. */
   #readFound(view: View, keys: SortedKeys): void {
     for (let left = READ_KEYS; left > 0 && this.hasRoom && !this.isLast; left--) {
       const key = keys.next()
       if (key === undefined) this.isLast = true
       else view.readKey(key, this)
     }
-    // Keys outside the range do not reach `#visit`, which checks the time otherwise.
+    // Check the time here too. `#visit` normally does that, but is not called for keys that the view does not have.
     if (this.#slice.isOver) this.hasRoom = false
   }
 
+  /** Takes a record that has not changed since the view was opened. `slot` is its position in the store's memory. */
   slot(slot: number): void {
     this.#record.atSlot(slot)
     this.#visit()
   }
 
+  /** Takes a saved copy of a record: an old version that the view has kept, or `#deferred`. */
   kept(record: RawRecord): void {
     this.#record.asKept(record)
     this.#visit()
   }
 
+  /**
+   * Offers the current record to `pick`, unless it is hidden or has expired. Then decides whether the step must end.
+   */
   #visit(): void {
     const record = this.#record
     const { key } = record

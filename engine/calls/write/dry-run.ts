@@ -1,7 +1,16 @@
 /**
- * Dry runs of writes. A batch is authorized, and the code of a real write builds its command (write.ts). Instead of
- * being proposed, the command is checked against the memory quota, and tried on a copy of the machine if the machine
- * has rules.
+ * Finds out whether a series of writes would be refused, without applying them. The command line's dry runs use this,
+ * and so does a delete by query with `dryRun`.
+ *
+ * The caller creates a `DryRun`, and passes the writes to it in batches. For each batch, the node runs `checkBatch`:
+ *
+ * 1. It authorizes the batch, and builds its command with the code of a real write, including the `write` hooks.
+ * 2. It checks that this batch and the earlier ones together fit into the memory quota.
+ * 3. If the batch could break a rule, it applies the command to a `Trial`, which is a copy of the node's state machine.
+ *    A rule is a unique index, or code of a plugin that observes changes of keys and can refuse them.
+ *
+ * The command never goes into the replicated log. Between batches, the node remembers the series as a run with an id.
+ * So if two batches put the same email address under a unique index, the second batch is refused.
  */
 import type { Write } from '../../../core/api/hook-events.ts'
 import type { Store } from '../../api/store.ts'
@@ -33,7 +42,7 @@ import { copyWrites } from './copied-values.ts'
 import { accessOf, prepareWrite } from './write.ts'
 import { INVOKE } from '../internal.ts'
 
-/** A run takes a few hundred bytes, except the one that has the copy. */
+/** The most open runs on a node. A run takes a few hundred bytes, unless it has the copy of the state machine. */
 const MAX_RUNS = 10_000
 /** A run without a further batch is forgotten after this time. */
 const IDLE_MS = 30_000
@@ -41,14 +50,15 @@ const IDLE_MS = 30_000
 /** Checks a series of writes without applying them. Each batch sees the effects of the earlier ones. */
 export class DryRun {
   readonly #store: InstanceType<typeof StoreMethods>
+  /** The id under which the node remembers this run. Undefined until the first batch has passed. */
   #id: number | undefined
   /**
-   * True if unique indexes and the rules of plugins were not checked for some batch: the node had no memory for a copy of
-   * its state, or another dry run held one.
+   * True if unique indexes and the rules of plugins were not checked for some batch. Either the node had no memory
+   * for a copy of its state, or another dry run held one.
    */
   hasSkippedRules = false
 
-  /** @param store with the rights of the caller; of this node, or of `connect()`. */
+  /** @param store the store with the caller's permissions. It may belong to this node, or come from `connect()`. */
   constructor(store: Store) {
     this.#store = store as InstanceType<typeof StoreMethods>
   }
@@ -74,7 +84,10 @@ interface Checked {
   readonly hasSkippedRules: boolean
 }
 
-/** One batch of the run with this id, or of a new one. A request without writes ends the run. */
+/**
+ * The internal store method that `DryRun` calls. It checks one batch of the run whose id is `run`, or starts a new run
+ * if there is no id. A request without writes ends the run, and so does a batch whose command is refused.
+ */
 export const dryRun: StoreOperation = storeOperation<TxnRequest, unknown>({
   name: 'dryRun',
   params: { request: 'request', run: 'optional' },
@@ -85,16 +98,19 @@ export const dryRun: StoreOperation = storeOperation<TxnRequest, unknown>({
 })
 
 interface OpenRun {
+  /** The caller that has started the run. Nobody else may continue it. */
   readonly actor: string | undefined
-  /** What the earlier batches would add. */
+  /** The memory that the batches so far would add. */
   readonly growth: MemoryUse
+  /** The copy of the state machine. It is made for the first batch that could break a rule, if there is room. */
   trial: Promise<Trial> | undefined
   timer: Timer
 }
 
-/** By the log of their node. */
+/** The open runs of each node. The node's log serves as the key. */
 const openRuns = new WeakMap<ReplicatedLog, { readonly byId: Map<unknown, OpenRun>; lastId: number }>()
 
+/** Checks one batch on the node. `given` is the id of the run, or null or undefined for its first batch. */
 async function checkBatch(
   backend: Backend,
   checked: Call,
@@ -105,6 +121,7 @@ async function checkBatch(
   const call = { ...checked, isDryRun: true }
   const txn = checkTxn(request, log.machine.settings.batch)
   const writes = copyWrites(txn.success.filter((op): op is Write => op.op !== 'get')).own
+  // Authorize the batch under the name of the method that would really write it.
   const name = txn.compares.length > 0 ? 'txn' : writes[0]?.op === 'delete' ? 'deleteMany' : 'putMany'
   const admitted = await admitLinearizably(log, admission, name, accessOf(writes, readsOf(txn)), call)
   const { actor } = admitted.request
@@ -126,6 +143,7 @@ async function checkBatch(
       runs.byId.delete(id)
       return { id, hasSkippedRules: false }
     }
+    // Wait until this node has caught up with the leader. Then run the hooks, and encode the command.
     await log.readPoint('leader', 0, call)
     const preparing = prepareWrite(backend, admitted, writes, call, encodeBatch, () => true)
     const { bare } = await log.within(Promise.resolve(preparing), call)
@@ -134,9 +152,11 @@ async function checkBatch(
     if (mayBreakRules(log.machine, command)) {
       run.trial ??= newTrial(log, runs.byId.values())
       hasSkippedRules = run.trial === undefined
+      // `batch` returns a result only if the command is refused.
       const result = (await run.trial)?.batch({ ...command, header: { ...command.header, actor } })
       if (result !== undefined) {
         const { refused, details } = result
+        // The details of a violation may name a key that the caller must not see. `hiddenViolation` leaves it out.
         throw hiddenViolation(admission, admitted.request, refused, details) ?? refusedAs(refused, details)
       }
     }
@@ -154,6 +174,9 @@ function newRun(open: number, actor: string | undefined): OpenRun {
   return { actor, growth: noUse(), trial: undefined, timer: undefined }
 }
 
+/**
+ * Adds the command's memory to the run's total, and throws if that exceeds the quota. A command that adds none passes.
+ */
 function checkMemory(log: ReplicatedLog, run: OpenRun, command: Command): void {
   const growth = growthBy(log.machine, command)
   addUse(run.growth, growth)
@@ -161,7 +184,10 @@ function checkMemory(log: ReplicatedLog, run: OpenRun, command: Command): void {
   checkFits('this write', log.status().memory, addUse(memoryUse(log.machine), run.growth), noUse())
 }
 
-/** A deletion cannot violate a unique index. */
+/**
+ * Whether the batch touches a key that a plugin observes, or writes a key under the prefix of a unique index. A
+ * deletion cannot violate a unique index.
+ */
 const mayBreakRules = ({ rules }: Machine, { ops }: Command & { kind: 'batch' }): boolean =>
   rules !== undefined &&
   ops.some(
@@ -170,7 +196,10 @@ const mayBreakRules = ({ rules }: Machine, { ops }: Command & { kind: 'batch' })
       (op !== 'delete' && rules.uniques.some(([, { definition }]) => key.startsWith(definition.prefix))),
   )
 
-/** A node holds one copy at most, and only if it fits. */
+/**
+ * Starts to copy the state machine. Returns undefined if another run has a copy already, or if a copy does not fit into
+ * the node's memory.
+ */
 function newTrial(log: ReplicatedLog, open: Iterable<OpenRun>): Promise<Trial> | undefined {
   if ([...open].some(({ trial }) => trial !== undefined)) return undefined
   const use = memoryUse(log.machine)

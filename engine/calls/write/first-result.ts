@@ -1,8 +1,18 @@
 /**
- * Gives a retry the result of its first attempt when `apply` cannot. `apply` looks up the request id of every command, but
- * a retry may be refused before it is proposed: by a quota, by limits that were lowered, or by a plugin. Its fingerprint may
- * differ, too, if a plugin that rewrites values was turned on or off. So a refused call with a request id reads the table of
- * requests before its error is reported.
+ * Makes sure that a retry gets the result of its first attempt, even if the retry itself is refused.
+ *
+ * A caller can give a write a request id, so that the write is safe to retry. The state machine records the result
+ * under that id in the table of requests. It also records a fingerprint, a hash that tells a retry from another call
+ * with the same id. Normally, the state machine finds the id when it applies the retry, and returns the recorded
+ * result.
+ *
+ * But a retry may be refused before it gets that far: by a quota, by a limit that was lowered, or by a plugin. For
+ * example, a put fills the memory quota, and its answer is lost. The retry is refused by the quota, and the caller
+ * would conclude that nothing was written. A retry may also have another fingerprint, if a plugin that rewrites values
+ * was turned on or off in between.
+ *
+ * So a refused call with a request id reads the table of requests before it reports its error. This file has the shared
+ * parts of that look-up. retried-write.ts uses them for ordinary writes.
  */
 import type { ConditionalResult, Revision } from '../../../core/api/types.ts'
 import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
@@ -11,7 +21,10 @@ import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Call } from '../call-options.ts'
 import { readPointOf } from '../deferred-check.ts'
 
-/** After these errors the table is not read: the caller has no right to the result, or the node could not serve the read. */
+/**
+ * After these errors, the table is not read. Either the caller has no right to the result, or the node could not serve
+ * the read.
+ */
 const FINAL: ReadonlySet<ErrorCode> = new Set([
   'UNAUTHORIZED',
   'FORBIDDEN',
@@ -25,18 +38,20 @@ const FINAL: ReadonlySet<ErrorCode> = new Set([
 export const mayHideFirstResult = (error: unknown): boolean =>
   ConcordError.is(error) && error.outcome === 'not-applied' && !FINAL.has(error.code)
 
-/** The recorded write of an earlier attempt, for the operation of a plugin. */
+/** What an operation (a method that a plugin adds to the store) learns about the write of its earlier attempt. */
 export interface FirstResult {
   /** The revision of the store after that write. */
   readonly revision: Revision
-  /** What the slice's `apply` returned, if the write was a command to it. */
+  /** If the write was a command to the plugin's own replicated state: what the plugin's `apply` returned for it. */
   readonly answer?: unknown
 }
 
 /**
- * The result that is recorded under the call's request id with one of these fingerprints, by a linearizable read.
+ * Returns the result that is recorded under the call's request id, if it has one of these fingerprints. First waits
+ * until this node has caught up with the leader, so that its table has all attempts that have completed.
  *
- * @param authorize returns the actor of the call, by the state that is read. Throws if the call is refused.
+ * @param authorize is called after that wait. It returns the actor, which is the caller's identity, or throws if the
+ *   call is refused.
  */
 export async function recordedResult(
   log: ReplicatedLog,
@@ -45,14 +60,19 @@ export async function recordedResult(
   fingerprints: readonly (string | undefined)[],
 ): Promise<CommandResult | undefined> {
   await readPointOf(log, call, 'leader')
+  // The table is searched by space, actor and request id. The fingerprint (`call`) is compared afterwards.
   const header = { space: USERS, actor: await authorize(), requestId: call.requestId, call: '' }
   const known = findRequest(log.machine, header)
   return known !== undefined && fingerprints.includes(known.call) ? known.result : undefined
 }
 
 /**
- * Runs a write with a condition on the value, unless an earlier attempt with its request id has taken effect. That attempt
- * may still be in progress, and then be the reason why the condition fails: so `recall` is called again after a failure.
+ * Runs a write with a condition on the value, unless an earlier attempt with its request id has taken effect.
+ *
+ * The earlier attempt may still be under way at the first look-up. It may then change the value, and so make this
+ * attempt's condition fail. That is why the table is read again after a failure.
+ *
+ * @param recall looks the request id up in the table.
  */
 export async function unlessApplied(
   recall: () => Promise<{ readonly revision: Revision } | undefined>,
@@ -65,7 +85,11 @@ export async function unlessApplied(
   return meanwhile === undefined ? result : { ok: true, revision: meanwhile.revision }
 }
 
-/** The request of a plugin's operation. Once it has a fingerprint, that one identifies the operation's write. */
+/**
+ * The request id of a call of a plugin's operation. When the operation asks for the result of an earlier attempt,
+ * `fingerprint` is set to a hash of the operation's name and input. From then on, the operation's write is recorded
+ * with this fingerprint, so that a retry can find it without building the same write.
+ */
 export interface OperationRequest {
   readonly requestId: string
   fingerprint: string | undefined
@@ -73,11 +97,14 @@ export interface OperationRequest {
 
 const REQUEST = Symbol('operationRequest')
 
-/** Defaults of a store whose write with the id of `request` belongs to an operation. */
+/**
+ * Attaches `request` to the default call options of the store through which an operation writes. `operationFingerprint`
+ * finds it there.
+ */
 export const forRequest = <O extends object>(defaults: O, request: OperationRequest | undefined): O =>
   request === undefined ? defaults : { ...defaults, [REQUEST]: request }
 
-/** The fingerprint of the operation to which this write belongs, if that has one. */
+/** Returns the fingerprint of the operation that makes this write, if the write has the operation's request id. */
 export function operationFingerprint({ options, requestId }: Call): string | undefined {
   const request = (options as { readonly [REQUEST]?: OperationRequest })[REQUEST]
   return request?.requestId === requestId ? request?.fingerprint : undefined

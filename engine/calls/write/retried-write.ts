@@ -1,4 +1,14 @@
-/** Looks for the result of an earlier attempt when a write of users' keys with a request id is refused (first-result.ts). */
+/**
+ * Gives a refused write the result of an earlier attempt with the same request id, if that attempt has taken effect.
+ *
+ * Suppose that a put is applied, but its answer is lost. The retry may be refused, for example because the memory quota
+ * is now full. Reporting that error would tell the caller that nothing was written. So after a refusal, this file looks
+ * into the table of requests, where the cluster records the result of each write with a request id (first-result.ts).
+ *
+ * A recorded result counts only if its fingerprint matches. A fingerprint is a hash that tells a retry from another
+ * call with the same id. How it is computed depends on whether the node has `write` hooks, and the first attempt may
+ * have gone through a differently configured node. So several fingerprints are tried (`fingerprintsOf`).
+ */
 import type { Access, CallRequest, Write } from '../../../core/api/hook-events.ts'
 import { MAX_VALUE_BYTES } from '../../../core/codec/format.ts'
 import { openStored, storedOf } from '../../../core/codec/index.ts'
@@ -17,10 +27,12 @@ import { type MapResult, PLAIN_HEADER } from './revocable-write.ts'
 export interface RequestedWrite<R> {
   readonly operation: string
   readonly writes: readonly Write[]
-  /** The keys that the write compares or returns. */
+  /** The permissions to read the keys that the write compares or returns. */
   readonly reads: readonly Access[]
+  /** All permissions that the call needs. */
   readonly access: readonly Access[]
   readonly encode: Encode
+  /** Converts the state machine's result into the result for the caller. */
   readonly map: MapResult<R> | undefined
 }
 
@@ -31,9 +43,11 @@ export function orFirstResult<R>(
   given: Call,
   attempt: (call: Call) => Promise<R>,
 ): Promise<R> {
+  // If the write is made for a plugin's operation that has a fingerprint, use that fingerprint.
   const fingerprint = operationFingerprint(given)
   const call = fingerprint === undefined ? given : { ...given, fingerprint }
-  // The caller may change its objects before the refusal arrives.
+  // The fingerprints are computed from the encoded writes. Encode objects now, because the caller may change them
+  // before a refusal arrives. Primitive values cannot change, so they are encoded only after a refusal.
   const hasObjects = requested.writes.some((one) => one.op === 'put' && typeof one.value === 'object')
   const saved = hasObjects ? plainCommand(backend, requested) : undefined
   const recover = (error: unknown): Promise<R> => {
@@ -48,7 +62,11 @@ export function orFirstResult<R>(
   }
 }
 
-/** @param refusal thrown unless a result is found. */
+/**
+ * Authorizes the caller again, and returns the recorded result of the earlier attempt.
+ *
+ * @param refusal the error of this attempt. It is thrown if no result is found, or if the look-up fails.
+ */
 async function firstResult<R>(
   { log, admission }: Backend,
   { operation, access, map }: RequestedWrite<R>,
@@ -63,16 +81,22 @@ async function firstResult<R>(
   }
   const recorded = await recordedResult(log, call, authorize, fingerprints).catch(() => undefined)
   if (recorded === undefined) throw refusal
+  // A recorded result may contain an old value that a compaction has since put out of reach. It becomes `COMPACTED`.
   const result = unlessCompacted(log.machine, recorded)
   if ('refused' in result) throw refusedAs(result.refused, result.details)
   try {
     return map === undefined ? (result as R) : map(result, request!)
   } catch (error) {
+    // Only the conversion has failed, so the error must not suggest that the write had no effect.
     throw errorAfterEffect(error, true)
   }
 }
 
-/** The command without a header, hooks, compression or this cluster's limits; undefined if no cluster could have applied it. */
+/**
+ * Encodes the writes as the caller gave them: without a header, hooks or compression. Values may have the largest size
+ * that the format allows, because this cluster's limit may have been lowered since the first attempt. Returns undefined
+ * if the writes cannot be encoded even so, which means that no cluster could have applied them.
+ */
 function plainCommand<R>(
   { admission }: Backend,
   { writes, encode }: RequestedWrite<R>,
@@ -85,12 +109,19 @@ function plainCommand<R>(
   return admission.scratch.take()
 }
 
-/** The fingerprints that the first attempt may have had: the call's own, or that of a node without or with `write` hooks. */
+/**
+ * Returns the fingerprints that the first attempt may have had:
+ *
+ * - the fingerprint that the call already has, if any;
+ * - the hash of the plain command, as a node without `write` hooks records it;
+ * - the hash of the method's name and the writes, as a node with `write` hooks records it.
+ */
 function fingerprintsOf<R>(
   { operation, writes }: RequestedWrite<R>,
   call: Call,
   command: Uint8Array,
 ): readonly (string | undefined)[] {
+  // Decode the values from the command, because the caller's own objects may have changed by now.
   const values = opsOf(decodeCommand(command)).flatMap((op) => (op.op === 'put' ? [op.value] : []))
   let at = 0
   const own = writes.map((one) =>
@@ -100,7 +131,8 @@ function fingerprintsOf<R>(
   try {
     return [...fingerprints, fingerprintOf(call, [operation, own])]
   } catch {
-    // The writes are too large or too deep for this fingerprint, so a node with hooks has refused them.
+    // The writes are too large or too deeply nested for the third fingerprint. A node with hooks would have refused
+    // them for the same reason, so no result can be recorded under it.
     return fingerprints
   }
 }

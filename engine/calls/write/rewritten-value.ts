@@ -1,6 +1,16 @@
 /**
- * What to give the `write` taps so that a key gets a stored value again. What the caller reads is not always that: a `read` tap
- * may mask a part, and writing the mask would destroy the data.
+ * Works out which value to write so that a key gets a stored value again, without losing data.
+ *
+ * Plugins can transform values with hook functions, called taps. A `write` tap runs before a value is stored, and a
+ * `read` tap runs before a caller gets it. That leaves two obvious candidates, and each can be wrong:
+ *
+ * - The stored value is wrong if a plugin encrypts, because its `write` tap would encrypt the value a second time.
+ * - The value that the caller reads is wrong if a plugin masks a part. If a card number reads as '****', writing that
+ *   back would destroy the number.
+ *
+ * So this file runs the `read` taps that undo a `write` tap, such as decryption, and leaves out those that only mask.
+ * Taps do not declare which kind they are. The code finds out by trial reads and writes, which store nothing. If it
+ * finds no safe value, it refuses the call.
  */
 import type { CallRequest } from '../../../core/api/hook-events.ts'
 import { quote } from '../../../core/base/quote.ts'
@@ -11,7 +21,8 @@ import { type Hooks, valuePlugins } from '../../../core/hooks/hooks.ts'
 import { type StoredRecord, refusedFor, tapsWrite, tryRead, tryWrite } from '../transforms.ts'
 
 /**
- * Leaves out the `read` taps of plugins without a `write` tap, because nothing would undo their changes.
+ * Returns the value to give to the `write` taps. It passes the stored value through the `read` taps, plugin by plugin.
+ * It leaves out the plugins that have no `write` tap, because nothing would undo their changes.
  *
  * @param seen the value after all `read` taps.
  * @throws `UNSUPPORTED` - a plugin masks the value for this caller, and cannot be left out.
@@ -24,41 +35,52 @@ export async function valueToRewrite(
 ): Promise<unknown> {
   const { key } = record
   let { value } = record
-  /** Whether a tap that was left out looks at the caller, by plugin. */
+  /** The plugins that were left out, each with whether its `read` taps have looked at who is calling. */
   const leftOut = new Map<string, boolean>()
   for (const plugin of new Set(hooks.read.tapsOf(key).map((tap) => tap.plugin))) {
     const taps = { tapsOf: () => hooks.read.tapsOf(key).filter((tap) => tap.plugin === plugin) }
     const readOf = (stored: unknown) => tryRead(taps, { ...record, value: stored }, request, deepEqualValues)
     const read = readOf(value)
     const isByCaller = read.callerDependent.length > 0
+    // Case 1: the plugin's `read` taps leave the value unchanged.
     if (read.transformer === undefined) {
-      // This caller may have got the ciphertext.
+      // That is safe unless they have looked at the caller. Then they may decrypt only for other callers, and `value`
+      // may still be encrypted. A trial write shows this: encrypting it again makes it larger, and reading does not
+      // undo that.
       if (!isByCaller) continue
       const once = await tryWrite(hooks, [plugin], { key, value }, request)
       if (sizeOf(once) <= sizeOf(value) || deepEqualValues(readOf(once).value, value)) continue
-      // A tap that sets a field, such as a time, does not make the value larger with each write.
+      // The value has grown, but the tap may only have added a field, such as a time. Write once more to tell the two
+      // apart: setting the field again does not make the value larger, whereas encrypting it again does.
       const twice = await tryWrite(hooks, [plugin], { key, value: once }, request)
       if (sizeOf(twice) > sizeOf(once)) throw masked(plugin, key)
       continue
     }
+    // Case 2: the plugin changes the value, but has no `write` tap that could undo the change. Leave it out.
     if (!tapsWrite(hooks, plugin)) {
       leftOut.set(plugin, isByCaller)
       continue
     }
+    // Case 3: the plugin changes the value, and has a `write` tap. Take its result.
     value = read.value
     if (!isByCaller) continue
-    // A mask is not written back in another form, or reads the same for different values.
+    // The plugin has looked at the caller, so it may have masked the value. Test that by writing a slightly different
+    // value and reading it back. Encryption stores it in another form, and reads it back exactly. A mask fails one of
+    // these tests: the value is stored unchanged, or does not read back as it was written.
     const probe = altered(value)
     const stored = await tryWrite(hooks, [plugin], { key, value: probe }, request)
     if (deepEqualValues(stored, probe) || !deepEqualValues(readOf(stored).value, probe))
       throw masked(plugin, key)
   }
   if (leftOut.size === 0) return seen
-  // A tap that was left out may undo the `write` tap of another plugin.
+  // Leaving a plugin out is wrong if its `read` tap undoes the `write` tap of another plugin. So try `value` with the
+  // taps of all plugins. It is right if it is stored unchanged, or if it reads back as what the caller sees now.
   const stored = await tryWrite(hooks, valuePlugins(hooks), { key, value }, request)
   if (deepEqualValues(stored, value)) return value
   const again = tryRead(hooks.read, { ...record, value: stored }, request, deepEqualValues)
   if (deepEqualValues(again.value, seen)) return value
+  // `value` has failed both tests, so the taps that were left out are needed. Use `seen`, which has passed through
+  // them, unless one of them has looked at the caller and so may have masked it.
   for (const [plugin, isByCaller] of leftOut) if (isByCaller) throw masked(plugin, key)
   return seen
 }
