@@ -1,46 +1,61 @@
 /**
- * Writes blocks to the store one after another, in the background. The blocks that were written or read most recently
- * stay in memory, shared by readers at about the same position.
+ * Saves the change log without making the node wait for the disk. The change log is the history of changes to keys,
+ * which watches read. It is kept in "blocks", each of which holds the changes of a range of writes. The "store" here is
+ * the `ChangeStore`, which normally keeps the blocks in files.
+ *
+ * A complete block joins a queue, and is written to the store in the background, one block at a time. If the disk is
+ * full, the writer asks its owner (change-log.ts) to drop old blocks, and tries again. If nothing can be dropped, or if
+ * the queue outgrows its memory limit, the owner gives up the history and begins a new one.
+ *
+ * While the change log has readers, the writer also keeps the most recently written or loaded blocks in memory. Readers
+ * at about the same position then share those blocks, instead of each loading them from the store.
  */
 import { ConcordError } from '../../core/errors.ts'
 import type { ChangeStore } from '../ports.ts'
 import type { Block } from './block.ts'
 import { storedBlock } from './restores.ts'
 
-/** Memory for recently written or read blocks, all of which are in the store. */
+/** The memory limit for recently written or loaded blocks. These blocks are also in the store. */
 const RECENT_BYTES = 8 * 1024 * 1024
 /**
- * Memory for blocks that wait to be written: a few seconds of full load. Callers on this node, and all callers
- * if it leads, are slowed down before it is used up (engine/node/pacing.ts).
+ * The memory limit for blocks that wait to be written. It is enough for a few seconds of full load. Before it is
+ * reached, engine/node/pacing.ts slows down the callers on this node, or all callers if this node is the leader.
  */
 const WAITING_BYTES = 128 * 1024 * 1024
-/** The part of `WAITING_BYTES` that previous values must leave free for later changes. */
+/**
+ * The last part of `WAITING_BYTES`, which is saved for later changes. A change normally also records the value that it
+ * replaces. Once no more than this much room is left, large replaced values are left out. See `roomBytes`.
+ */
 const HEADROOM_BYTES = 8 * 1024 * 1024
 
 const NOTHING = Buffer.alloc(0)
 
 export interface BlockWriterOwner {
-  /** The volume is full: frees space. Resolves with false when there was nothing to free. */
+  /** Frees space when the disk is full, by dropping old blocks. Resolves with false if there was nothing to drop. */
   makeRoom(): Promise<boolean>
   /**
-   * The waiting blocks exceed the memory limit, or the volume has no space for them: they are lost, and all earlier
-   * blocks with them.
+   * Called when the waiting blocks cannot be saved, because they exceed the memory limit or the disk has no space for
+   * them. The owner must drop them, and all earlier blocks too.
    */
   lost(): void
-  /** Whether there are readers. If so, written blocks stay in memory for them. */
+  /** Whether the change log has readers. If so, written blocks stay in memory for them. */
   isRead(): boolean
-  /** The writer has released this buffer, and its owner may fill it again. */
+  /** Hands back the buffer of a block that is no longer kept in memory. The owner may fill the buffer again. */
   reuse(memory: Buffer): void
+  /** Called when a block could not be written for a reason other than a full disk. */
   failed(error: Error): void
 }
 
 export class BlockWriter {
   readonly #store: ChangeStore
   readonly #owner: BlockWriterOwner
+  /** The queue, oldest first. A block stays in it until its write has finished. */
   #waiting: Block[] = []
   #waitingBytes = 0
+  /** The blocks that are in the store and are also kept in memory, in the order in which `keep` got them. */
   #recent: Block[] = []
   #recentBytes = 0
+  /** The running loop of `#work`. Undefined while the writer is idle. */
   #working: Promise<void> | undefined
   /** The write of the current block. */
   #step: Promise<void> = Promise.resolve()
@@ -52,6 +67,7 @@ export class BlockWriter {
     this.#owner = owner
   }
 
+  /** Queues a complete block, and starts writing if the writer is idle. */
   add(block: Block): void {
     this.#waiting.push(block)
     this.#waitingBytes += block.sizeBytes
@@ -59,12 +75,12 @@ export class BlockWriter {
     else this.#working ??= this.#work()
   }
 
-  /** The blocks that wait to be written, as a part of their limit: 0 to 1. */
+  /** How full the queue is, from 0 (empty) to 1 (at its memory limit). */
   get backlog(): number {
     return this.#waitingBytes / WAITING_BYTES
   }
 
-  /** How many more bytes may wait before the limit is near; negative once it is. */
+  /** How many more bytes fit into the queue without using `HEADROOM_BYTES`. Negative once the headroom is in use. */
   get roomBytes(): number {
     return WAITING_BYTES - HEADROOM_BYTES - this.#waitingBytes
   }
@@ -80,15 +96,20 @@ export class BlockWriter {
     this.#waitingBytes = 0
   }
 
-  /** Resolves when all blocks added before the call are on stable storage, or were lost. Throws `STOPPED`. */
+  /**
+   * Resolves when all blocks that were added before the call are on stable storage, or have been given up. Rejects with
+   * `STOPPED` if the writer stops before it has written them, or with the store's error if the store fails.
+   */
   async flush(): Promise<void> {
     const last = this.#waiting.at(-1)
     while (last !== undefined && this.#waiting.includes(last) && this.#failure === undefined) {
-      // No further write begins, and awaiting the last one in a loop would block the event loop forever.
+      // A stopped writer begins no further write, so `last` would stay in the queue. This loop would then await the
+      // same settled promise again and again, and block the event loop forever.
       if (this.#stopped) throw new ConcordError('STOPPED', 'the node stopped before its changes were written')
       await this.#step
     }
     if (this.#failure !== undefined) throw this.#failure
+    // An appended block is durable only after a `sync`, which can also find the disk full.
     while (!(await isDone(this.#store.sync()))) {
       if (!(await this.#owner.makeRoom())) return this.#owner.lost()
     }
@@ -110,6 +131,7 @@ export class BlockWriter {
 
   async #write(block: Block): Promise<void> {
     const bytes = block.bytes ?? NOTHING
+    // `storedBlock` returns the description that is stored with the bytes, such as the range of writes they cover.
     while (!(await isDone(this.#store.append(storedBlock(block, bytes), bytes)))) {
       if (!(await this.#owner.makeRoom())) return this.#owner.lost()
     }
@@ -120,7 +142,10 @@ export class BlockWriter {
     this.keep(block)
   }
 
-  /** Keeps a block that is in the store in memory as well, for readers that are about to reach it. */
+  /**
+   * Keeps a block that is in the store in memory as well, for readers that are about to reach it. Then releases the
+   * blocks that have been kept longest, until the rest fit into `RECENT_BYTES`. Without readers it releases them all.
+   */
   keep(block: Block): void {
     const isRead = this.#owner.isRead()
     if (isRead) block.trim()
@@ -131,17 +156,19 @@ export class BlockWriter {
       const oldest = this.#recent.shift()!
       this.#recentBytes -= oldest.heldBytes
       const free = oldest.forget()
+      // A volatile store keeps its blocks in memory instead of in files, so it may still be using this buffer.
       if (free !== undefined && !this.#store.isVolatile) this.#owner.reuse(free)
     }
   }
 
+  /** Begins no further write, and resolves when the current one has ended. Queued blocks are not written. */
   async stop(): Promise<void> {
     this.#stopped = true
     await this.#working
   }
 }
 
-/** Returns false when the volume is full. */
+/** Awaits a call of the store. Returns true if it succeeded, and false if the disk is full. Throws other errors. */
 async function isDone(work: Promise<void>): Promise<boolean> {
   try {
     await work

@@ -1,6 +1,16 @@
 /**
- * A block of the change log as the node holds it: the revisions that it covers, and its bytes while they are in
- * memory. All readers of the block share its decoded batches.
+ * Represents one block of the change log, and lets several readers share the work of decoding it.
+ *
+ * The change log is the history of changes to keys, which watches read. Each write has a rising number, its revision,
+ * and the changes of one revision form a "batch". A block holds the encoded batches of a range of revisions. For
+ * example, a block with `after` 100 and `revision` 150 covers the revisions 101 to 150.
+ *
+ * The newest block grows while the node applies the entries of its Raft log, and can be read meanwhile. A complete
+ * block is written to the "store", which is normally a set of files. Its bytes can then leave memory (`forget`), and be
+ * loaded again when a reader needs them (`hold`). The `Block` object remains, and describes the range.
+ *
+ * Readers ask for batches by their position in the block, counted from 0. A batch is decoded when the first reader asks
+ * for it, and is kept for the other readers until `pass` or `forget` drops it.
  */
 import { bisect } from '../helpers/bisect.ts'
 import type { Writer } from '../../core/codec/bytes.ts'
@@ -8,26 +18,30 @@ import { type RecordedBatch, RecordedReader } from '../../core/machine/index.ts'
 import type { ChangeBlock } from '../ports.ts'
 import type { Entry } from '../../core/raft/types.ts'
 
-/** `trim` copies a block to a smaller buffer if less than this part of its buffer is in use. */
+/** `trim` copies a block to a smaller buffer if the block fills less than this fraction of its buffer. */
 const MIN_USED_SHARE = 0.5
 
 export class Block implements ChangeBlock {
   readonly after: number
   revision: number
+  /** `index` and `term` identify the block's last Raft entry. `clusterTime` is the time of that entry, in ms. */
   index: number
   term: number
   clusterTime: number
   sizeBytes = 0
+  /** The buffer whose first `sizeBytes` bytes are the block. Undefined while the bytes are not in memory. */
   #bytes: Buffer | undefined
+  /** The decoder, which returns one batch after another from `#bytes`. */
   #reader: RecordedReader | undefined
+  /** The decoded batches that are being kept. */
   #batches: RecordedBatch[] = []
-  /** Batches before this index have been dropped. */
+  /** The position of `#batches[0]` in the block. `pass` has dropped the batches before it. */
   #firstPlace = 0
-  /** Revision of the last dropped batch. */
+  /** The revision of the last batch that `pass` has dropped. */
   #passed = 0
-  /** Readers may still refer to the bytes, so the buffer cannot be reused. */
+  /** Set once a reader or a decoded batch may refer to the buffer. The buffer must then not be reused. */
   #isShared = false
-  /** Number of bytes that `#reader` has been given. */
+  /** The size of the block when `#decode` last ran. If the block has grown since, the decoder must be told. */
   #seen = 0
 
   constructor({ after, revision, index, term, clusterTime }: Omit<ChangeBlock, 'sizeBytes'>) {
@@ -38,7 +52,7 @@ export class Block implements ChangeBlock {
     this.clusterTime = clusterTime
   }
 
-  /** A block that is in the store; its bytes are read on demand. */
+  /** Creates the object for a block that is in the store. Its bytes are not loaded until a reader needs them. */
   static stored(block: ChangeBlock): Block {
     const stored = new Block(block)
     stored.sizeBytes = block.sizeBytes
@@ -50,7 +64,7 @@ export class Block implements ChangeBlock {
     return this.#bytes?.subarray(0, this.sizeBytes)
   }
 
-  /** The bytes of the block, for a reader that may keep references to them. */
+  /** Returns the bytes for a reader that may keep references to them, and so rules out reuse of the buffer. */
   share(): Buffer | undefined {
     this.#isShared = true
     return this.bytes
@@ -65,7 +79,10 @@ export class Block implements ChangeBlock {
     return this.#bytes?.length ?? 0
   }
 
-  /** Another entry has been applied, and its changes have been appended to the buffer. */
+  /**
+   * Extends the block by one applied Raft entry. The entry's changes are already in the `Writer`'s buffer, after the
+   * block's earlier bytes. `revision` is the revision that the node has reached with this entry.
+   */
   grow({ buffer, length }: Writer, { index, term, clusterTime }: Entry, revision: number): void {
     this.revision = revision
     this.index = index
@@ -81,18 +98,21 @@ export class Block implements ChangeBlock {
     this.#bytes = bytes
   }
 
-  /** The block is complete: releases the unused part of its buffer. Batches decoded earlier keep the old buffer. */
+  /**
+   * Frees the unused part of a complete block's buffer, by copying the bytes to a buffer of the right size. Batches
+   * that were decoded earlier still refer to the old buffer.
+   */
   trim(): void {
     const bytes = this.#bytes
     if (bytes === undefined || this.sizeBytes >= bytes.length * MIN_USED_SHARE) return
     this.#bytes = Buffer.from(bytes.subarray(0, this.sizeBytes))
-    // Move the reader to the new buffer. It would otherwise hold the old one, which `heldBytes` no longer counts.
+    // Move the decoder to the new buffer. It would otherwise keep the old one alive, uncounted by `heldBytes`.
     this.#reader?.extend(this.#bytes, this.sizeBytes)
   }
 
   /**
-   * The batch at this index; undefined after the last one. Requires that the block is in memory, and that
-   * `holds(batchIndex)`.
+   * Returns the batch at this position, and decodes up to it if necessary. Returns undefined if the block has no such
+   * batch. The block must be in memory, and `holds(batchIndex)` must be true.
    */
   at(batchIndex: number): RecordedBatch | undefined {
     while (batchIndex >= this.#firstPlace + this.#batches.length) {
@@ -103,12 +123,15 @@ export class Block implements ChangeBlock {
     return this.#batches[batchIndex - this.#firstPlace]
   }
 
-  /** Whether the batch at this index has not been dropped. */
+  /** Whether `at` can be asked for this position. False if `pass` has dropped the batch. */
   holds(batchIndex: number): boolean {
     return batchIndex >= this.#firstPlace
   }
 
-  /** Drops the decoded batches. Readers that arrive later decode the block themselves. */
+  /**
+   * Drops the batches that have been decoded so far, to save memory. Later batches keep their positions. A reader that
+   * still needs a dropped batch has to decode the block's bytes itself.
+   */
   pass(): void {
     const last = this.#batches.at(-1)
     if (last === undefined) return
@@ -118,8 +141,8 @@ export class Block implements ChangeBlock {
   }
 
   /**
-   * Index of the first batch after a revision; undefined if that batch has been dropped, and the reader must decode
-   * it itself.
+   * Returns the position of the first decoded batch after this revision. If there is none, returns the position of the
+   * next batch to be decoded. Returns undefined if `pass` has dropped a batch after this revision.
    */
   indexAfter(revision: number): number | undefined {
     if (revision < this.#passed) return undefined
@@ -135,7 +158,10 @@ export class Block implements ChangeBlock {
     return this.#reader.next()
   }
 
-  /** Drops the bytes; readers continue from the store. Returns the buffer if nothing refers to it. */
+  /**
+   * Drops the bytes and the decoded batches from memory, so that readers have to load the block from the store. Returns
+   * the buffer for reuse, unless a reader may still refer to it.
+   */
   forget(): Buffer | undefined {
     const free = this.#isShared ? undefined : this.#bytes
     this.#bytes = undefined
@@ -148,7 +174,7 @@ export class Block implements ChangeBlock {
   }
 }
 
-/** Index of the first item that ends after a revision, in a list sorted by revision. */
+/** Returns the index of the first item with a higher revision, or the list's length. The list must be sorted. */
 export function indexAfter(list: readonly { readonly revision: number }[], revision: number): number {
   return bisect(list, (item) => item.revision <= revision)
 }

@@ -1,30 +1,41 @@
-/** Finds the blocks in the store that belong to the state of the node after a restart. */
+/**
+ * Decides after a restart which saved blocks of the change log can still be trusted.
+ *
+ * The change log is the history of changes to keys, which watches read. Each write has a rising number, its revision. A
+ * block holds the changes after the revision `after`, up to and including `revision`. The node's data is recovered
+ * separately, from a snapshot and the Raft log of the commands ("entries") that follow it. The blocks may not match
+ * that data. For example, they may come from a Raft log that has since been lost.
+ *
+ * So each block records the `index` (position) and `term` (election number) of its last entry. In Raft, these two
+ * numbers identify an entry and all entries before it. If the newest block ends at the snapshot or at a later entry of
+ * the recovered log, it describes this node's data. So do the blocks that lead up to it.
+ *
+ * A "chain" is a sequence of blocks in which each begins where the previous one ends. Recovery keeps the newest chain
+ * and at most one older chain. For example, of blocks with the revisions 1-50, 101-200, 301-400 and 401-450, it drops
+ * the first. The gap 201-300 remains, and the node can later fetch those changes from elsewhere.
+ */
 import { ConcordError } from '../../core/errors.ts'
 import type { Machine } from '../../core/machine/index.ts'
 import type { ChangeBlock, ChangeStore } from '../ports.ts'
 import type { Entry, SnapshotMeta } from '../../core/raft/types.ts'
 import { loadedBlock } from './restores.ts'
 
-/** The state and the log that the node has recovered. */
+/** What the node has recovered apart from the change log: its data (`machine`), its snapshot and its Raft log. */
 export interface Recovered {
   readonly machine: Machine
   readonly snapshot: Pick<SnapshotMeta, 'index' | 'term'>
-  /** The entries after the snapshot. */
+  /** The entries after the snapshot. The list may also begin with entries that the snapshot already includes. */
   readonly entries: readonly Entry[]
 }
 
 export interface RecoveredBlocks {
-  /** In order of revision; at least one. */
+  /** The blocks that are kept, in order of revision. There is at least one. */
   readonly blocks: readonly ChangeBlock[]
-  /** Index of the first block of the sequence without a gap that ends with the last block. */
+  /** The position in `blocks` at which the newest chain begins. It is 0 if there is no older chain. */
   readonly joined: number
 }
 
-/**
- * Index and term identify an entry and all entries before it. So if the last block ends at an entry of the log, or at
- * that of the snapshot, it belongs to this state, and so do the blocks that it continues. All other blocks are from a
- * log that was lost, or end before the snapshot; they are dropped from the store. Undefined when none is left.
- */
+/** Returns the blocks to keep, and drops all others from `store`. Returns undefined if no block is kept. */
 export async function recoverBlocks(
   store: ChangeStore,
   { snapshot, entries }: Recovered,
@@ -33,8 +44,11 @@ export async function recoverBlocks(
   const lastIndex = entries.at(-1)?.index ?? snapshot.index
   const termOf = (index: number): number | undefined =>
     index === snapshot.index ? snapshot.term : entries[index - first]?.term
+  // A block is wrong if it ends beyond the Raft log, or if the log has another term at the block's index. A block that
+  // ends before the log begins cannot be compared, and passes this test.
   const isWrong = ({ index, term }: ChangeBlock): boolean =>
     index > lastIndex || (termOf(index) ?? term) !== term
+  // The store lists the blocks in the order of their writing. `cut` drops a block and all that were written later.
   let found = await store.recover()
   const wrong = found.findIndex(isWrong)
   if (wrong >= 0) {
@@ -43,11 +57,13 @@ export async function recoverBlocks(
   }
   const ordered = found.toSorted((a, b) => a.revision - b.revision || a.index - b.index)
   const last = ordered.at(-1)
-  // The log may still have entries from before the snapshot, but none of those is replayed.
+  // The newest block must end at the snapshot or at a later entry. The node replays only the entries after the
+  // snapshot, even if the log still has earlier ones. So it could not continue a block that ends before the snapshot.
   if (last === undefined || last.index < snapshot.index || termOf(last.index) === undefined) {
     if (found.length > 0) await store.cut(found[0]!)
     return undefined
   }
+  // Where a block does not begin at the end of the previous one, check whether the gap is real.
   for (const [at, block] of ordered.entries())
     if (block.after !== (ordered[at - 1]?.revision ?? 0)) ordered[at] = await withRestore(store, block)
   const chain = chainTo(ordered)
@@ -57,24 +73,29 @@ export async function recoverBlocks(
   return { blocks: [...kept], joined: kept.size - chain.length }
 }
 
-/** What seems to be missing before a block may be a restore, whose mark is in the block. */
+/**
+ * Returns the block with its true `after`, in case the block begins with the restore of a backup. Such a block is
+ * stored as if it began after the restore, so that a gap seems to precede it (restores.ts says why). The true `after`
+ * is in a record at the start of the block's bytes.
+ */
 async function withRestore(store: ChangeStore, block: ChangeBlock): Promise<ChangeBlock> {
   try {
     return loadedBlock(block, await store.read(block))
   } catch (error) {
-    // The first reader of the block drops it.
+    // Leave a damaged block as it is. It is dropped when a reader first tries to load it.
     if (ConcordError.is(error) && error.code === 'CORRUPTED') return block
     throw error
   }
 }
 
-/** From blocks in order, the sequence without a gap that ends with the last one. */
+/** Returns the chain that ends with the last of these blocks, which must be sorted by revision. */
 function chainTo(ordered: readonly ChangeBlock[]): ChangeBlock[] {
   const chain = [ordered.at(-1)!]
   for (const block of ordered.slice(0, -1).reverse()) {
     const { after } = chain.at(-1)!
     if (block.revision < after) break
-    // A block that reaches further was dropped earlier; its changes have been recorded or fetched again.
+    // Skip a block that ends after the start of the chain, and so overlaps it. That block was dropped before the
+    // restart, but the store still had its bytes. Its changes have since been recorded or fetched again.
     if (block.revision === after) chain.push(block)
   }
   return chain.reverse()

@@ -1,7 +1,11 @@
 /**
- * Globs and regular expressions for keys, with one meaning and one set of limits for all plugins. Their text may come
- * from an untrusted client, so both match in linear time. Regular expressions use re2js, an optional package that is
- * loaded at the first one.
+ * Lets plugins select keys by a glob, such as `users/*`, or by a regular expression. Plugins share this code so that a
+ * pattern has the same meaning and the same limits in all of them.
+ *
+ * A pattern may come from an untrusted client, and JavaScript's `RegExp` can take exponential time on a crafted
+ * pattern, which would block the event loop. So globs are matched by plain string searches, and a regular expression
+ * that is given as text is matched by re2js. Both take linear time. re2js is an optional package, which is loaded when
+ * the first such expression is compiled.
  */
 import { isRegExp } from 'node:util/types'
 import type * as Re2js from 're2js'
@@ -10,11 +14,14 @@ import { isMissing } from './optional-package.ts'
 
 /** Limits of the text that selects keys. */
 export const SELECTOR_LIMITS = Object.freeze({
-  /** Characters of a prefix, a glob and the like: twice the longest key, which leaves room for the stars of a glob. */
+  /**
+   * The most characters in a prefix, a glob or similar text. It is twice the length of the longest key, which leaves
+   * room for the stars of a glob.
+   */
   length: 2048,
-  /** Characters of a regular expression: compiling a longer one takes too long. */
+  /** The most characters in a regular expression. Compiling a longer one takes too long. */
   regexLength: 500,
-  /** Instructions of a compiled regular expression. `^.{1,255}$` has 513. */
+  /** The most instructions that a regular expression may compile to. For example, `^.{1,255}$` compiles to 513. */
   regexSteps: 600,
 })
 
@@ -26,12 +33,16 @@ export interface KeyGlob {
   matches(key: string): boolean
 }
 
-/** Compiles a glob for the whole key: `*` stands for any characters, or none; every other character for itself. */
+/**
+ * Compiles a glob, which has to match the whole key. `*` stands for any number of characters, including none. Every
+ * other character stands for itself.
+ */
 export function compileGlob(glob: string): KeyGlob {
   const [start = '', ...parts] = glob.split(/\*+/)
   const end = parts.pop()
   if (end === undefined) return { start, matches: (key) => key === glob }
-  // Each part is searched once, from left to right.
+  // For the glob `a*b*c`, `start` is 'a', `parts` is ['b'] and `end` is 'c'. Each part is matched at its first
+  // occurrence after the previous part. That leaves the most room for the rest, so no other position has to be tried.
   const matches = (key: string): boolean => {
     if (!key.startsWith(start)) return false
     let at = start.length
@@ -47,7 +58,10 @@ export function compileGlob(glob: string): KeyGlob {
 
 /** A compiled regular expression. */
 export interface KeyRegex {
-  /** Instructions of the compiled text, a measure of its cost for each character of a key; 0 for a `RegExp`. */
+  /**
+   * The number of instructions that the text was compiled to. It measures the cost of matching one character of a key.
+   * It is 0 if the expression was given as a `RegExp`.
+   */
   readonly steps: number
   /** Whether the expression matches anywhere in the key. */
   matches(key: string): boolean
@@ -55,16 +69,23 @@ export interface KeyRegex {
 
 /** The options of `compileRegex`. */
 export interface KeyRegexOptions {
-  /** What needs re2js, for the error that it is missing: `plugin "acme": a regex as text`. */
+  /**
+   * Names the feature that needs re2js, such as `plugin "acme": a regex as text`. If re2js is not installed, the error
+   * message begins with this text.
+   */
   readonly user: string
-  /** Throws the caller's error for an invalid expression. */
+  /** Called if the expression is invalid, with a description of what was expected. It must throw your error. */
   readonly refuse: (expected: string) => never
-  /** Matches without re2js's cache of states, which is faster on many keys but takes up to 8 MiB. Default false. */
+  /**
+   * Set this if you keep the compiled expression for a long time. It then matches without re2js's cache of states. That
+   * cache speeds up the matching of many keys, but takes up to 8 MiB. Default false.
+   */
   readonly isLongLived?: boolean | undefined
 }
 
 /**
- * Compiles text in RE2 syntax, within `SELECTOR_LIMITS`. A `RegExp` is the application's own code, and runs unchanged.
+ * Compiles a regular expression for keys. Text must be in RE2 syntax, and within `SELECTOR_LIMITS`. A `RegExp` object
+ * comes from the application's own code, so it runs on JavaScript's engine without these limits.
  *
  * @throws the error of `refuse`. `PLUGIN_FAILED` - the expression is text, and re2js is not installed.
  */
@@ -73,7 +94,8 @@ export async function compileRegex(
   { user, refuse, isLongLived = false }: KeyRegexOptions,
 ): Promise<KeyRegex> {
   if (isRegExp(regex)) {
-    // With these flags a RegExp continues after its last match, and would miss every other key.
+    // Remove the flags `g` and `y`. With them, `test` starts at the position where the match in the previous key ended,
+    // and so would miss keys that match.
     const own = new RegExp(regex.source, regex.flags.replace(/[gy]/g, ''))
     return { steps: 0, matches: (key) => own.test(key) }
   }
@@ -103,7 +125,8 @@ async function loadRe2js(user: string): Promise<typeof Re2js> {
     return await import('re2js')
   } catch (error) {
     if (!isMissing(error, 're2js')) throw error
-    // No install command: the caller may be on another machine, and the node's package manager is not known here.
+    // The message names the package but gives no command to run. The caller may be on another machine, and it is not
+    // known here which package manager the node uses.
     throw new ConcordError('PLUGIN_FAILED', `${user} needs re2js: install re2js@2 on the node`, {
       cause: error,
     })

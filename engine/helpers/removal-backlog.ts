@@ -1,7 +1,14 @@
 /**
- * The removals that one cache has yet to apply. They are sent in rounds, one round at a time, until they succeed.
+ * Retries removals from a cache until they succeed. The cache's items live in the store, which may be unreachable just
+ * when the application deletes one. If that removal were lost, the cache would go on serving the stale value.
  *
- * Removing more than was asked for, or removing it again, only causes misses. So a backlog that is too large becomes a clear.
+ * A removal deletes keys, invalidates tags (labels that items were stored with), or clears the whole cache. A backlog
+ * holds the removals that one cache has yet to apply, and sends them in numbered "rounds", one round at a time. A round
+ * sends everything that was pending when it began. If it fails, another round follows after `RETRY_MS`, and sends what
+ * is left together with what has been added.
+ *
+ * Removing too much from a cache, or removing something twice, only causes misses. So it is safe to repeat a removal.
+ * For the same reason, a backlog that grows too large is replaced by one clear of the whole cache.
  */
 import { EVERY_TAG } from './cache-tags.ts'
 import { type Clock, untilBeat } from '../../core/base/time.ts'
@@ -11,30 +18,36 @@ export type Removal =
   | { readonly op: 'delete'; readonly keys: readonly string[] }
   | { readonly op: 'invalidate'; readonly tags: readonly string[] }
   | { readonly op: 'clear' }
-  /** Deletes a key, and keeps a `set` that was sent for it from being applied late. */
+  /**
+   * Deletes a key after a `set` of it got no answer. That `set` may still be on its way, and could bring the key back.
+   * So the cancel also makes the store refuse the `set`, which `writeId` identifies.
+   */
   | { readonly op: 'cancel'; readonly key: string; readonly writeId: string }
 
+/** The cache to which a backlog sends its removals. */
 export interface RemovalTarget {
-  /** The deadline of one attempt. */
+  /** The time limit of one call of `apply`. */
   readonly timeoutMs: number
   apply(removal: Removal, timeoutMs: number): Promise<unknown>
-  /** Called after a failed round. If it returns true, the backlog is dropped. */
+  /** Called after a failed round. If it returns true, all pending removals are dropped instead of being retried. */
   givesUp(error: unknown): boolean
+  /** Called when the last round has succeeded or been given up, so that nothing is pending. */
   onEmpty?(): void
 }
 
 /** The most keys and tags in one call of `apply`. */
 export const BATCH = { keys: 1024, tags: 256 } as const
-/** The total length of a batch, in UTF-16 code units. Its last text may exceed it. */
+/** A batch is full once its keys or tags have this total length, in UTF-16 code units. The last may overshoot. */
 const BATCH_LENGTH = 2 ** 17
 /** The limits of a backlog. If it exceeds one, the whole cache is cleared instead. */
 export const BACKLOG = { keys: 65_536, tags: 10_000, bytes: 2 ** 24 } as const
 /**
- * The most cancels that are kept. A store has fewer sets in progress, so older sets have ended, and deleting their keys is
- * enough.
+ * The most cancels that are kept. A store has fewer `set` calls than this in progress. So beyond this number, the `set`
+ * of the oldest cancel has ended, and it is enough to delete its key.
  */
 const MAX_CANCELS = 4096
 const CANCELS_AT_ONCE = 256
+/** The estimated memory of a pending key or tag, apart from its text. */
 const ENTRY_BYTES = 64
 const RETRY_MS = 500
 
@@ -46,15 +59,18 @@ export class RemovalBacklog {
   readonly #clock: Clock
   readonly #target: RemovalTarget
   /**
-   * The pending keys and tags, each with the number of the round that has to send it. One that is added again therefore
-   * outlasts the current round.
+   * The pending keys and tags, each with the number of the first round that can settle it. Suppose that round 3 has
+   * sent a key, and the key is added again before the answer arrives. The key then gets the number 4. It stays pending
+   * when round 3 succeeds, because its value may have been written after that round's deletion.
    */
   readonly #keys = new Map<string, number>()
   readonly #tags = new Map<string, number>()
+  /** Like the numbers in `#keys`, for a pending clear. Undefined if no clear is pending. */
   #clearRound: number | undefined
   /** The keys of cancelled sets by their `writeId`, oldest first. */
   readonly #cancels = new Map<string, string>()
   #nextRound = 1
+  /** The promise for the callers who wait for the next round. Undefined if nobody has asked for that round. */
   #next: PromiseWithResolvers<void> | undefined
   /** Whether a round runs, or is scheduled. */
   #isBusy = false
@@ -64,7 +80,10 @@ export class RemovalBacklog {
     this.#target = target
   }
 
-  /** Whether the cached value of the key may be stale. Any pending tag counts, because the tags of items are unknown here. */
+  /**
+   * Whether a pending removal may apply to this key, so that its cached value may be stale. The backlog does not know
+   * which tags an item has, so any pending tag counts.
+   */
   concerns(key: string): boolean {
     return this.#clearRound !== undefined || this.#tags.size > 0 || this.#keys.has(key)
   }
@@ -83,18 +102,25 @@ export class RemovalBacklog {
     if (removal.op === 'clear' || isFull) {
       const hadTags = this.#tags.size > 0
       this.#reset(this.#nextRound)
+      // A cache can also keep a history of when each tag was invalidated, and a clear does not add to that history. So
+      // replace the dropped tags with `EVERY_TAG`, a reserved tag whose invalidation counts for all tags.
       if (hadTags) this.#keep(this.#tags, [EVERY_TAG])
     }
     return this.flush()
   }
 
-  /** Starts a round unless one is due. Settles with the next one, which sends all that was added so far. The caller may ignore a rejection. */
+  /**
+   * Starts a round, unless one is running or scheduled. The promise settles with the next round to begin, which sends
+   * all that has been added so far. It rejects if that round fails, even if the removals will be retried. The caller
+   * may ignore the promise without causing an unhandled rejection.
+   */
   flush(): Promise<void> {
     if (this.#next === undefined) {
       this.#next = Promise.withResolvers()
       this.#next.promise.catch(() => undefined)
     }
-    // Deferred, so that the calls of one turn share a round.
+    // Start in a microtask, so that removals that are added in one go share a round. `untraced` keeps the round out of
+    // the application's OpenTelemetry traces.
     if (!this.#isBusy) void Promise.resolve().then(() => untraced(() => this.#run()))
     this.#isBusy = true
     return this.#next.promise
@@ -107,6 +133,7 @@ export class RemovalBacklog {
     }
   }
 
+  /** Drops all pending keys and tags. A round number puts a clear in their place, and undefined leaves no clear. */
   #reset(clearRound: number | undefined): void {
     this.#clearRound = clearRound
     this.#keys.clear()
@@ -114,7 +141,7 @@ export class RemovalBacklog {
     this.bytes = 0
   }
 
-  /** Never rejects. */
+  /** Runs rounds until nobody waits for another one, or until one fails and a retry is scheduled. Never rejects. */
   async #run(): Promise<void> {
     do {
       const waiting = this.#next
@@ -142,9 +169,11 @@ export class RemovalBacklog {
     this.#next = undefined
   }
 
+  /** Runs one round. It stops at the first failure, and what has not been applied by then stays pending. */
   async #send(round: number): Promise<void> {
     const [dueTags, dueKeys] = [[...this.#tags.keys()], [...this.#keys.keys()]]
-    // Cancels come first: the keys stay in the backlog until no late set can follow their deletion.
+    // Send the cancels first. Their keys are also in `#keys`, and must stay pending until no late `set` can bring them
+    // back.
     const cancels = [...this.#cancels]
     while (cancels.length > 0) {
       const sending = cancels.splice(0, CANCELS_AT_ONCE).map(async ([writeId, key]) => {
@@ -168,14 +197,18 @@ export class RemovalBacklog {
   }
 
   /**
-   * Makes one attempt. An attempt keeps the process alive, so overlapping attempts of several backlogs could keep it alive
-   * for ever. Retries therefore time out at common moments, after which all backlogs pause.
+   * Makes one attempt to apply a removal.
+   *
+   * A running attempt keeps the process alive, but the pause between rounds does not. If the retries of several
+   * backlogs overlapped, one might always be running, and the process could never exit. So a retry times out when the
+   * clock next reaches a multiple of `timeoutMs` (`untilBeat`). The backlogs then fail together and pause together.
    */
   #apply(removal: Removal): Promise<unknown> {
     const { timeoutMs } = this.#target
     return this.#target.apply(removal, this.hasFailed ? untilBeat(this.#clock, timeoutMs) : timeoutMs)
   }
 
+  /** Takes applied keys or tags out of the backlog, except those that were added again after `round` began. */
   #forget(pending: Map<string, number>, texts: readonly string[], round: number): void {
     for (const text of texts) {
       if ((pending.get(text) ?? Infinity) > round) continue

@@ -1,18 +1,27 @@
-/** Keeps a stream open: when it ends or fails, opens it again after a pause that grows and has jitter. */
+/**
+ * Keeps a long-lived stream, such as a watch, open across failures. The owner supplies a function `read`, which opens
+ * the stream and reads it to its end. Whenever `read` returns or throws, the loop pauses and then calls it again.
+ *
+ * Each pause is twice as long as the previous one, up to a limit. With `pausesMs: [100, 500]`, the pauses are 100, 200,
+ * 400, 500, 500 ms and so on, until the owner calls `resetPause`. Each pause can also be shortened at random
+ * ("jitter"), so that processes that lost their streams together do not all reconnect together.
+ *
+ * The owner either awaits `run` with its own signal, or runs the loop in the background with `restartSoon` and `stop`.
+ */
 import { LogThrottle } from './log-throttle.ts'
 import { Backoff, type Clock, sleep } from '../../core/base/time.ts'
 import { untraced } from './untraced.ts'
 
 export interface LoopPorts {
   readonly clock: Clock
-  /** The source of the jitter. A node that reads its own change log needs none. */
+  /** The random numbers for the jitter. Without them there is no jitter, which suits a stream within one node. */
   readonly entropy?: { random(): number } | undefined
   readonly log?: { warn(fields: { err: unknown }, message: string): void } | undefined
 }
 
 /**
- * What the loop does after an error. `warning` is logged with the error, at most once a minute. `pauseMs` replaces the next
- * pause.
+ * What the loop does after an error. It logs `warning` with the error, but logs at most one warning a minute. If
+ * `pauseMs` is given, the loop uses it for the next pause instead of the doubling value.
  */
 export type Reaction = { readonly warning?: string; readonly pauseMs?: number } | void
 
@@ -21,7 +30,10 @@ interface Reader {
   readonly pausesMs: readonly [number, number]
   /** Whether a pause keeps the process alive. */
   readonly keepAlive: boolean
-  /** Opens the stream, and reads it to its end. `done` ends the loop. */
+  /**
+   * Opens the stream, and reads it to its end. Returns `'done'` to end the loop. `isRetry` is false for the first call
+   * in each `run`, and true afterwards.
+   */
   read(signal: AbortSignal, isRetry: boolean): Promise<'done' | void>
   /** Handles a failure of `read`, and may throw to end the loop. It is not called after an abort. */
   onError?(error: unknown, signal: AbortSignal): Reaction | Promise<Reaction>
@@ -32,7 +44,9 @@ export class StreamLoop {
   readonly #reader: Reader
   readonly #backoff: Backoff
   readonly #warnings: LogThrottle
+  /** Aborts the loop that `restartSoon` has started. */
   #running: AbortController | undefined
+  /** Whether `restartSoon` was called since the last start or `stop`, so that a restart is scheduled. */
   #isDue = false
 
   constructor({ clock, entropy, log }: LoopPorts, reader: Reader) {
@@ -66,7 +80,11 @@ export class StreamLoop {
     this.#backoff.reset()
   }
 
-  /** Runs the loop in the background until `stop`, with one new stream for all calls of this turn. `onError` must not throw. */
+  /**
+   * Starts the loop in the background, where it runs until `stop`. A loop that an earlier call has started is aborted
+   * first. The start is deferred, so several calls in one turn of the event loop open only one new stream. Nothing
+   * awaits the loop, so `onError` must not throw.
+   */
   restartSoon(): void {
     if (this.#isDue) return
     this.#isDue = true
@@ -74,10 +92,12 @@ export class StreamLoop {
       if (!this.#isDue) return
       this.stop()
       const { signal } = (this.#running = new AbortController())
+      // Keep this background work out of the application's OpenTelemetry traces.
       untraced(() => void this.run(signal))
     })
   }
 
+  /** Aborts the background loop, and cancels a scheduled restart. */
   stop(): void {
     this.#isDue = false
     this.#running?.abort()

@@ -1,4 +1,14 @@
-/** Checks the declaration of a metric, and derives its names. */
+/**
+ * Checks the options with which a plugin declares a metric, as in `ctx.metrics.counter({ name, help })`. A mistake then
+ * fails during the plugin's setup, instead of producing output that a monitoring system such as Prometheus refuses.
+ *
+ * It also derives the name under which the metric is exported. That name consists of `concord`, the plugin, the
+ * declared name, the unit and, for a counter, `total`. For example, the counter `sent` of the plugin `my-mail`, with
+ * the unit `bytes`, becomes `concord_my_mail_sent_bytes_total`.
+ *
+ * A metric can have labels, such as `status`. Each combination of label values is counted separately, and is called a
+ * series. A histogram counts values in buckets, which are declared by their upper bounds.
+ */
 import { checkFields, invalidArgument } from '../../../core/base/arguments.ts'
 import type { ConcordError } from '../../../core/errors.ts'
 import type { MetricDescriptor } from './types.ts'
@@ -18,7 +28,10 @@ const MAX_NAME_LENGTH = 64
 const EXPECTED_NAME = `at most ${MAX_NAME_LENGTH} characters: lower case words and digits, joined by _`
 const MAX_HELP_LENGTH = 512
 const MAX_LABELS = 8
-/** Exporters add these to series. */
+/**
+ * Label names that a plugin cannot use. Prometheus uses `le` for the bound of a bucket, and `quantile` in summaries.
+ * `overflow` marks the series that adds up all label combinations beyond a metric's `maxSeries`.
+ */
 const RESERVED_LABELS = ['le', 'quantile', 'overflow']
 const DEFAULT_MAX_SERIES = 1000
 const MAX_SERIES = 10_000
@@ -31,7 +44,11 @@ const isName = (found: unknown): found is string =>
 const withoutSuffix = (name: string, suffix: string): string =>
   name.endsWith(suffix) ? name.slice(0, -suffix.length) : name
 
-/** @throws `PLUGIN_INVALID` - names the field, what was found, and what was expected. */
+/**
+ * Checks a metric's options, and returns them with the defaults and the exported name (`fullName`) filled in.
+ *
+ * @throws `PLUGIN_INVALID` - names the field, what was found, and what was expected.
+ */
 export function checkDeclaration(plugin: string, type: MetricType, options: unknown): MetricDescriptor {
   const where = { code: 'PLUGIN_INVALID', prefix: `plugin "${plugin}": ctx.metrics.${type}` } as const
   const invalid: Invalid = (field, found, expected) =>
@@ -69,6 +86,7 @@ export function checkDeclaration(plugin: string, type: MetricType, options: unkn
     throw invalid('collect', given['collect'], 'a function')
   }
   const unitSuffix = unit === undefined ? '' : `_${unit}`
+  // The declared name may already end with the unit or `_total`. Remove these, so that `fullName` has each only once.
   const bare = withoutSuffix(withoutSuffix(name, '_total'), `_${unit ?? ''}`)
   return {
     plugin,
@@ -107,7 +125,11 @@ function checkBuckets(buckets: unknown, invalid: Invalid): readonly number[] {
   })
 }
 
-/** The names that a metric occupies in the text formats: no other metric may have one of them. */
+/**
+ * Returns the names that a metric uses in the text formats of Prometheus and OpenMetrics. No other metric may use one
+ * of them. A histogram `x` also has the lines `x_bucket`, `x_sum` and `x_count`. A counter `x_total` also uses `x`,
+ * because OpenMetrics declares it under that name.
+ */
 export function occupiedNames({ fullName, type }: MetricDescriptor): string[] {
   if (type === 'gauge') return [fullName]
   if (type === 'counter') return [fullName, withoutSuffix(fullName, '_total')]

@@ -1,6 +1,15 @@
 /**
- * The metrics of all plugins of one node. Values are recorded during setup, because an exporter may be set up last; after
- * that only if there is one.
+ * Holds the metrics of all plugins on one node, and implements `ctx.metrics`. Plugins declare counters, gauges and
+ * histograms, and record values in them. An "exporter" is a plugin that passes these on to a monitoring system. It
+ * calls `subscribe`, and can then read every metric, or have a listener called with the values as they are recorded. A
+ * metric has one "series" of numbers for each combination of label values, such as `{ status: '404' }`.
+ *
+ * Recording should cost next to nothing on a node without an exporter. But plugins are set up one after another, and
+ * the exporter may come last. So the registry goes through three stages:
+ * 1. During setup, it records all values. It also saves up the calls for the listeners, which may not exist yet.
+ * 2. `seal` ends setup, and delivers the saved calls. If no plugin has subscribed, recording is turned off.
+ * 3. After `ready`, gauges that are declared with a `collect` function can be read too. Such a gauge stores nothing.
+ *    Its function reports the current values each time that an exporter reads the gauge.
  */
 import { invalidArgument } from '../../../core/base/arguments.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -25,6 +34,7 @@ type Collect = (set: Recorder) => unknown
 type Update = (series: Series, value: number) => void
 
 const MAX_METRICS_PER_PLUGIN = 100
+/** The most values that are saved for the listeners during setup. Further values still count in their series. */
 const MAX_EARLY_RECORDS = 10_000
 
 const setValue: Update = (series, value) => void (series.value = value)
@@ -32,7 +42,9 @@ const addValue: Update = (series, amount) => void (series.value += amount)
 
 export class MetricRegistry {
   readonly #all: DeclaredMetric[] = []
+  /** Gets the failures of recording and of plugins' functions, and reports them in the event `plugin.failed`. */
   readonly #guard: ObserverGuard
+  /** The metric that uses each exported name. One metric can use several, such as `x_sum` and `x_count`. */
   readonly #byOccupiedName = new Map<string, MetricDescriptor>()
   readonly #listeners: MetricListener[] = []
   /** Values from setup, for listeners that subscribe later. Undefined after setup. */
@@ -41,7 +53,7 @@ export class MetricRegistry {
   #isRecording = true
   #isReady = false
 
-  /** @param hasReader record even if no plugin subscribes. */
+  /** @param hasReader keeps recording on even if no plugin subscribes. A simulated node sets it. */
   constructor(guard: ObserverGuard, hasReader: boolean) {
     this.#guard = guard
     this.#hasReader = hasReader
@@ -51,7 +63,7 @@ export class MetricRegistry {
     return this.#all
   }
 
-  /** Called when all plugins are set up. */
+  /** Called when all plugins are set up. Decides whether recording stays on, and delivers the values from setup. */
   seal(): void {
     this.#isRecording = this.#hasReader
     const records = this.#earlyRecords ?? []
@@ -59,11 +71,12 @@ export class MetricRegistry {
     for (const record of records) this.#notify(...record)
   }
 
-  /** Called when all plugins are ready: `collect` may use what they have prepared. */
+  /** Called when all plugins are ready. `collect` functions may run from now on, because what they use exists. */
   ready(): void {
     this.#isReady = true
   }
 
+  /** Creates the object `ctx.metrics` for one plugin. */
   forPlugin(owner: MetricsOwner): PluginMetrics {
     const declare = (type: MetricDescriptor['type'], options: unknown): MetricDescriptor => {
       owner.checkInSetup(`metrics.${type}`)
@@ -96,6 +109,11 @@ export class MetricRegistry {
     }) as PluginMetrics
   }
 
+  /**
+   * Registers a metric, with the function that returns its series to exporters.
+   *
+   * @throws `PLUGIN_INVALID` - the plugin has too many metrics, or another metric uses one of the exported names.
+   */
   #add(descriptor: MetricDescriptor, read: DeclaredMetric['read']): DeclaredMetric {
     const { plugin, type, fullName } = descriptor
     const invalid = (why: string): ConcordError =>
@@ -118,9 +136,11 @@ export class MetricRegistry {
     return metric
   }
 
+  /** Registers a metric whose series are kept in a table here, which is any metric without a `collect` function. */
   #addStored(owner: MetricsOwner, descriptor: MetricDescriptor) {
     const table = new SeriesTable(descriptor, warnOnceWhenFull(owner, descriptor))
-    // `rate()` misses the first increase of a series that did not exist before it.
+    // A metric without labels has a single series, so create it now with the value 0. If it first appeared with the
+    // value 1, Prometheus's `rate()` would have no earlier value to compare with, and would miss that increase.
     if (descriptor.labels.length === 0) table.get(undefined)
     const remove = (labels?: unknown): void => {
       if (!this.#isRecording) return
@@ -133,6 +153,7 @@ export class MetricRegistry {
     return { metric: this.#add(descriptor, () => table.all), table, remove }
   }
 
+  /** Registers a gauge with a `collect` function. Each read calls that function to fill a new table. */
   #addCollected(owner: MetricsOwner, descriptor: MetricDescriptor, collect: Collect): void {
     const onFull = warnOnceWhenFull(owner, descriptor)
     this.#add(descriptor, () => {
@@ -144,6 +165,8 @@ export class MetricRegistry {
         series = table.all
         return returned
       }
+      // Call `run` once, with the function `set` as its argument. `guarded` reports it if `collect` throws, is slow or
+      // returns a promise. After a throw, `series` is still empty. NaN tells `guarded` to read the clock itself.
       guarded(
         owner.name,
         hookOf(descriptor),
@@ -154,7 +177,12 @@ export class MetricRegistry {
     })
   }
 
-  /** The result never throws: a mistake must not refuse writes only in the deployments that export metrics. */
+  /**
+   * Creates a function such as a counter's `add`, which checks a value, finds its series and calls `update`.
+   *
+   * That function reports a bad value or label instead of throwing. The checks run only while recording is on. If they
+   * threw, a plugin's mistake could fail writes in production, but go unnoticed wherever metrics are not exported.
+   */
   #recorder(metric: MetricDescriptor, table: SeriesTable, update: Update): Recorder {
     const isSigned = metric.type === 'gauge'
     const record: Recorder = (value, labels) => {
@@ -168,12 +196,16 @@ export class MetricRegistry {
         this.#failed(metric, error)
       }
     }
-    // Small enough to be inlined, so that the caller does not even allocate its labels while recording is off.
+    // This wrapper is small enough for V8 to inline. While recording is off, the caller then does not even allocate the
+    // object with its labels.
     return (value, labels) => {
       if (this.#isRecording) record(value, labels)
     }
   }
 
+  /**
+   * Counts a value in its bucket of a histogram, and adds it to the sum. The last count is for values above all bounds.
+   */
   #observe(metric: DeclaredMetric, series: Series, value: number): void {
     const { buckets } = metric
     let at = 0
@@ -182,6 +214,7 @@ export class MetricRegistry {
     this.#count(metric, series, value)
   }
 
+  /** Adds to a counter or to a histogram's sum, and tells the listeners. During setup it saves that call for later. */
   #count(metric: DeclaredMetric, series: Series, value: number): void {
     series.value += value
     const early = this.#earlyRecords
@@ -205,6 +238,7 @@ export class MetricRegistry {
   }
 }
 
+/** The name under which a failure of this metric is reported. */
 const hookOf = ({ name }: MetricDescriptor): string => `metric ${name}`
 
 function warnOnceWhenFull(

@@ -1,24 +1,43 @@
-/** The series of one metric, by the values of their labels. Their number and the length of their labels are bounded. */
+/**
+ * Stores the numbers of one metric, and bounds the memory that they take. A metric has one "series" for each
+ * combination of label values. For example, `{ status: '200' }` and `{ status: '404' }` are counted in two series.
+ *
+ * Label values may come from users, so they can be many, long, or full of control characters. Each value is therefore
+ * shortened and escaped, and a metric has at most `maxSeries` series. Beyond that, a counter or histogram adds all
+ * further combinations to one extra series with the label `overflow: 'true'`. A gauge leaves them out.
+ */
 import { invalidArgument } from '../../../core/base/arguments.ts'
 import type { MetricDescriptor, MetricSeries } from './types.ts'
 
 export interface Series extends MetricSeries {
+  /** The current value. For a histogram, it is the sum of the recorded values. */
   value: number
+  /** For a histogram, the number of values in each bucket, and then of those above all buckets. Otherwise empty. */
   readonly counts: number[]
 }
 
 const MAX_LABEL_LENGTH = 256
-/** Joins the values in a key. `labelText` never returns it, so a key of raw values finds only its own series. */
+/**
+ * Joins the label values of a series into its key in the table. `labelText` escapes this character, so no stored value
+ * contains it. A raw value that contains it makes a key with too many separators, which matches no series.
+ */
 const SEPARATOR = '\0'
-/** Characters that a terminal or a reader of lines would act on. All formats escape the line feed. */
+/**
+ * Matches the control characters and line separators that a terminal or a line-based parser would act on. It leaves out
+ * the line feed, because all export formats escape that themselves.
+ */
 const CONTROL = /(?!\n)[\p{Cc}\p{Zl}\p{Zp}]/gu
 
-/** A value as it is exported. Values that would look the same there are the same here, or a scrape would have duplicates. */
+/**
+ * Returns a label value as it is exported: escaped, and cut to `MAX_LABEL_LENGTH`. Series are stored by this text. Two
+ * values that are exported alike thus share a series, instead of appearing as duplicates in the export.
+ */
 function labelText(value: string): string {
   const escaped = value
     .slice(0, MAX_LABEL_LENGTH)
     .replaceAll(CONTROL, (control) => `\\u${control.charCodeAt(0).toString(16).padStart(4, '0')}`)
-  // The copy replaces lone surrogates, and does not keep a long string alive that `value` is a slice of.
+  // Copy the text through UTF-8. That replaces lone surrogates (halves of a character), as the export would. It also
+  // frees memory, because in V8 a substring can keep the whole original string alive.
   return Buffer.from(escaped.slice(0, MAX_LABEL_LENGTH)).toString()
 }
 
@@ -29,7 +48,7 @@ function rawValue(labels: unknown, name: string): string {
   throw invalidArgument(`labels.${name}`, value, 'a string, a number or a boolean')
 }
 
-/** Its methods throw `INVALID_ARGUMENT` if a label has no value. */
+/** The series of one metric. `get` and `remove` throw `INVALID_ARGUMENT` if a declared label has no valid value. */
 export class SeriesTable {
   readonly #metric: MetricDescriptor
   readonly #onFull: () => void
@@ -45,11 +64,15 @@ export class SeriesTable {
     return [...this.#series.values(), ...(this.#overflow === undefined ? [] : [this.#overflow])]
   }
 
-  /** Creates the series if necessary. In a full table that is the overflow series, or none for a gauge. */
+  /**
+   * Returns the series for these labels, and creates it if necessary. If the table has no room for a new series, it
+   * calls `onFull` and returns the overflow series, or undefined for a gauge.
+   */
   get(labels: unknown): Series | undefined {
     const names = this.#metric.labels
     let key = names.length === 0 ? '' : rawValue(labels, names[0]!)
     for (let at = 1; at < names.length; at++) key += SEPARATOR + rawValue(labels, names[at]!)
+    // `labelText` leaves most values unchanged, so try the raw values first. That saves the cost of escaping them.
     return this.#series.get(key) ?? this.#getByText(labels)
   }
 
@@ -57,6 +80,7 @@ export class SeriesTable {
     this.#series.delete(this.#texts(labels).join(SEPARATOR))
   }
 
+  /** The slow path of `get`, for a new series and for values that `labelText` changes. */
   #getByText(labels: unknown): Series | undefined {
     const { labels: names, maxSeries, type } = this.#metric
     const texts = this.#texts(labels)

@@ -1,4 +1,18 @@
-/** Checks the permissions of an operation's caller: before the operation starts, and again while it runs. */
+/**
+ * Checks that the caller of an operation has the permissions for it. An operation is a method that a plugin adds to the
+ * store, and `run` is the plugin's function that carries it out. One check at the start is not enough, because the
+ * caller's token can be revoked while the call waits or runs. So `authorize` checks a call before it starts, and a
+ * `CallRights` repeats the check at later points.
+ *
+ * An operation's field `access` either gives the permissions that it needs, or is one of two words. `'public'` needs no
+ * token. `'store'` needs no permission up front, but each read and write through `call.store` is checked. With either
+ * word, the operation "declares no permissions", and there is no check at the start to repeat.
+ *
+ * The checks themselves are made by `store.admission`, which asks plugins such as `auth`. They decide by this node's
+ * copy of the data, which may lag behind the cluster. A passed check yields an `Admitted`, which remembers the request.
+ * `admission.reauthorize` checks that request again. `admission.recheck` does so only if the stored key on which the
+ * decision was based has changed since.
+ */
 import type { Access } from '../../../core/api/hook-events.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { RECHECK_MS, type Monitoring } from '../../calls/access-monitor.ts'
@@ -10,10 +24,13 @@ import type { Registered } from './operation-calls.ts'
 import type { OperationTurn } from './operation-turn.ts'
 
 /**
- * Authorizes a call at once, so that waiting calls share their reads of the permissions. A refusal is final only after the earlier
- * calls, because one of them may grant what is missing.
+ * Checks a call's permissions before it starts. Throws or rejects if the caller is refused.
  *
- * @param turn undefined if the call is not ordered.
+ * The check begins at once, even if the call has to wait for its caller's earlier calls. Waiting calls can then share
+ * the read that brings this node up to date. But an earlier call may be about to grant the missing permission. So a
+ * call that is refused with `FORBIDDEN` waits for the earlier calls, and is then checked again.
+ *
+ * @param turn the call's place in its caller's queue. Undefined if the call does not wait for earlier calls.
  */
 export function authorize(
   one: Registered,
@@ -24,7 +41,9 @@ export function authorize(
 ): Admitted | Promise<Admitted> {
   const { name, operation } = one
   const { log, admission } = store
-  // The log cannot refuse what `run` does outside of the store, so such an operation starts on current permissions.
+  // An operation with `isStoreOnly` changes nothing except through the store, which can still refuse each write when it
+  // is applied. So an approval by this node's data is enough to start. Any other operation may do things that cannot be
+  // refused later, so `admitLinearizably` confirms the approval on up-to-date data.
   const admitting =
     operation.isStoreOnly === true
       ? admission.admitOrRefresh(log, name, access, call)
@@ -34,25 +53,31 @@ export function authorize(
     if (!ConcordError.is(error) || error.code !== 'FORBIDDEN') throw error
     await turn.waitToStart()
     await turn.waitToWrite()
-    // This node's state is current by now. If each refused call asked the leader in its turn, a burst would hold up all writes.
+    // First check by this node's data alone, which is up to date by now. This throws if the call is still refused.
+    // `authorize` would ask the leader before it refuses, and the caller's later writes wait meanwhile. A burst of
+    // refused calls would then hold up those writes for one round trip each.
     admission.reauthorize({ ...call, operation: name, access })
     return authorize(one, store, access, call)
   })
 }
 
+/** Repeats the permission check for one call while it waits and runs. */
 export class CallRights {
   readonly #operation: Registered
   readonly #store: CalledStore
   readonly #call: Call
+  /** Repeats the checks that are added to it on a timer, and ends the call's stream if the caller is refused. */
   readonly #monitoring: Monitoring | undefined
-  /** Undefined if the operation declares no permissions of its own. */
+  /** The check that the call passed at its start. Undefined if the operation declares no permissions. */
   #admitted: Admitted | undefined
-  /** The authorization of the first scan, if the operation declares no permissions. */
+  /** The check of the first `call.scan` (a read of a range of keys), if the operation declares no permissions. */
   #firstScan: Admitted | undefined
+  /** Whether `recheck` has run before. For a stream, that normally means that the first record has been reached. */
   #hasRecords = false
+  /** Whether `#monitorCaller` has added the caller's token to `#monitoring`. */
   #isIdentified = false
 
-  /** @param monitoring of the operation's stream, if it has one. */
+  /** @param monitoring undefined unless the operation returns a stream. */
   constructor(
     operation: Registered,
     store: CalledStore,
@@ -70,17 +95,21 @@ export class CallRights {
   }
 
   /**
-   * Checks the caller again, after a wait for earlier calls and before each record of a stream. Throws if permissions have
-   * changed, and the caller is refused now.
+   * Checks the caller again, after a wait for earlier calls and before each record of a stream. Throws if
+   * permissions have changed, and the caller is refused now.
    */
   recheck(): void {
     if (this.#admitted !== undefined) this.#admitted = this.#store.admission.recheck(this.#admitted)
-    // This node may not have known a new token when the stream began.
+    // Try once more to identify the caller. When the stream began, this node may not have known a new token yet.
     else if (!this.#hasRecords) this.#monitorCaller()
     this.#hasRecords = true
   }
 
-  /** Before the result of a read is returned: like `recheck`, and after a long call also for an expired token. */
+  /**
+   * Checks the caller once more before the result of a read is returned, and throws if the caller is refused. After a
+   * short call, `recheck` is enough. But a token can expire without any key changing, so a call that took `RECHECK_MS`
+   * or longer gets the full check.
+   */
   checkResult(durationMs: number): void {
     const admitted = this.#admitted ?? this.#firstScan
     if (admitted === undefined) return
@@ -88,23 +117,35 @@ export class CallRights {
     else this.#store.admission.reauthorize(admitted.request)
   }
 
-  /** See `WriteAuthority.admit`. */
+  /**
+   * Checks the caller before a write that `run` makes through `call.space` or `call.propose`, which change the plugin's
+   * own data. Throws or rejects if the caller is refused. Returns undefined if there is nothing to check.
+   */
   admitWrite(): Admitted | Promise<Admitted> | undefined {
     const { name, operation } = this.#operation
     if (this.#admitted !== undefined) return this.#store.admission.reauthorize(this.#admitted.request)
+    // The operation declares no permissions. With `'store'`, the write still needs a valid token. The caller may also
+    // have passed a guard, a key that must exist for the write to apply. The outcome reveals whether that key exists,
+    // so the caller needs permission to read it, even in a public operation.
     const access = withGuardAccess([], this.#call.guard)
     if (operation.access === 'public' && access.length === 0) return undefined
     return this.#store.admission.admitOrRefresh(this.#store.log, name, access, this.#call)
   }
 
-  /** A call that declares no permissions depends on those of its first scan, with which a new call would begin. */
+  /**
+   * Called when a `call.scan` has passed its check. If the operation declares no permissions, the check of its first
+   * scan is the one to repeat from now on, because a new call would have to pass that check first.
+   */
   onScan(admitted: Admitted): void {
     if (this.#admitted !== undefined || this.#firstScan !== undefined) return
     this.#firstScan = admitted
     this.#monitoring?.add(admitted)
   }
 
-  /** A stream with `access: 'store'` ends with the token of its caller, whichever keys it has read. */
+  /**
+   * Makes a stream with `access: 'store'` end when its caller's token is no longer valid, whichever keys it has read.
+   * `identify` makes a check that needs a valid token but no permission, and `#monitoring` then repeats that check.
+   */
   #monitorCaller(): void {
     const { name, operation } = this.#operation
     if (this.#monitoring === undefined || operation.access !== 'store' || this.#isIdentified) return

@@ -1,4 +1,16 @@
-/** Runs commands, routes and service methods of plugins, and reports each as a call of the operation with that name. */
+/**
+ * Makes the work of plugins visible in metrics, traces and the audit log, even if it does not go through an operation.
+ * An operation is a method that a plugin adds to the store, and its calls are reported automatically. But a plugin can
+ * also be reached in three other ways, which this file runs and reports as if an operation had been called:
+ * - a command, or "verb", which is a subcommand of the `concord` program (`runCommand`);
+ * - an HTTP route with a handler of its own (`reportedRoute`);
+ * - a method of the plugin's service, which is the object that its `setup` returned (`runAsOperation`).
+ *
+ * Each follows the same steps. The start of the call is reported, which yields a `BegunCall`. That is undefined if the
+ * call is not being reported. The work then runs inside `begun.run`, so that it belongs to the call's trace. Finally
+ * `begun.ended` reports the error or the outcome, such as the revision (the sequence number) of a write. A command can
+ * also return a stream of records, and its call then lasts until the stream ends.
+ */
 import { invalidArgument } from '../../../core/base/arguments.ts'
 import { closable } from '../../helpers/close-source.ts'
 import { isAsyncIterable } from '../../../core/base/guards.ts'
@@ -13,8 +25,9 @@ import type { CommandCall, PluginCommand } from '../verbs/plugin-command.ts'
 import type { Route } from '../routes/routes.ts'
 
 /**
- * The verb `backup restore` is reported as the operation `backup.restore`. A verb without an operation may change
- * anything.
+ * Describes a call for its report. The command `backup restore` is reported as the operation `backup.restore`. If the
+ * plugin declares that operation, it supplies the `effect` (what a call may change) and the `target` (the arguments
+ * that say what a call is about). Otherwise the widest effect, `cluster`, is assumed.
  */
 export function operationCalledBy(
   { operations }: Pick<AnyDefinition, 'operations'>,
@@ -28,14 +41,21 @@ export function operationCalledBy(
 
 /** The argument `call` of `Context.asOperation`. */
 export interface ServiceCall {
+  /** The name of the caller, for the report. */
   readonly actor?: string | undefined
+  /** The input fields that say what the call is about. They are reported, but not checked. */
   readonly input?: Readonly<Record<string, string>> | undefined
+  /** The whole input, instead of `input`. It is checked against the operation's declared fields. */
   readonly given?: unknown
 }
 
+/** Reports the start of a call. */
 type Begin = (called: CalledVerb) => BegunCall | undefined
 
-/** Reports the end of a call, and resolves when its caller may get the answer. */
+/**
+ * Reports the end of a call, and resolves when its caller may get the answer. A plugin such as the audit log can delay
+ * the answer (`hold`) until it has dealt with the report.
+ */
 async function endReported(
   begun: BegunCall | undefined,
   how: Parameters<BegunCall['ended']>[0],
@@ -54,7 +74,7 @@ async function runReported<R>(begun: BegunCall | undefined, work: () => R): Prom
   }
 }
 
-/** See `Context.asOperation`. */
+/** Implements `ctx.asOperation`: runs `work` for a method of a service, and reports it as the operation `name`. */
 export async function runAsOperation<R>(
   definition: Pick<AnyDefinition, 'operations'>,
   name: string,
@@ -65,6 +85,8 @@ export async function runAsOperation<R>(
   const operation = definition.operations?.[name]
   const input = Object(call.given ?? call.input) as Readonly<Record<string, unknown>>
   const called = operationCalledBy(definition, { name }, { actor: call.actor, arguments: input })
+  // An operation with `isAdminChange` changes data such as tokens or indexes. `toAdmit` lets the plugins that authorize
+  // calls see this call and refuse it. For example, the audit log can refuse changes while it is failing.
   const toAdmit = operation?.isAdminChange && { isDryRun: input['dryRun'] === true }
   const begun = begin({ ...called, toAdmit })
   const result = await runReported(begun, () => {
@@ -79,12 +101,14 @@ export async function runAsOperation<R>(
 function checkGiven(name: string, operation: Pick<Operation, 'input' | 'strict'>, given: unknown): void {
   if (!isNonArrayObject(given)) throw invalidArgument(name, given, 'an object')
   checkInput(name, remoteFields(operation.input), given)
+  // A `strict` operation refuses undefined fields, except the tolerated ones. For others, `tolerated` is undefined.
   const tolerated = toleratedFields(operation)
   for (const field in given) if (tolerated?.includes(field) === false) checkDefined(name, field, given[field])
 }
 
 /**
- * The route, with a handler that emits the events of the operation that the route names.
+ * Wraps the route's handler, so that each request is reported as a call of the operation named in `route.operation`. A
+ * route that names no operation is returned unchanged.
  *
  * @throws `PLUGIN_INVALID` - the plugin has no operation of that name.
  */
@@ -111,6 +135,11 @@ export function reportedRoute(definition: AnyDefinition, route: Route, begin: Be
   }
 }
 
+/**
+ * Runs a command whose start has already been reported, and resolves with its result or its stream of records.
+ *
+ * @param whileAuthorized wraps a stream so that it ends when the caller loses its permissions.
+ */
 export async function runCommand(
   plugin: string,
   command: PluginCommand,
@@ -125,15 +154,20 @@ export async function runCommand(
     await endReported(begun, { revision: revisionIn(result) })
     return result
   }
+  // `closable` makes sure that `return()` closes a Node.js stream, even one that has not been read yet.
   const records = begun === undefined ? closable(result) : ofCall(closable(result), begun)
-  // Progress belongs to one action, whose caller must learn the outcome: a restore may end that caller's own token.
+  // A command with `progress` streams the progress of one action, and then its result. That stream is not cut off when
+  // the caller loses its permissions, because the caller must learn the outcome. For example, restoring a backup may
+  // remove the caller's own token.
   const stream = command.progress === undefined ? whileAuthorized(records) : records
   return streamOf(plugin, command, stream, begun, call.signal)
 }
 
 /**
- * Ends the call together with the stream. Not a generator, whose `return` would do nothing before the first record is
- * requested, and would wait for a record that may never come.
+ * Wraps a command's stream, so that the end of the call is reported once, when the stream ends, fails or is closed.
+ *
+ * The iterator is written by hand, because a generator handles `return()` badly. Before the first `next()`, it would
+ * run none of its code. During a `next()`, it would first wait for a record that may never come.
  */
 function streamOf(
   plugin: string,
@@ -153,8 +187,10 @@ function streamOf(
     return endReported(ending, { error, revision: revisionIn(last) })
   }
   const aborted = (): AbortError => new AbortError(signal.reason, 'unknown')
+  // `command.progress` returns a line of text for a progress record, and undefined for the final result.
   const lacksResult = (): boolean =>
     command.progress !== undefined && (last === undefined || command.progress(last as never) !== undefined)
+  // Makes one `next()` or `return()` call on the command's stream, and ends the call if the stream is over.
   const take = async (
     ask: (source: AsyncIterator<unknown>) => Promise<IteratorResult<unknown>>,
   ): Promise<IteratorResult<unknown>> => {
@@ -165,6 +201,7 @@ function streamOf(
       else await end(isClosed && (!isStarted || lacksResult()) ? aborted() : undefined)
       return result
     } catch (error) {
+      // If the command threw the reason of the caller's abort, report an abort, unless that is a `ConcordError`.
       await end(signal.aborted && error === signal.reason && !ConcordError.is(error) ? aborted() : error)
       throw commandFailed(plugin, command.name, error)
     }
@@ -185,7 +222,10 @@ function streamOf(
   return { [Symbol.asyncIterator]: () => iterator }
 }
 
-/** A generator runs in the async context of the reader that requests a record; this one runs in that of its call. */
+/**
+ * Wraps a stream so that producing its records belongs to the call's trace. The body of a generator would otherwise run
+ * in the async context of whoever asks for the next record.
+ */
 const ofCall = (stream: AsyncIterable<unknown>, { run }: BegunCall): AsyncIterable<unknown> => ({
   [Symbol.asyncIterator]() {
     const records = stream[Symbol.asyncIterator]()
@@ -196,7 +236,10 @@ const ofCall = (stream: AsyncIterable<unknown>, { run }: BegunCall): AsyncIterab
   },
 })
 
-/** Concord's own errors are passed on unchanged. After any other error the outcome of the command is unknown. */
+/**
+ * Returns the error that the caller of a failed command gets. Concord's own errors are passed on unchanged. Any other
+ * error becomes `PLUGIN_FAILED` with the outcome `unknown`, because the command may have done part of its work.
+ */
 export function commandFailed(plugin: string, command: string, error: unknown): unknown {
   if (ConcordError.is(error) || error instanceof AbortError) return error
   const text = `plugin "${plugin}": the command "${command}" failed: ${messageOf(error)}`

@@ -1,4 +1,18 @@
-/** Validates the operations and methods of a plugin's definition. */
+/**
+ * Checks the `operations` and `methods` in a plugin's definition, so that the plugin's author learns of a mistake when
+ * the plugin is loaded and not at some later call. Plugins may be plain JavaScript, so the types cannot be relied on.
+ *
+ * An operation is a function that a plugin adds to the store, such as `db.tokens.create`. It runs on a node. The plugin
+ * declares its input fields, the permissions that it needs (`access`), and the function `run`. From that declaration,
+ * Concord also derives an HTTP route and a "verb", which is a subcommand such as `concord tokens create`. So the input
+ * has to fit a URL and a command line too. operation.ts documents each field of the declaration.
+ *
+ * A method is a plain function that is added to the store without any such declaration. Only its name and its type are
+ * checked.
+ *
+ * `invalid(plugin, path, found, expected)` creates the error `PLUGIN_INVALID`. Its last argument says what is allowed.
+ * The parameter `at` is the path of the part being checked, such as `operations.hello.route`, for that message.
+ */
 import { checkFields, isNonArrayObject, invalid, CORE_FLAGS, CORE_VERBS } from '../definition-checks.ts'
 import type { OperationNames } from '../contract.ts'
 import type { AnyDefinition } from '../definition.ts'
@@ -7,6 +21,7 @@ import { checkOrder, takesTurn } from './operation-order.ts'
 import { type Field, type Fields, isRequired, kebab } from './operation.ts'
 import { checkAccessList } from '../access-list.ts'
 
+/** The properties that an operation's declaration may have. Any other property is refused. */
 const FIELDS = [
   'summary',
   'input',
@@ -36,14 +51,17 @@ const FIELDS = [
 ]
 const VERB_FIELDS = ['name', 'summary', 'arguments', 'input', 'confirm', 'show', 'text', 'exitCode']
 const ROUTE_FIELDS = ['method', 'path', 'query', 'tag', 'responses', 'examples']
+/** The name of an operation or method: one word in camel case, or two joined by a dot, such as `tickets.list`. */
 const NAME = /^[a-z][a-zA-Z0-9]*(\.[a-z][a-zA-Z0-9]*)?$/
 const FIELD_NAME = /^[a-z][a-zA-Z0-9]*$/
 const VERB = /^[a-z][a-z0-9-]*( [a-z][a-z0-9-]*)*$/
 const FIELDS_OF_INPUT = 'names of fields of its input'
+/** The types that the items of an array field may have. */
 const ITEMS: readonly unknown[] = ['string', 'number', 'integer', 'object']
+/** What an operation may change: nothing, keys, or the cluster. */
 const EFFECTS: readonly unknown[] = ['read', 'write', 'cluster']
 
-/** The keywords of each type of field, besides `description` and `optional`. */
+/** The properties that each type of input field may have, besides `type`, `description`, `optional` and `isLocal`. */
 export const KEYWORDS: Readonly<Record<Field['type'], readonly string[]>> = {
   string: ['enum', 'minLength', 'default'],
   number: ['minimum', 'maximum', 'default'],
@@ -56,13 +74,16 @@ export const KEYWORDS: Readonly<Record<Field['type'], readonly string[]>> = {
 
 export const isOperationName = (name: string): boolean => NAME.test(name)
 
-/** What a store has to know of a plugin's operations while the plugin is off. */
+/**
+ * Lists a plugin's operations, and whether each returns a promise or a stream. While the plugin is turned off, the
+ * store needs this list to make calls of these operations fail in the form that the caller expects.
+ */
 export const operationNames = ({ operations = {} }: Pick<AnyDefinition, 'operations'>): OperationNames =>
   Object.fromEntries(
     Object.entries(operations).map(([name, { stream }]) => [name, stream === true ? 'stream' : 'promise']),
   )
 
-/** Methods as operations, for a store on which their plugin is off: both fail alike. */
+/** Like `operationNames`, for methods. While the plugin is off, they fail like operations that return a promise. */
 export const methodNames = (names: readonly string[]): OperationNames =>
   Object.fromEntries(names.map((name) => [name, 'promise']))
 
@@ -95,6 +116,8 @@ export function checkOperations(plugin: string, operations: unknown): void {
     for (const [field, test] of Object.entries({ isRefusal, isRenewed }))
       if (test !== undefined && typeof test !== 'function')
         throw invalid(plugin, `${at}.${field}`, test, 'a function of the result')
+    // `order`, `passes` and `touches` (the keys that a call uses) say how a call is ordered among its caller's other
+    // calls. If `order` is a function, its result depends on the input, and cannot be checked here.
     if (typeof order !== 'function') checkOrder(plugin, name, order, touches)
     if (touches !== undefined && typeof touches !== 'function')
       throw invalid(plugin, `${at}.touches`, touches, 'a function of the input')
@@ -111,6 +134,7 @@ export function checkOperations(plugin: string, operations: unknown): void {
     if (passes !== undefined && passes !== 'all' && passes !== 'reads')
       throw invalid(plugin, `${at}.passes`, passes, '"all" or "reads"')
     const isField = (field: unknown): boolean => Object.hasOwn(Object(input), field as string)
+    // A `strict` operation refuses input fields that are undefined, apart from those in `strict.except`.
     const { except = [] } = Object(operation['strict']) as { readonly except?: unknown }
     if (!Array.isArray(except) || !except.every(isField))
       throw invalid(plugin, `${at}.strict.except`, except, `a list of ${FIELDS_OF_INPUT}`)
@@ -121,6 +145,7 @@ export function checkOperations(plugin: string, operations: unknown): void {
     checkInputFields(plugin, `${at}.input`, input)
     if (operation['resumable'] !== undefined) checkResumable(plugin, at, operation, input ?? {})
     checkVerb(plugin, at, name, operation['verb'], input ?? {})
+    // `target` selects the input fields that say what a call is about, for telemetry and the audit log.
     const { target } = operation
     const isString = (field: unknown): boolean => Object(input)[field as string]?.type === 'string'
     if (
@@ -136,7 +161,11 @@ export function checkOperations(plugin: string, operations: unknown): void {
   }
 }
 
-/** Checks the fields that clients add to the input when they resume a stream. */
+/**
+ * Checks an operation with `resumable`, whose stream a client opens again after a lost connection. The client adds two
+ * fields to the input, so the operation must declare them. `after` is the position from which to continue, and
+ * `heartbeatMs` asks for a sign of life when the stream has been silent for that long.
+ */
 function checkResumable(plugin: string, at: string, operation: Record<string, unknown>, input: Fields): void {
   const { stream, resumable } = operation
   if (resumable !== true) throw invalid(plugin, `${at}.resumable`, resumable, 'true, or no such field')
@@ -154,7 +183,11 @@ function checkResumable(plugin: string, at: string, operation: Record<string, un
   }
 }
 
-/** Fields in a path must be required; paths and queries cannot contain lists and values. */
+/**
+ * Checks that the input fits the operation's HTTP route. A field in the path or the query must fit into a URL. A field
+ * in the path, such as `id` in `/tickets/:id`, must also be required. GET and DELETE have no body, so with these
+ * methods all fields must fit into a URL.
+ */
 function checkRoute(plugin: string, at: string, route: Record<string, unknown>, input: Fields): void {
   checkFields(plugin, `${at}.`, route, ROUTE_FIELDS)
   const {
@@ -185,7 +218,10 @@ function checkRoute(plugin: string, at: string, route: Record<string, unknown>, 
   }
 }
 
-/** Whether the field fits into a URL: a `value` does if its schema says that it is text there. */
+/**
+ * Whether the field fits into a URL. An array does not. A field of the type `value`, which can hold anything, fits only
+ * if its schema says that it is a string.
+ */
 const isWord = (field: Field): boolean =>
   field.type === 'value' ? field.schema?.['type'] === 'string' : field.type !== 'array'
 
@@ -212,6 +248,8 @@ function checkInputFields(plugin: string, path: string, input: unknown): asserts
     if (!Object.hasOwn(KEYWORDS, type))
       throw invalid(plugin, `${at}.type`, type, Object.keys(KEYWORDS).join(', '))
     checkFields(plugin, `${at}.`, field, ['type', 'description', 'optional', 'isLocal', ...KEYWORDS[type]])
+    // Only the application in the node's own process may pass a field with `isLocal`. Other callers have to omit the
+    // field, so it must be optional.
     const { isLocal, optional } = field
     if (isLocal !== undefined && (isLocal !== true || optional !== true))
       throw invalid(plugin, `${at}.isLocal`, isLocal, 'true, for an optional field')
@@ -219,6 +257,7 @@ function checkInputFields(plugin: string, path: string, input: unknown): asserts
     if (type === 'array' && !(isNonArrayObject(items) && ITEMS.includes(items['type'])))
       throw invalid(plugin, `${at}.items`, items, `{ type } with one of ${ITEMS.join(', ')}`)
     if (isNonArrayObject(items) && items['type'] === 'object') checkObjectItems(plugin, `${at}.items`, items)
+    // Check the default as if a caller had passed it.
     if (field['default'] !== undefined) {
       checkInput(
         `plugin "${plugin}": ${at}.default`,
@@ -229,6 +268,7 @@ function checkInputFields(plugin: string, path: string, input: unknown): asserts
   }
 }
 
+/** Checks the `items` of an array of objects. Their fields are declared like the fields of the input itself. */
 function checkObjectItems(plugin: string, at: string, items: Record<string, unknown>): void {
   checkFields(plugin, `${at}.`, items, ['type', 'fields'])
   const { fields } = items
@@ -240,9 +280,17 @@ function checkObjectItems(plugin: string, at: string, items: Record<string, unkn
   }
 }
 
-/** An argument of a verb: a field, or an argument that replaces the field of the same name. */
+/**
+ * One positional argument in `verb.arguments`. It is either the name of an input field, or an object that gives the
+ * field a special form on the command line. The object's `name` is the field's name in kebab case.
+ */
 type Placed = string | { readonly name?: unknown; readonly required?: unknown }
 
+/**
+ * Checks the operation's subcommand. The fields in `verb.arguments`, by default the required fields, are positional
+ * arguments. The other fields become flags, such as `--dry-run` for `dryRun`. An operation without `verb` gets a
+ * subcommand too, so it is checked unless it has `verb: false`.
+ */
 function checkVerb(plugin: string, at: string, operation: string, verb: unknown, input: Fields): void {
   if (verb === false) return
   if (verb !== undefined && !isNonArrayObject(verb))
@@ -261,6 +309,7 @@ function checkVerb(plugin: string, at: string, operation: string, verb: unknown,
   if (verb !== undefined && 'name' in verb && !VERB.test(name)) {
     throw invalid(plugin, `${at}.verb.name`, name, 'words in lower case')
   }
+  // A subcommand that began with the same word as a built-in one could never be reached.
   if (CORE_VERBS.includes(name.split(/[ .]/)[0]!)) {
     throw invalid(plugin, `${at}.verb`, name, 'a first word that no verb of Concord has, or false')
   }
@@ -282,6 +331,7 @@ function checkVerb(plugin: string, at: string, operation: string, verb: unknown,
       throw invalid(plugin, `${at}.verb.arguments`, field, 'optional arguments last')
   }
   for (const field of Object.keys(input)) {
+    // A flag with the name of a global flag, such as `--data`, would never get its value.
     if (!places.some((place) => place.field === field) && CORE_FLAGS.includes(kebab(field)))
       throw invalid(
         plugin,
