@@ -4,6 +4,7 @@
  */
 import { channelOfKey } from '../../engine/helpers/message-keys.ts'
 import type { Clock, TelemetryEvents, Timer } from '../../engine/plugin.ts'
+import { userOf } from './text.ts'
 import { BatchBuilder, type Extra, type Keys, type Kind, OWN, type Trace, shortened } from './writer/batch.ts'
 import type { LogQueue } from './writer/log-queue.ts'
 import type { Losses } from './writer/losses.ts'
@@ -193,13 +194,14 @@ export class Recorder {
   #kindOf(call: Finished): Kind {
     const { operation, outcome, actor, caller, within, target: named, hasTtl, ttl, compressed } = call
     const code = call.isRefused === true ? 'REFUSED' : call.code
+    const user = userOf(actor)
     const last = this.#last
     const target = named === undefined ? undefined : shortened(named)
     if (
       last !== undefined &&
       last.operation === operation &&
       last.code === code &&
-      last.user === actor &&
+      last.user === user &&
       last.via === caller &&
       last.within === within &&
       last.target === target &&
@@ -214,7 +216,7 @@ export class Recorder {
       operation,
       code,
       outcome,
-      user: actor,
+      user,
       via: caller,
       within,
       target,

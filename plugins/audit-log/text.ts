@@ -1,4 +1,5 @@
 /** Escapes texts from users in log lines, so that they can neither start a new line nor control a terminal. */
+import { inspect } from 'node:util'
 
 /**
  * The characters that core's `escapeLine` escapes; a test compares the two. The writer's thread uses this module, and
@@ -14,4 +15,13 @@ const escaped = (character: string): string => `\\u${character.charCodeAt(0).toS
 /** JSON on one line, with all control characters escaped and the secrets of tokens masked. */
 export function jsonOf(value: unknown): string {
   return JSON.stringify(value).replace(CONTROL, escaped).replace(TOKEN, 'sk_concord_…')
+}
+
+/**
+ * Returns the name of a caller as text. The name comes from the application or a plugin, which may pass a `bigint` id or
+ * a whole user object instead. The writer could not receive or serialize that, and would never get past its entry.
+ */
+export function userOf(actor: unknown): string | undefined {
+  if (actor === undefined || typeof actor === 'string') return actor
+  return typeof actor === 'bigint' ? String(actor) : inspect(actor, { depth: 0, breakLength: Infinity })
 }

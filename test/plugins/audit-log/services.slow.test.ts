@@ -113,3 +113,30 @@ test('the answers of services, commands and routes wait for holdAnswers, which s
   await (await fetch(url, { method: 'PUT', headers, body: 'not a backup' })).text()
   isHeld('backup.upload')
 })
+
+test('a caller whose name is not a string is logged as text, and the log stays writable', async (t) => {
+  const identify = definePlugin({
+    name: 'identify',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup: ({ hooks }) =>
+      void hooks.authorize.tap((request) => {
+        if (request.operation.startsWith('audit.')) request.actor = 7n as never
+      }),
+  })
+  const plugins = { auth: { embedded: 'trusted' }, identify: true } as object
+  const { db } = await audited(t, { failClosed: true }, { plugins, use: [identify] })
+  const auth = db.plugin('auth')
+  await auth.createToken({ name: 'app' }, 42n as never)
+  await assert.rejects(auth.createToken({ name: 'app' }, { id: 1, save() {} } as never))
+  await db.audit.log({ operation: 'login' })
+  assert.deepEqual(inWords(await entriesOf(db), 'operation', 'user'), [
+    'tokens.create 42',
+    'tokens.create { id: 1, save: [Function: save] }',
+    'login 7',
+  ])
+  await db.audit.prune({ maxBytes: 0 })
+  const [removal] = await db.audit.query({ operation: 'audit.removed' }).toArray()
+  assert.equal(removal?.user, '7')
+  await db.put('a', 1)
+})
