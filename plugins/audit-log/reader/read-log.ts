@@ -1,4 +1,9 @@
-/** Reads entries from the files, newest or oldest first, in chunks. */
+/**
+ * Reads entries from the files, newest or oldest first, in chunks.
+ *
+ * A search checks its `signal` at each chunk. Closing the generator is not enough, because that takes effect only at the
+ * next match, and a search without matches would read the whole log after its caller has gone.
+ */
 import { join } from 'node:path'
 import { type Head, linkOf } from '../chain/chain.ts'
 import { CSV_HEADER, csvOf } from './csv.ts'
@@ -20,12 +25,14 @@ export async function* newestFirst(
   dir: string,
   filter: AuditFilter,
   limit: number,
+  signal?: AbortSignal,
 ): AsyncGenerator<AuditEntry> {
   const selection = selectionOf(filter, await findPseudonyms(dir))
   let left = limit
   for (const file of (await listFiles(dir)).reverse()) {
     if (!selection.mayHave(file)) continue
     for await (const lines of linesFromEnd(file.path)) {
+      signal?.throwIfAborted()
       for (const line of lines) {
         const entry = selection.pick(line)
         if (entry === undefined) continue
@@ -38,12 +45,17 @@ export async function* newestFirst(
 }
 
 /** Oldest entry first, in one array per chunk of a file. */
-export async function* oldestFirst(dir: string, filter: AuditFilter): AsyncGenerator<readonly Found[]> {
+export async function* oldestFirst(
+  dir: string,
+  filter: AuditFilter,
+  signal?: AbortSignal,
+): AsyncGenerator<readonly Found[]> {
   const selection = selectionOf(filter, await findPseudonyms(dir))
   let hasFound = false
   for (const file of await listFiles(dir)) {
     if (!selection.mayHave(file)) continue
     for await (const { lines } of linesOf(file.path)) {
+      signal?.throwIfAborted()
       const found = lines.flatMap((line) => {
         const entry = selection.pick(line)
         return entry === undefined ? [] : [{ entry, line }]
@@ -94,9 +106,10 @@ export async function* exported(
   dir: string,
   filter: AuditFilter,
   format: 'jsonl' | 'csv',
+  signal?: AbortSignal,
 ): AsyncGenerator<string> {
   if (format === 'csv') yield CSV_HEADER
-  for await (const found of oldestFirst(dir, filter)) {
+  for await (const found of oldestFirst(dir, filter, signal)) {
     for (const { entry, line } of found) yield format === 'csv' ? csvOf(entry) : `${line}\n`
   }
 }

@@ -1,6 +1,6 @@
-// A verification that takes longer than an ordinary call may.
+// Verifications and searches that take longer than an ordinary call may.
 import assert from 'node:assert/strict'
-import { type FileHandle, open } from 'node:fs/promises'
+import { type FileHandle, open, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { connect } from '../../../runtime/index.ts'
@@ -8,7 +8,7 @@ import { commands } from '../../support/cli/command.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { apiOf } from '../../support/http-api.ts'
 import { atEnd } from '../../support/node.ts'
-import { audited } from './log.ts'
+import { all, audited } from './log.ts'
 
 /** Runs `during` in each read that returns entries of an audit log. */
 async function whileReading(t: TestContext, during: () => Promise<unknown>): Promise<void> {
@@ -47,4 +47,32 @@ test('closing the node ends a verification', async (t) => {
   const { db } = await audited(t)
   await whileReading(t, () => db.close())
   await assert.rejects(db.audit.verify(), { code: 'STOPPED' })
+})
+
+test('a search that finds nothing stops reading when its call is aborted, or the node closes', async (t) => {
+  const { db, log } = await audited(t)
+
+  for (let at = 0; at < 50; at++) await db.audit.rotate()
+  let reads = 0
+  let stop: () => unknown
+  await whileReading(t, async () => {
+    if (++reads === 1) await stop()
+  })
+  /** Reads all files, which gives a search that has not stopped the time to read another one. */
+  async function assertStopped(): Promise<void> {
+    for (const name of await readdir(log)) if (name.endsWith('.jsonl')) await readFile(join(log, name))
+    assert.equal(reads, 1)
+    reads = 0
+  }
+  for (const method of ['query', 'export'] as const) {
+    const abort = new AbortController()
+    stop = () => abort.abort()
+    const found: AsyncIterable<unknown> = db.audit[method]({ key: 'none', signal: abort.signal })
+    await assert.rejects(all(found), { name: 'AbortError' })
+    await assertStopped()
+  }
+  stop = () => db.close()
+  await assert.rejects(db.audit.query({ key: 'none' }).toArray(), { code: 'STOPPED' })
+  await db.closed
+  await assertStopped()
 })
