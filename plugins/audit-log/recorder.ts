@@ -4,7 +4,7 @@
  */
 import { channelOfKey } from '../../engine/helpers/message-keys.ts'
 import type { Clock, TelemetryEvents, Timer } from '../../engine/plugin.ts'
-import { userOf } from './text.ts'
+import { nameAsText } from './text.ts'
 import { BatchBuilder, type Extra, type Keys, type Kind, OWN, type Trace, shortened } from './writer/batch.ts'
 import type { LogQueue } from './writer/log-queue.ts'
 import type { Losses } from './writer/losses.ts'
@@ -192,9 +192,10 @@ export class Recorder {
 
   /** Most calls are of the same kind as the previous one. */
   #kindOf(call: Finished): Kind {
-    const { operation, outcome, actor, caller, within, target: named, hasTtl, ttl, compressed } = call
+    const { operation, outcome, actor, caller, within, hasTtl, ttl, compressed } = call
     const code = call.isRefused === true ? 'REFUSED' : call.code
-    const user = userOf(actor)
+    const user = nameAsText(actor)
+    const named = nameAsText(call.target)
     const last = this.#last
     const target = named === undefined ? undefined : shortened(named)
     if (

@@ -18,10 +18,10 @@ export function jsonOf(value: unknown): string {
 }
 
 /**
- * Returns the name of a caller as text. The name comes from the application or a plugin, which may pass a `bigint` id or
- * a whole user object instead. The writer could not receive or serialize that, and would never get past its entry.
+ * Returns the name of a caller or a target as text. It comes from the application or a plugin, which may pass a numeric
+ * id or a whole user object instead. A `bigint` or an object with methods would otherwise stop the log.
  */
-export function userOf(actor: unknown): string | undefined {
-  if (actor === undefined || typeof actor === 'string') return actor
-  return typeof actor === 'bigint' ? String(actor) : inspect(actor, { depth: 0, breakLength: Infinity })
+export function nameAsText(name: unknown): string | undefined {
+  if (name === undefined || typeof name === 'string') return name
+  return typeof name === 'bigint' ? String(name) : inspect(name, { depth: 0, breakLength: Infinity })
 }

@@ -5,7 +5,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { setImmediate as turn } from 'node:timers/promises'
-import { definePlugin } from '../../../engine/plugin.ts'
+import { definePlugin, operation as defineOperation } from '../../../engine/plugin.ts'
 import type { AuthService } from '../../../runtime/index.ts'
 import { commands } from '../../support/cli/command.ts'
 import { fileNode, temporary } from '../../support/node.ts'
@@ -114,13 +114,22 @@ test('the answers of services, commands and routes wait for holdAnswers, which s
   isHeld('backup.upload')
 })
 
-test('a caller whose name is not a string is logged as text, and the log stays writable', async (t) => {
+test('a caller or a target that is not a string is logged as text, and the log stays writable', async (t) => {
   const identify = definePlugin({
     name: 'identify',
     version: '1.0.0',
     apiVersion: 1,
+    operations: {
+      cancel: defineOperation({
+        summary: 'cancel an order',
+        access: [],
+        effect: 'write',
+        target: () => 5 as never,
+        run: () => undefined,
+      }),
+    },
     setup: ({ hooks }) =>
-      void hooks.authorize.tap((request) => {
+      hooks.authorize.tap((request) => {
         if (request.operation.startsWith('audit.')) request.actor = 7n as never
       }),
   })
@@ -130,10 +139,14 @@ test('a caller whose name is not a string is logged as text, and the log stays w
   await auth.createToken({ name: 'app' }, 42n as never)
   await assert.rejects(auth.createToken({ name: 'app' }, { id: 1, save() {} } as never))
   await db.audit.log({ operation: 'login' })
-  assert.deepEqual(inWords(await entriesOf(db), 'operation', 'user'), [
+  await (db as unknown as { cancel(): Promise<void> }).cancel()
+  const entries = await entriesOf(db)
+  assert.equal(entries.at(-1)?.target, '5')
+  assert.deepEqual(inWords(entries, 'operation', 'user'), [
     'tokens.create 42',
     'tokens.create { id: 1, save: [Function: save] }',
     'login 7',
+    'cancel -',
   ])
   await db.audit.prune({ maxBytes: 0 })
   const [removal] = await db.audit.query({ operation: 'audit.removed' }).toArray()
