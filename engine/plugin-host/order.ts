@@ -1,6 +1,12 @@
 /**
- * Sorts the plugins: those that a plugin `requires`, or names in `after`, are set up before it. Kahn's
- * algorithm; otherwise the order of the config is kept.
+ * Decides in which order a node sets up its plugins, because a plugin may use another one during its `setup`.
+ *
+ * A plugin names its dependencies in two lists. The plugins in `requires` must be turned on, and are set up before it.
+ * The plugins in `after` are set up before it if they are on, and are otherwise ignored.
+ *
+ * The sort repeatedly takes the first remaining plugin whose dependencies have all been placed (Kahn's algorithm). For
+ * example, if the config lists a, b and c, and a requires b, the order is b, a, c. The rest of the file builds the
+ * errors for a missing plugin and for a cycle.
  */
 import { ConcordError } from '../../core/errors.ts'
 import type { AnyDefinition } from './definition.ts'
@@ -12,9 +18,12 @@ interface Ordered {
 }
 
 /**
- * @param known names of all available plugins, for the message about one that is off.
- * @throws `PLUGIN_NOT_ENABLED`, `PLUGIN_UNKNOWN` - a required plugin is off, or does not exist.
- *   `PLUGIN_INVALID` - a cycle. Both show the chain.
+ * Returns the plugins in the order of their setup.
+ *
+ * @param plugins the plugins that are on, in the order of the config.
+ * @param known the names of all available plugins, to tell a plugin that is off from one that does not exist.
+ * @throws `PLUGIN_NOT_ENABLED`, `PLUGIN_UNKNOWN` - a required plugin is off, or does not exist. `PLUGIN_INVALID` - the
+ *   dependencies form a cycle. Each message shows the chain of plugins that leads to the problem.
  */
 export function sortPlugins<P extends Ordered>(plugins: readonly P[], known: Iterable<string> = []): P[] {
   const byName = new Map(plugins.map((plugin) => [plugin.definition.name, plugin]))
@@ -67,7 +76,10 @@ function checkRequired(
   }
 }
 
-/** A chain of requirements that ends at `name`, from the plugin that no other requires. */
+/**
+ * Returns a chain of plugins that ends at `name`, in which each plugin requires the next. If a requires b, and b
+ * requires c, the chain for c is a, b, c. It shows the user why c is needed.
+ */
 function requirersOf(name: string, plugins: readonly Ordered[]): string[] {
   const chain = [name]
   for (;;) {
@@ -80,7 +92,10 @@ function requirersOf(name: string, plugins: readonly Ordered[]): string[] {
   }
 }
 
-/** Follows the dependencies of plugins that cannot be placed until one of them repeats. */
+/**
+ * Builds the error for a cycle. `stuck` has the plugins that could not be placed. Each of them depends on a stuck
+ * plugin, so following the dependencies must lead to a plugin that was already visited.
+ */
 function cycle(stuck: readonly Ordered[]): ConcordError {
   const byName = new Map(stuck.map((plugin) => [plugin.definition.name, plugin]))
   const names: string[] = []
@@ -92,6 +107,7 @@ function cycle(stuck: readonly Ordered[]): ConcordError {
     links.push(`"${at.definition.name}" ${next.how} "${next.name}"`)
     at = byName.get(next.name) as Ordered
   }
+  // Leave out the plugins that only lead to the cycle, and are not part of it.
   const start = names.indexOf(at.definition.name)
   return new ConcordError(
     'PLUGIN_INVALID',
@@ -102,7 +118,11 @@ function cycle(stuck: readonly Ordered[]): ConcordError {
   )
 }
 
-/** `where` is the place that names it: a path in the config, a plugin that requires it, a call. */
+/**
+ * Builds the error for a name that no plugin has, with a suggestion and a list of the known names.
+ *
+ * @param where says where the name was found: a path in the config, a plugin that requires it, or a call.
+ */
 export function unknownPlugin(name: string, known: Iterable<string>, where: string): ConcordError {
   const names = [...new Set(known)].sort()
   const all =

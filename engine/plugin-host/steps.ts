@@ -1,6 +1,12 @@
 /**
- * Runs the lifecycle functions of plugins, with a time limit and with errors that name the plugin and the step.
- * During a shutdown no failure stops the rest; all failures are reported together, at the end.
+ * Runs the functions with which plugins start and stop, so that a plugin that hangs or throws is named in the error,
+ * and is not waited for forever.
+ *
+ * A plugin's life has four steps: `setup`, then `ready` when the node runs, `drain` when the node begins to shut down,
+ * and finally `close`. Each function of a step gets the same time limit.
+ *
+ * During a shutdown, one failure must not keep the other functions from cleaning up. So `runAll` collects the failures,
+ * and `throwAll` reports them together at the end of the step.
  */
 import { withDeadline } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
@@ -10,6 +16,7 @@ export type Step = 'setup' | 'ready' | 'drain' | 'close'
 
 export type Handler = () => void | Promise<void>
 
+/** Advice that is appended to the error if a plugin's `onReady` function fails because there is no leader. */
 const NO_LEADER_YET =
   '. The first node of a cluster has no leader while it opens: do not await a write or a linearizable read in onReady. ' +
   'To bring options into a slice, declare slice.settings'
@@ -23,6 +30,12 @@ export class Steps {
     this.#limitMs = limitMs
   }
 
+  /**
+   * Calls `fn`, and returns its result. If the time limit passes, it stops waiting, but cannot stop `fn`.
+   *
+   * @throws `PLUGIN_TIMEOUT` - the time limit has passed. `PLUGIN_FAILED` - `fn` threw. Some errors that already name
+   *   their cause are passed on unchanged.
+   */
   async run(plugin: string, step: Step, fn: () => unknown): Promise<unknown> {
     const details = { plugin, step }
     const onTimeout = (): never => {
@@ -30,7 +43,7 @@ export class Steps {
       throw new ConcordError('PLUGIN_TIMEOUT', text, { details })
     }
     try {
-      // The synchronous part of the step counts, too.
+      // Compute the deadline before calling `fn`, so that the time until its first `await` counts too.
       const endMs = this.#clock.monotonicMs() + this.#limitMs
       const work = Promise.resolve(fn())
       return await withDeadline(
@@ -41,7 +54,8 @@ export class Steps {
         { keepAlive: true },
       )
     } catch (error) {
-      // Errors of the host (a late tap, a missing plugin), of the options and of a directory lock already name the cause.
+      // Pass on the errors that already name their cause. These are errors about plugins (such as a hook that was added
+      // too late, or a missing plugin), invalid options, and a directory that is locked.
       if (ConcordError.is(error) && /^(?:PLUGIN_|CONFIG_INVALID$|DIRECTORY_LOCKED$)/.test(error.code)) {
         throw error
       }
@@ -70,7 +84,10 @@ export class Steps {
   }
 }
 
-/** Throws the only failure, or `PLUGIN_FAILED` whose cause is an `AggregateError` of all. */
+/**
+ * Does nothing if `failed` is empty. Throws a single failure as it is. For several failures, throws `PLUGIN_FAILED`
+ * with an `AggregateError` of them all as its cause.
+ */
 export function throwAll(step: Step, failed: readonly Error[]): void {
   if (failed.length === 0) return
   if (failed.length === 1) throw failed[0] as Error

@@ -1,4 +1,14 @@
-/** Collects the operations of all plugins of a node. Names must be unique, and must differ from the store's own. */
+/**
+ * Collects the operations of all plugins when a node starts, and refuses names that collide.
+ *
+ * An operation is a function that a plugin adds to the store, and that runs on the node. The operation `tokens.create`
+ * becomes `db.tokens.create`, and by default also an HTTP route and the subcommand `concord tokens create`. The code
+ * calls such a subcommand a "verb". A plugin can also add `methods`, which run in the caller's process.
+ *
+ * Operations, methods and the store's built-in properties all live on the same object `db`. So no two may have the same
+ * name. Nor can `tokens` exist beside `tokens.create`, because `db.tokens` would have to be both a function and a group
+ * of functions.
+ */
 import { ConcordError } from '../../../core/errors.ts'
 import type { ObserverGuard } from '../../../core/hooks/taps.ts'
 import type { KnownOperation } from '../context-types.ts'
@@ -11,9 +21,13 @@ import type { Route } from '../routes/routes.ts'
 import { addPluginMethod, ownNames, storeOperations } from '../../calls/store-methods.ts'
 
 /**
- * @param callOptions options of the store's calls that plugins declare: they are passed together with an input, too.
- * @param service what the `setup` of a plugin has returned.
- * @throws `PLUGIN_INVALID`
+ * Checks the names, and returns the operations by name. Also defines each operation as a function on all stores.
+ *
+ * @param callOptions the options that plugins add to all calls of the store, by name. Callers pass options in the same
+ *   object as an operation's input, so no input field may have the name of an option.
+ * @param service returns what the `setup` of a plugin has returned.
+ * @param stateFor returns the object through which a call reads and writes the plugin's own keys for its caller.
+ * @throws `PLUGIN_INVALID` - a name is taken.
  */
 export function operationsOf(
   definitions: readonly AnyDefinition[],
@@ -23,6 +37,7 @@ export function operationsOf(
   guard: ObserverGuard,
 ): ReadonlyMap<string, Registered> {
   const found = new Map<string, Registered>()
+  // Maps each subcommand to its plugin. It begins with the subcommands that plugins declare directly, in `commands`.
   const verbs = new Map(
     definitions.flatMap(({ name, commands = [] }) => commands.map((command) => [command.name, name])),
   )
@@ -35,11 +50,14 @@ export function operationsOf(
       const other = found.get(name)
       if (other !== undefined) throw invalid(`the plugin "${other.plugin}" has one of that name`)
       const [first] = name.split('.') as [string]
+      // `ownNames` has the names that the store reserves for itself, such as `get` and `close`.
       if (ownNames.has(first)) throw invalid('the store has a member of its own of that name')
+      // Look for `tokens.create` if this name is `tokens`, and for `tokens` if this name is `tokens.create`.
       const within = [...found.keys()].find((known) => known.startsWith(`${name}.`)) ?? found.get(first)?.name
       if (within !== undefined)
         throw invalid(`"${first}" would be a method and an object with methods, by ${within}`)
       for (const field of Object.keys(operation.input ?? {})) {
+        // `BESIDE_INPUT` has the built-in options, such as `timeoutMs`.
         if (BESIDE_INPUT.has(field) || callOptions.has(field))
           throw invalid(`input.${field}: that is an option of every call`)
       }
@@ -64,7 +82,7 @@ export function operationsOf(
   return found
 }
 
-/** Methods share their names with operations, and with the members of the store. */
+/** Refuses a plugin's method whose name collides with an operation, another method or a property of the store. */
 function checkMethodNames(
   definitions: readonly AnyDefinition[],
   operations: ReadonlyMap<string, Registered>,
@@ -85,7 +103,10 @@ function checkMethodNames(
   }
 }
 
-/** The operations of the store, then those of the plugins. */
+/**
+ * Lists the store's built-in operations, and then the operations of the plugins. The list tells plugins which names can
+ * appear in events such as `call.finished`.
+ */
 export function knownOperations(ofPlugins: ReadonlyMap<string, Registered>): readonly KnownOperation[] {
   return Object.freeze([
     ...storeOperations.map(({ name, acceptsConsistency }) => ({
@@ -104,7 +125,10 @@ export function knownOperations(ofPlugins: ReadonlyMap<string, Registered>): rea
   ])
 }
 
-/** The HTTP routes of a plugin's operations: of its fallbacks, or of the others. */
+/**
+ * Returns the HTTP routes of a plugin's operations. By default it leaves out the operations with `isFallback`, which
+ * give way if another plugin uses the same name or route. With `areFallbacks`, it returns the routes of only those.
+ */
 export const routesOf = (
   operations: ReadonlyMap<string, Registered>,
   plugin: string,

@@ -1,4 +1,13 @@
-/** Transfers bytes to all members before a restore, as temporary values of a plugin's replicated space. */
+/**
+ * Brings the bytes of a backup to all members of the cluster before a restore. A backup can be far too large for one
+ * entry of the replicated log, so it is "staged": it is split into parts, and each part is written as a temporary key.
+ * These are ordinary writes, so they reach every member. A small command then tells the members to restore from the
+ * parts (whole-state.ts).
+ *
+ * The parts go into the "space" of the plugin that restores, which is that plugin's own set of keys. Their keys are a
+ * prefix followed by 0, 1, 2 and so on. Call `add` for each chunk of the backup, and then `end`. If the restore fails,
+ * `discard` deletes the parts.
+ */
 import * as zlib from 'node:zlib'
 import { retry, isTransient } from '../../helpers/retry.ts'
 import { Writer } from '../../../core/codec/bytes.ts'
@@ -7,17 +16,18 @@ import { ConcordError } from '../../../core/errors.ts'
 import type { Deadline, Clock } from '../../ports.ts'
 import type { PluginSpace } from '../context-types.ts'
 
-/** For the tag and the length of a part. */
+/** The room that a part needs for its type tag and its length when it is encoded as a value. */
 export const PART_OVERHEAD_BYTES = 16
-/** Concurrent writes of parts. */
+/** How many parts are written at the same time. */
 const MAX_IN_FLIGHT = 4
-/** In seconds. If the restoring node is killed, its parts expire. */
+/** The time to live of a part, in seconds. It removes the parts if the restoring node is killed. */
 const PART_TTL = 6 * 3600
+/** The time limit for one attempt to write a part. `discard` also retries its deletions for this long. */
 const PUT_MS = 10_000
-/** Concurrent deletions. */
+/** How many parts are deleted at the same time. */
 const MAX_DELETED = 64
 
-/** A small volume refuses writes until a snapshot has freed the log. */
+/** Whether a disk is full. That can pass, because the next snapshot lets the node delete old entries of its log. */
 const lacksSpace = (error: unknown): boolean => ConcordError.is(error) && error.code === 'STORAGE_FULL'
 
 /** Whether a restore repeats a write after this error. */
@@ -32,7 +42,7 @@ export interface StagerOptions {
   readonly signal: AbortSignal | undefined
 }
 
-/** Writes bytes to keys of a space, with a few concurrent writes. */
+/** Stages one backup. */
 export class Stager {
   /** Number of bytes that were added so far. */
   bytes = 0
@@ -41,9 +51,12 @@ export class Stager {
   readonly #space: PluginSpace
   readonly #staged: string
   readonly #options: StagerOptions
+  /** Collects the next part. Its first `#filled` bytes are in use. */
   readonly #part: Buffer
   #filled = 0
+  /** The number of parts whose write has been started. */
   #parts = 0
+  /** The writes under way. These promises do not reject. The first error is kept in `#failure` instead. */
   readonly #inFlight = new Set<Promise<void>>()
   #failure: unknown
   /** Set when the restore is abandoned. */
@@ -57,6 +70,7 @@ export class Stager {
     this.#part = Buffer.allocUnsafeSlow(options.partBytes)
   }
 
+  /** Appends a chunk, and starts a write for each part that becomes full. Await it before adding the next chunk. */
   async add(chunk: Uint8Array): Promise<void> {
     this.bytes += chunk.length
     for (let at = 0; at < chunk.length;) {
@@ -68,7 +82,7 @@ export class Stager {
     }
   }
 
-  /** Returns how many parts there are, once all of them are committed. */
+  /** Writes the last part, and waits until all parts are committed. Returns the number of parts. */
   async end(): Promise<number> {
     if (this.#filled > 0) await this.#send()
     await Promise.all(this.#inFlight)
@@ -90,7 +104,9 @@ export class Stager {
     }
   }
 
+  /** Starts to write the collected part. Waits only if `MAX_IN_FLIGHT` writes are then under way. */
   async #send(): Promise<void> {
+    // Copy the bytes, because the buffer is reused for the next part.
     const value = new Uint8Array(this.#part.subarray(0, this.#filled))
     this.#filled = 0
     const key = `${this.#staged}${this.#parts++}`
@@ -118,8 +134,9 @@ export class Stager {
 }
 
 /**
- * Compresses a part if that makes it smaller, because each part is in the log, in memory and in the next snapshot of
- * every member. At this level a part takes about a millisecond.
+ * Returns the value to store for a part, and its size. The part is compressed if that makes it smaller, because every
+ * member holds it in its log, in memory and in its next snapshot. At zstd's level 1, compressing a part takes about a
+ * millisecond.
  */
 function packedOf(value: Uint8Array): [part: Uint8Array | Packed, bytes: number] {
   const writer = new Writer(value.length + PART_OVERHEAD_BYTES)
@@ -134,5 +151,5 @@ function packedOf(value: Uint8Array): [part: Uint8Array | Packed, bytes: number]
 const compress = (bytes: Uint8Array): Buffer =>
   zlib.zstdCompressSync(bytes, { params: { [zlib.constants.ZSTD_c_compressionLevel]: 1 } })
 
-/** About what a chunk would add to `storedBytes`. */
+/** Estimates what a chunk would add to `storedBytes`. This serves checks and dry runs, which stage nothing. */
 export const stagedSizeOf = (chunk: Uint8Array): number => Math.min(chunk.length, compress(chunk).length)

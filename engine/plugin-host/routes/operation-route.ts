@@ -1,7 +1,17 @@
 /**
- * Derives the HTTP route of an operation from its declaration: the input is the query if the operation reads and has only
- * scalar fields, else a JSON body; a stream is sent as lines of JSON. If a caller sends a field in the other place, the
- * plugin `http` moves it before the handler runs.
+ * Makes a plugin's operation callable over HTTP, so that the plugin need not write a route. An operation is a function
+ * that a plugin adds to the store, such as `db.tickets.list`. The plugin declares its input fields and its permissions.
+ *
+ * `operationRoute` derives the method, the path and the JSON Schemas from that declaration. By default, `tickets.list`
+ * gets the path `/tickets/list`. If the operation only reads and has only scalar fields, the method is GET and the
+ * input comes from the query. Otherwise the method is POST and the input is a JSON body. If a caller sends a field in
+ * the wrong one of these two places, the plugin `http` moves it before the handler runs.
+ *
+ * `handle` serves a request. It gathers the input, calls the operation, and sends the result as JSON. If the operation
+ * returns a stream, each record is sent as one line of JSON.
+ *
+ * A request for a write may include a "guard". This is a condition that a certain key, usually a lock, still exists.
+ * The write is applied only if the condition holds.
  */
 import { escapeLine } from '../../helpers/control-characters.ts'
 import { derivedStream } from '../../helpers/derived-stream.ts'
@@ -49,6 +59,7 @@ const OF_EVERY_CALL = {
   },
 } as const
 
+/** The header that carries a request id, for operations that declare `requestId`. The id makes a retry safe. */
 const OF_A_REQUEST = {
   'idempotency-key': {
     description: 'A retry with the same key applies once; the same key with another call is 422.',
@@ -61,30 +72,35 @@ export const routeOf = ({ plugin, name, operation }: Registered): Route | undefi
   operation.route === false ? undefined : operationRoute(plugin, name, operation)
 
 /**
- * Derives the route of an operation from its declaration. For plugins that serve an operation in further forms: declare
- * `route: false`, and add a modified copy of this route in `setup`.
+ * Derives the route of an operation from its declaration. Call it yourself if your plugin serves an operation in
+ * further forms: declare `route: false`, and add a modified copy of this route in `setup`.
  *
- * @param plugin its name.
- * @param name of the operation, such as `tickets.list`.
+ * @param plugin the name of the plugin.
+ * @param name the name of the operation, such as `tickets.list`.
  */
 export function operationRoute(plugin: string, name: string, operation: Operation): Route {
   const { summary, access, effect, requestId } = operation
+  // Leave out the fields with `isLocal`, which only the application in the node's own process may pass.
   const input = remoteFields(operation.input)
   const localFields = Object.keys(operation.input ?? {}).filter((field) => !Object.hasOwn(input, field))
   const route = operation.route === false ? {} : (operation.route ?? {})
   const isFlat = Object.values(input).every(({ type }) => type !== 'array' && type !== 'value')
   const { method = effect === 'read' && isFlat ? 'GET' : 'POST', examples, tag = title(plugin) } = route
   const path = route.path ?? `/${kebab(name).replace('.', '/')}`
+  // Assign each field to the path (as in `/tickets/:id`), the query or the body.
   const inPath = new Set([...path.matchAll(/:(\w+)/g)].map(([, field]) => field!))
   const rest = Object.keys(input).filter((field) => !inPath.has(field))
   const hasBody = method !== 'GET' && method !== 'DELETE'
   const inQuery = hasBody ? (route.query ?? []) : rest
   const inBody = rest.filter((field) => !inQuery.includes(field))
   const schema = schemaOf(input)
-  // Without fields in the query, unknown parameters are ignored. Strict operations refuse them, so that a misspelt
+  // If no input field is in the query, unknown query parameters are ignored. But an operation that declares `strict`
+  // still refuses them. Otherwise a misspelt `?dryrun=true` would be ignored, and the call could really delete keys.
   // `?dryrun=true` does not delete keys.
   const ignoresUnknown = inQuery.length === 0 && toleratedFields(operation) === undefined
-  // A guard is only offered where nodes of earlier versions refuse it, instead of ignoring it. COMPAT(wire, 1d2f6fa6)
+  // Accept a guard in the body if the body has fields, and otherwise in the query, unless the query ignores unknown
+  // parameters. Nodes of earlier versions do not know guards on these routes. In these two places they refuse a guard
+  // as an unknown field. Elsewhere they would ignore it, and write without the condition. COMPAT(wire, 1d2f6fa6)
   const guardInBody = acceptsGuard(operation) && inBody.length > 0 && { guard: GUARD_IN_BODY }
   const guardInQuery = acceptsGuard(operation) &&
     inBody.length === 0 &&
@@ -96,7 +112,7 @@ export function operationRoute(plugin: string, name: string, operation: Operatio
     summary: capitalized(summary),
     examples,
     effect,
-    // The operation itself checks the permissions that it declares, however it is called.
+    // 'store' leaves the check of permissions to the operation, which checks them however it is called.
     permission: access === 'public' ? 'public' : 'store',
     needs: needsOf(access),
     ...(operation.passes && { isUrgent: true }),
@@ -115,7 +131,10 @@ export function operationRoute(plugin: string, name: string, operation: Operatio
   }
 }
 
-/** The permission for the API document, if it is the same for every input. */
+/**
+ * Returns the permission that the OpenAPI document shows for the route, or 'token' if any valid token will do. Returns
+ * undefined unless the operation declares a fixed list with at most one permission, which is not tied to certain keys.
+ */
 function needsOf(access: Registered['operation']['access']): RoutePermission | undefined {
   if (!Array.isArray(access) || access.length > 1) return undefined
   const [only] = access as readonly Access[]
@@ -133,6 +152,7 @@ const response = ({ stream, result = {} }: Registered['operation']): Route['resp
       }
     : { description: 'The result.', schema: result ?? {} }
 
+/** Returns a copy of an object's schema that has only the given fields, plus the properties in `more`. */
 function partOf(schema: JsonSchema, fields: readonly string[], more: object = {}): JsonSchema {
   const { properties, required } = schema as {
     readonly properties: Readonly<Record<string, JsonSchema>>
@@ -145,17 +165,25 @@ function partOf(schema: JsonSchema, fields: readonly string[], more: object = {}
   }
 }
 
+/** Whether the field is an optional duration without a default. In a body, null then means that it is omitted. */
 const mayBeNull = (field: Field): boolean =>
   field.type === 'duration' && !isRequired(field) && !('default' in field)
 
-/** As in the results of reads, `"ttl": null` in a body means that there is none. */
+/**
+ * Returns schemas that also allow null, for the body's fields that satisfy `mayBeNull`. Reads report a key without a
+ * time to live as `"ttl": null`, so a request may say it in the same way.
+ */
 function durationsOrNull(input: Fields, { properties }: JsonSchema, inBody: readonly string[]): object {
   const optional = inBody.filter((field) => mayBeNull(input[field]!))
   const schemas = properties as Readonly<Record<string, JsonSchema>>
   return Object.fromEntries(optional.map((field) => [field, { ...schemas[field], type: ['number', 'null'] }]))
 }
 
-/** @param inQuery the fields that are read from the query; other parameters never become input. */
+/**
+ * Serves one request.
+ *
+ * @param inQuery the fields that are read from the query. Other query parameters never become input.
+ */
 async function handle(
   { plugin, name, operation }: Pick<Registered, 'plugin' | 'name' | 'operation'>,
   inQuery: ReadonlySet<string>,
@@ -163,7 +191,9 @@ async function handle(
   call: RouteCall,
 ): Promise<unknown> {
   const { params, query, body, headers } = call
-  // An aborted write would end as `unknown`. Only an operation that takes long declares a timeout of its own.
+  // Choose the signal that aborts the call. When the node closes, `resultSignal` gives the call a short time to finish,
+  // because an aborted write would have an unknown outcome. A stream, or an operation so slow that it declares its own
+  // timeout, gets `signal`, which has no such delay.
   const isLong = operation.stream === true || operation.timeoutMs !== undefined
   const signal = isLong ? call.signal : call.resultSignal
   const fromQuery = Object.entries(query).filter(([field]) => inQuery.has(field))
@@ -172,10 +202,12 @@ async function handle(
     ...(body as object | undefined),
     ...params,
   }
+  // `given` becomes the operation's argument, which has both the call's options and the input fields.
   const given: Record<string, unknown> = { signal, ...call.memory.options }
   if (operation.requestId === true) given['requestId'] = headers['idempotency-key']
   if (acceptsGuard(operation))
     given['guard'] = hasGuardInQuery ? parseGuard(query['guard'] as string | undefined) : found['guard']
+  // Refuse a guard in the query that this route would ignore, so that the caller does not rely on it.
   if (
     query['guard'] !== undefined &&
     operation.effect !== 'read' &&
@@ -185,10 +217,13 @@ async function handle(
     throw invalidOption('guard', query['guard'], 'none, because this route cannot check it')
   for (const [field, declared] of Object.entries(operation.input ?? {})) {
     if (found[field] === undefined || (found[field] === null && mayBeNull(declared))) continue
+    // Fields that can hold any stored value use JSON with tags for types such as Date, which `fromJson` decodes.
     const hasValues =
       declared.type === 'value' || (declared.type === 'array' && declared.items.type === 'object')
     given[field] = hasValues ? fromJson(found[field]) : found[field]
   }
+  // With `wait: true`, some built-in operations are redirected to a method that waits for the work to end. For example,
+  // `schedules.run` becomes `schedules.runAndWait`. All other calls go to the operation itself.
   const result =
     (given['wait'] === true
       ? callWaitingMethod(call.store, name, { ...given, signal: call.signal, timeoutMs: query['timeout_ms'] })
@@ -198,8 +233,10 @@ async function handle(
     return answer(data === undefined ? {} : { data: toJson(withoutUndefined(data)) })
   }
   const stream = result as OperationStream
-  await stream.opened() // a refusal can still set the status
-  // The revision of a view is known with its first record.
+  // Wait until the call is accepted before sending the headers, so that a refusal can still set the HTTP status.
+  await stream.opened()
+  // If all records come from one consistent view of the store, a header reports the revision (the version) of that
+  // view. The revision is known only once the first record has been read, so read that record now.
   const first = stream.isOfView ? await stream.next() : undefined
   const { revision } = stream
   return answer({
@@ -208,7 +245,12 @@ async function handle(
   })
 }
 
-/** @param first what was already read from the stream. */
+/**
+ * Turns each record into a line of JSON. If the stream fails, the HTTP status has been sent already, so the error is
+ * reported in a last line.
+ *
+ * @param first what was already read from the stream.
+ */
 const lines = (stream: OperationStream, first: IteratorResult<unknown> | undefined): AsyncIterable<string> =>
   derivedStream(stream, async function* (records) {
     try {
@@ -224,8 +266,9 @@ const lineOf = (record: unknown): string => `${escapeLine(JSON.stringify(toJson(
 /** Fields of results that contain stored values. */
 const VALUES: ReadonlySet<string> = new Set(['value', 'previous'])
 
+/** Describes the error that ended a stream. */
 function endReason(error: unknown): object {
-  // Aborted by the closing node, not by the reader.
+  // If an abort has a `ConcordError` as its cause, as when the node closes, report that cause instead.
   const {
     code = 'INTERNAL',
     message,
@@ -236,7 +279,10 @@ function endReason(error: unknown): object {
   return { code, message, details }
 }
 
-/** Removes undefined fields, which mean nothing in a result. In stored values they are kept. */
+/**
+ * Removes the fields of a result that are undefined, which `toJson` would otherwise encode. They mean nothing in a
+ * result. Stored values (see `VALUES`) are left as they are, because there an undefined field is part of the data.
+ */
 function withoutUndefined(result: unknown): unknown {
   if (result === undefined) return null
   if (Array.isArray(result)) return result.map(withoutUndefined)

@@ -1,4 +1,17 @@
-/** `ctx.state.compactHistory`: raises the compacted revision through the log, and waits until the members have followed. */
+/**
+ * Implements `ctx.state.compactHistory`, which makes every member of the cluster forget old changes. Members keep a
+ * history of changes, from which watches read. So a secret that was written by mistake stays readable in that history,
+ * even after its key has been deleted.
+ *
+ * Each change has a revision, which is the value of a counter that rises as the store changes. The "compacted revision"
+ * is a number in the replicated state. A member that applies a new compacted revision, say 500, deletes its history up
+ * to and including revision 500.
+ *
+ * A call has three steps:
+ * 1. It checks that all members that answer support compaction (`checkVersions`).
+ * 2. It writes the new compacted revision through the replicated log (`raise`).
+ * 3. It polls the members until all that answer report that they have compacted (`confirm`).
+ */
 import type { MemberStatus } from '../../../core/api/types.ts'
 import { invalidArgument } from '../../../core/base/arguments.ts'
 import { isTransient, retry } from '../../helpers/retry.ts'
@@ -19,8 +32,13 @@ import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Admitted } from '../../calls/admission.ts'
 import type { CompactHistoryOptions, CompactedHistory } from '../restore/whole-state-types.ts'
 
-/** Longer than a process on PostgreSQL that has died takes to count as silent. */
+/**
+ * The time limit of a call. When the store runs on PostgreSQL, a process that has died still counts as answering until
+ * its last heartbeat is 12 s old. The limit is longer than that, so that such a process does not make the call time
+ * out.
+ */
 const TIMEOUT_MS = 30_000
+/** The pause before each poll of the members doubles from `first` up to `most`. */
 const POLL_MS = { first: 5, most: 500 }
 
 export interface CompactionParts {
@@ -36,6 +54,7 @@ export async function compactHistory(
 ): Promise<CompactedHistory> {
   const { clock, log } = parts
   const deadline = { deadlineMs: clock.monotonicMs() + TIMEOUT_MS, signal }
+  // Wait until this node's copy of the state (`log.machine`) is current.
   await log.readPoint('strong', 0, deadline)
   const newest = log.machine.revision
   const revision = wanted ?? newest
@@ -43,10 +62,12 @@ export async function compactHistory(
     const expected = `a revision up to that of the store, ${newest}`
     throw invalidArgument('revision', revision, expected, { prefix: 'compactHistory' })
   }
-  // A watch that has seen the last change is up to date, even if it has not been told of the later revisions.
+  // Compact no further than the last change to the application's keys. If that change has revision 90 and the store is
+  // at 100, a watch that has seen 90 has missed nothing. Compacting through 100 would make it seem to be behind.
   const through = Math.min(revision, log.changeLog?.lastChange ?? newest)
   checkVersions(await log.memberStates(deadline))
-  // Raising the revision again does no harm, so an unknown outcome is retried too.
+  // Raising the revision twice does no harm, so an attempt with an unknown outcome is retried too. `RIGHTS_CHANGED`
+  // means that permissions changed after the caller was checked, and the next attempt checks the caller again.
   const mayRetry = (error: unknown): boolean =>
     isTransient(error) ||
     (ConcordError.is(error) && (error.code === 'RIGHTS_CHANGED' || error.outcome === 'unknown'))
@@ -55,7 +76,11 @@ export async function compactHistory(
   return { revision, unreached: await confirm(parts, through, deadline) }
 }
 
-/** One attempt. It has no effect if another call has changed the revision meanwhile. */
+/**
+ * Makes one attempt to set the compacted revision to `through`. The number is stored under one key in `HISTORY_SPACE`,
+ * an internal set of keys that is created on first use. The write is conditional, so that it cannot lower a number that
+ * another call has written meanwhile. If the condition fails, the loop in `compactHistory` tries again if necessary.
+ */
 async function raise(
   { log, admit }: CompactionParts,
   through: number,
@@ -64,7 +89,7 @@ async function raise(
 ): Promise<void> {
   const admitted = await admit()
   const caller = { actor: actor ?? admitted?.request.actor, rights: admitted?.rights }
-  // A store at its memory quota must be able to forget a secret, too.
+  // `freesMemory` exempts the writes from the memory quota. A full store must be able to forget a secret, too.
   const call = { ...deadline, freesMemory: true }
   if (!log.machine.spaceIds.has(HISTORY_SPACE))
     await log.propose((writer) => encodeSpace(writer, { ...caller, space: USERS }, HISTORY_SPACE), call)
@@ -77,7 +102,10 @@ async function raise(
   await log.propose((writer) => encodeTxn(writer, { ...caller, space: space.id }, txn, valueBytes), call)
 }
 
-/** Waits for all members that answer, and returns the names of the others. */
+/**
+ * Waits until every member that answers has compacted its history through this revision. Returns the names of the
+ * members that do not answer, whose `state` is null. They compact when they catch up.
+ */
 async function confirm(
   { clock, log }: CompactionParts,
   through: number,
@@ -85,10 +113,13 @@ async function confirm(
 ): Promise<string[]> {
   for (let pauseMs = POLL_MS.first; ; pauseMs = Math.min(2 * pauseMs, POLL_MS.most)) {
     await sleep(clock, pauseMs, { signal: deadline.signal, keepAlive: true })
-    // With a deadline that has passed, every member would seem not to answer.
+    // Give each poll a fresh deadline. If the call's deadline had passed, no member would seem to answer, and the call
+    // would wrongly succeed.
     const members = await log.memberStates({ ...deadline, deadlineMs: clock.monotonicMs() + TIMEOUT_MS })
     if (log.isStopped) throw new ConcordError('STOPPED', 'the node has stopped', { outcome: 'unknown' })
     try {
+      // Check again, because a member may answer now that did not before. The write has already been made, so the error
+      // must not say that nothing was applied.
       checkVersions(members)
     } catch (cause) {
       throw new ConcordError('UNSUPPORTED', messageOf(cause), { outcome: 'unknown', cause })
@@ -101,6 +132,7 @@ async function confirm(
   }
 }
 
+/** Throws `UNSUPPORTED` if a member answers without a `compactedRevision`, which means that it cannot compact. */
 function checkVersions(members: readonly MemberStatus[]): void {
   const old = members.find(({ state }) => state !== null && state.compactedRevision === undefined)
   if (old === undefined) return

@@ -1,4 +1,14 @@
-/** Reads a plugin's space from this node's state: at once, or with the consistency of a call. */
+/**
+ * Reads a plugin's "space", which is the plugin's own set of replicated keys. All reads use this node's copy of the
+ * state (`log.machine`), in one of two ways:
+ * - The functions in `local` are synchronous. They return what this node has now, which may be behind the cluster.
+ * - `entry` and `scan` first wait for a "read point": the moment when this node's copy is as fresh as the call's
+ *   `consistency` and `minRevision` demand.
+ *
+ * A key whose time to live has run out stays in the state until a command in the replicated log deletes it. Until then
+ * the key is "due", and reads must hide it. Expiry is measured in "cluster time", the clock that all members share
+ * through the log.
+ */
 import type { Entry, Key, Revision } from '../../../core/api/types.ts'
 import { checkKey, openStored } from '../../../core/codec/index.ts'
 import { AbortError } from '../../../core/errors.ts'
@@ -31,6 +41,7 @@ export class SpaceReads {
   readonly #plugin: string
   readonly #log: () => ReplicatedLog
 
+  /** @param checkScan logs a warning about unknown options of a local scan. */
   constructor(plugin: string, log: () => ReplicatedLog, checkScan: ScanCheck | undefined) {
     this.#plugin = plugin
     this.#log = log
@@ -59,9 +70,14 @@ export class SpaceReads {
     return pluginSpace(this.#log().machine, this.#plugin)
   }
 
+  /**
+   * Reads one key, with its metadata. If the key is due, the read first has it deleted through the log, so that the
+   * expiry is recorded before the caller learns of it. An `eventual` read only hides the key. So does a read while the
+   * log accepts no writes.
+   */
   async entry(key: Key, call: Call): Promise<Entry | undefined> {
     const { clusterTime } = await readPointOf(this.#log(), call)
-    // Repeat, because the key may have been written during the wait, and be due again.
+    // This is a loop because the key may be written again during `expireDue`, and then be due again.
     while (call.consistency !== 'eventual' && this.#isDue(key, clusterTime)) {
       if (this.#log().isReadOnly === true) break
       await this.#log().expireDue([{ space: this.keyspace()!.id, key }], call)
@@ -75,8 +91,13 @@ export class SpaceReads {
     return slot !== -1 && dueAt(space!, slot, clusterTime)
   }
 
+  /**
+   * Yields the keys in a range, with their values. It reads `SCAN_STEP` keys at a time, and lets other work run in
+   * between. So it is not a snapshot: later steps can see writes that were made during the scan.
+   */
   async *scan<T>(options: ScanOptions, call: Call): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
-    // A local scan takes no read point, because even an eventual one waits while a new cluster has no state.
+    // Skip the read point if the call demands no freshness. Even an `eventual` read point would wait while a new
+    // cluster is waiting for its initial data.
     const isLocal = call.consistency === 'eventual' && call.minRevision === 0
     const point = isLocal ? undefined : await readPointOf(this.#log(), call)
     let { after } = options
@@ -93,12 +114,14 @@ export class SpaceReads {
     }
   }
 
+  /** Returns the log, or throws if the node has stopped. */
   #running(): ReplicatedLog {
     const log = this.#log()
     if (log.isStopped) throw stoppedError(log.stopCause)
     return log
   }
 
+  /** Returns the current cluster time as far as this node knows it, without asking another member. */
   #eventually(): number {
     return this.#running().clusterTimeNow()
   }
@@ -123,6 +146,7 @@ export class SpaceReads {
     return toEntry(record, clusterTime, openStored(record.value))
   }
 
+  /** @param readAt the cluster time of the read point, if any. Keys that are due by then or by now are left out. */
   *#scanNow<T>(options: ScanOptions, readAt = 0): Generator<{ key: Key; value: T }, void, undefined> {
     const space = this.keyspace()
     if (space === undefined) return
@@ -132,7 +156,7 @@ export class SpaceReads {
   }
 }
 
-/** The slot of a key that exists and has not expired; -1 otherwise. */
+/** Returns the key's slot, which is its position in the space's table. Returns -1 if the key is absent or due. */
 function visibleIn(space: Keyspace | undefined, key: Key, clusterTime: number): number {
   const slot = space === undefined ? -1 : find(space, key)
   return space === undefined || slot === -1 || dueAt(space, slot, clusterTime) ? -1 : slot
