@@ -1,6 +1,15 @@
 /**
- * Creates entries from the events of calls. This runs on the node's thread, so it only collects the data, and sends it
- * to the writer in batches. Entries that do not fit are dropped and counted.
+ * Decides which calls get an entry in the audit log, and collects those entries in batches. This runs on the node's
+ * thread, where any work delays other calls. So the recorder only gathers the data. It hands each batch to the queue,
+ * which passes it to the writer, and the writer formats and stores the entries, normally on another thread.
+ *
+ * Writes and refused calls get an entry. Other reads are sampled: with `reads: 0.25`, every fourth one is logged.
+ *
+ * If the writer cannot keep up and the queue is full, new entries are dropped and counted. Once there is room again, an
+ * entry `audit.lost` records their number.
+ *
+ * The node reports most calls to the recorder some time after they have ended. To keep the entries in order, the
+ * recorder asks for those outstanding reports (`catchUp`) before it adds an entry of another sort.
  */
 import { channelOfKey } from '../../engine/helpers/message-keys.ts'
 import type { Clock, TelemetryEvents, Timer } from '../../engine/plugin.ts'
@@ -13,7 +22,7 @@ export type Finished = TelemetryEvents['call.finished']
 
 /** Maximum time an entry waits for its batch to fill, in milliseconds. */
 const GATHER_MS = 20
-/** Maximum error of a comparison of the two clocks, in milliseconds. */
+/** How much too low a measured difference between the wall clock and the monotonic clock can be, in milliseconds. */
 const JITTER_MS = 10
 /** Maximum number of entries in a batch. */
 const MAX_ENTRIES = 4096
@@ -39,6 +48,7 @@ const REFUSALS: ReadonlySet<string> = new Set([
 /** Reads that always have an entry, whatever `reads` is, because they return all keys and values. */
 const EXPORTS: ReadonlySet<string> = new Set(['backup.download'])
 
+/** The operations that publish a message on a channel. */
 const PUBLISHING: ReadonlySet<string> = new Set(['pubsub.publish', 'pubsub.send'])
 
 export interface RecorderOptions {
@@ -48,6 +58,7 @@ export interface RecorderOptions {
   /** Whether each published message is logged. */
   readonly messages: boolean
   readonly clock: Clock
+  /** Counts the lost entries, and knows how many of them the log has not reported yet. */
   readonly losses: Losses
   /** Returns the trace context of the call whose event is being handled. */
   readonly trace: () => Trace | undefined
@@ -55,13 +66,17 @@ export interface RecorderOptions {
   readonly catchUp: () => void
 }
 
-/** Whether a call may have a trace context. Other events are emitted outside of the context of their call. */
+/**
+ * Whether a call may have a trace context, which gives its entry a trace id. Such a call has to be recorded at once,
+ * while that context is still active. Other calls are recorded later, outside of their context.
+ */
 export const mayHaveTrace = ({ trace, code, isRefused }: Finished): boolean =>
   trace !== undefined || isRefused === true || code !== 'OK'
 
 export class Recorder {
   readonly #options: RecorderOptions
   readonly #batch = new BatchBuilder(MAX_ENTRIES)
+  /** Estimated memory of the entries in the batch, without their keys. */
   #bytes = 0
   /**
    * When the last call ended, by the monotonic and the wall clock. Many calls end at the same moment, and share one
@@ -69,14 +84,21 @@ export class Recorder {
    */
   #endedMs = NaN
   #endedAtMs = 0
-  /** Difference between the two clocks. It changes when the wall clock is set. */
+  /** The wall clock minus the monotonic clock. It changes when the wall clock is set. */
   #aheadMs = NaN
+  /** The result of the last `#kindOf`. */
   #last: Kind | undefined
   #timer: Timer | undefined
-  /** Sum of `reads` over the reads since the last one that was logged; the next one is logged when it reaches 1. */
+  /**
+   * Each read that is subject to sampling adds `reads` to this. The read that brings it to 1 is logged, and subtracts
+   * 1.
+   */
   #readShare = 0
   /** Resolves when the current batch is written, or cannot be written. */
   #written: Promise<void> | undefined
+  /**
+   * Called when the current batch has been sent. It makes `#written` resolve once the queue is done with that batch.
+   */
   #send: (() => void) | undefined
 
   constructor(options: RecorderOptions) {
@@ -87,9 +109,9 @@ export class Recorder {
   finished(ended: Finished): void {
     const call = this.#unlessMessage(ended)
     if (call === undefined) return
-    // The call has written its entry itself.
+    // A successful `db.audit.log` has already added the application's entry, and needs no second one.
     if (call.operation === 'audit.log' && call.code === 'OK') return
-    // A call in several parts has one entry: that of its last part, or of the part that fails.
+    // Some actions take several calls, such as one for each part of a file. Log only the last call, or one that fails.
     if (call.isPart === true && call.code === 'OK') return
     let sampled = 1
     if (call.effect === 'read' && !REFUSALS.has(call.code) && !EXPORTS.has(call.operation)) {
@@ -111,7 +133,14 @@ export class Recorder {
     this.#append(kind, this.#endedAtMs, revision, keys, extra)
   }
 
-  /** A message is logged by its write, with its channel as the key, and a failure by the call that publishes. */
+  /**
+   * Keeps a published message from being logged twice. Returns the call to log, or undefined for none.
+   *
+   * Publishing is reported as two calls: the outer one, such as `pubsub.publish`, and the write to the store that it
+   * makes, whose `within` names the outer call. A failure is logged as the outer call. A success is logged only with
+   * the option `messages`. Its entry is made from the write, with the operation `publish` and the channel as its key.
+   * Calls that have nothing to do with publishing are returned unchanged.
+   */
   #unlessMessage(call: Finished): Finished | undefined {
     const { operation, within = '', code, keys } = call
     if (PUBLISHING.has(operation)) return code === 'OK' ? undefined : call
@@ -133,7 +162,7 @@ export class Recorder {
     this.add(kind, keys, trace === undefined ? extra : { ...extra, trace })
   }
 
-  /** Adds the number of entries that were lost, if it is not in the log yet, and if there is room for it. */
+  /** Adds an entry `audit.lost` with the number of unreported losses, if there are any and the queue has room. */
   recordLosses(): void {
     this.#options.catchUp()
     this.#appendLosses()
@@ -173,16 +202,21 @@ export class Recorder {
     this.#send = this.#written = undefined
   }
 
-  /** The wall clock at an earlier time of the monotonic clock: a call may have ended long before its event is handled. */
+  /**
+   * Converts an earlier time of the monotonic clock to the wall clock. The present time would not do, because a call
+   * may have ended long before it is recorded.
+   */
   #wallMsAt(monotonicMs: number): number {
     const { clock } = this.#options
     const aheadMs = clock.wallMs() - clock.monotonicMs()
-    // Most readings are slightly too low, because the wall clock has whole milliseconds.
+    // Keep the highest difference seen. Most measurements are slightly too low, because the wall clock has only whole
+    // milliseconds. But accept a drop of `JITTER_MS` or more, which means that the clock was set back. The negation
+    // also accepts the first measurement, when `#aheadMs` is NaN.
     if (!(aheadMs <= this.#aheadMs && aheadMs > this.#aheadMs - JITTER_MS)) this.#aheadMs = aheadMs
     return Math.floor(this.#aheadMs + monotonicMs)
   }
 
-  /** If the queue is full, the entry is dropped and counted. */
+  /** Whether the queue has room. If not, counts one entry as lost, and the caller must drop it. */
   #hasRoom(): boolean {
     const { queue, losses } = this.#options
     if (!queue.isFull) return true
@@ -190,7 +224,10 @@ export class Recorder {
     return false
   }
 
-  /** Most calls are of the same kind as the previous one. */
+  /**
+   * Returns the call's `Kind`, which holds the fields that many entries share. Most calls have the same values as the
+   * previous call. They then get the same object, which the batch stores only once.
+   */
   #kindOf(call: Finished): Kind {
     const { operation, outcome, actor, caller, within, hasTtl, ttl, compressed } = call
     const code = call.isRefused === true ? 'REFUSED' : call.code
@@ -233,7 +270,7 @@ export class Recorder {
     this.#bytes += ENTRY_BYTES
     if (extra !== undefined) this.#bytes += (extra.metadata?.length ?? 0) + (extra.onBehalfOf?.length ?? 0)
     batch.add(kind, atMs, revision, keys, extra)
-    // Without catching up first: the batch may have no room for more entries.
+    // Send a full batch directly. `flush` would first catch up on other calls, and the batch may have no room for them.
     if (batch.isFull || this.#bytes + batch.keyBytes >= MAX_BYTES) this.#sendBatch()
     else this.#timer ??= this.#options.clock.after(GATHER_MS, () => this.flush())
     if (this.#options.losses.isUnwritten) this.#appendLosses()

@@ -1,4 +1,13 @@
-/** Applies the filters of `query` and `export`. */
+/**
+ * Decides which entries of the audit log match the filter of a `query` or an `export`. The log consists of files that
+ * are named after a day (UTC), and each line is one entry in JSON. A log can be large, so files and lines that cannot
+ * match are skipped without being parsed.
+ *
+ * Searching for a store key or a user name takes an extra step, because entries normally contain only a pseudonym of
+ * such a text. A pseudonym, such as `keyed:3fa9…`, is a hash of the text and a secret. The secret is a file in the
+ * log's directory. So the filter `{ key: 'cart/7' }` matches an entry whose `key` is 'cart/7', and also an entry whose
+ * `key_hash` is the pseudonym of 'cart/7'.
+ */
 import { isDate } from 'node:util/types'
 import { ConcordError, dateIn, describe, invalidArgument, quote } from '../../../engine/plugin.ts'
 import { type LogFile, dayOf } from '../files.ts'
@@ -7,7 +16,7 @@ import { PSEUDONYM_KEY, isPseudonym, type Pseudonyms } from '../pseudonyms.ts'
 import { jsonOf } from '../text.ts'
 
 const DAY_MS = 86_400_000
-/** Later days have a year with a sign, and do not sort as text. */
+/** The last day whose next day still has a year of four digits. Later dates begin with '+', and do not sort as text. */
 const LAST_DAY_MS = Date.UTC(9999, 11, 30)
 
 export interface Selection {
@@ -16,15 +25,20 @@ export interface Selection {
   /** Returns the entry if it matches. Invalid JSON never matches. */
   pick(line: string): AuditEntry | undefined
   /**
-   * To be called if no entry matched.
+   * Call this if no entry has matched. Without the secret, an empty result can be misleading, because the wanted
+   * entries may be hidden behind pseudonyms.
    *
-   * @throws `INVALID_ARGUMENT` - the reason may be that the key of the pseudonyms is missing.
+   * @throws `INVALID_ARGUMENT` - `pick` has rejected an entry with a pseudonym that it could not compare with the
+   *   filter.
    */
   checkNoMatches(): void
 }
 
 /**
- * @param pseudonyms undefined if their key is missing: then only keys and users in plain text are found.
+ * Prepares a filter for one search of the log.
+ *
+ * @param pseudonyms computes pseudonyms. Undefined if the secret is missing. A key or user is then found only where the
+ *   log has it in plain text, or if the filter itself gives the pseudonym.
  * @throws `INVALID_ARGUMENT` - `from` or `to` is not a valid time.
  */
 export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefined): Selection {
@@ -33,16 +47,22 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
   const { operation, result, user, key } = filter
   const userHashes = hashesOf(user, pseudonyms)
   const keyHashes = hashesOf(key, pseudonyms)
+  /**
+   * Whether an entry names `text`, either among its plain `texts` or among its pseudonyms (`hashes`). A pseudonym
+   * matches if it begins with one of the strings in `wanted`.
+   */
   const isOf = (text: string, wanted: readonly string[], texts: Texts, hashes: Texts): boolean =>
     texts.includes(text) ||
     wanted.some((start) => hashes.some((hash) => typeof hash === 'string' && hash.startsWith(start)))
-  /** The filter that could not be applied to pseudonyms. */
+  /** The field of the filter that could not be compared with an entry's pseudonym, because the secret is missing. */
   let hidden: 'key' | 'user' | undefined
   const isWanted = (entry: AuditEntry): boolean => {
     const at = Date.parse(entry.timestamp)
     if (!(at >= from && at <= to)) return false
     if (operation !== undefined && entry.operation !== operation) return false
     if (result !== undefined && entry.result !== result) return false
+    // An entry can name two users. `user` is the caller, normally as `token:ID`, and the filter may give just the ID.
+    // `on_behalf_of` is the person for whom the application acted. Only that person gets a pseudonym.
     const persons = [entry.user, entry.on_behalf_of]
     const isToken = entry.user === `token:${user}`
     if (user !== undefined && !isToken && !isOf(user, userHashes, persons, [entry.on_behalf_of_hash])) {
@@ -56,10 +76,11 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
     if (keyHashes.length === 0 && (entry.key_hash !== undefined || hashes.length > 0)) hidden = 'key'
     return false
   }
-  // Most lines do not match, and this check avoids parsing them.
+  // If the filter names an operation, a matching line contains this text. Checking that avoids parsing most lines.
   const operationText = operation === undefined ? '' : `"operation":${jsonOf(operation)}`
-  // A file contains no entries from after its day. It may contain earlier ones if the clock was set back, presumably by
-  // less than a day.
+  // A file has no entries from after its day, so files before the day of `from` are skipped. A file can have earlier
+  // entries if the clock was set back, presumably by less than a day. So the files of the day after `to` are read too.
+  // Days are compared as text, and '' and '9' stand for "no bound".
   const firstDay = from > 0 ? dayOf(from) : ''
   const lastDay = to < LAST_DAY_MS ? dayOf(to + DAY_MS) : '9'
   return {
@@ -79,16 +100,24 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
 
 type Texts = readonly (string | undefined)[]
 
-/** The beginnings of the pseudonyms that a filter finds: its own pseudonym, and the filter itself if it is one. */
+/**
+ * Returns the beginnings of the pseudonyms that match `text`, which is the key or the user in a filter. One is the
+ * pseudonym of `text`, if the secret is there. Another is `text` itself, if it is a pseudonym or the start of one.
+ */
 function hashesOf(text: string | undefined, pseudonyms: Pseudonyms | undefined): string[] {
   if (text === undefined) return []
   return [...(pseudonyms ? [pseudonyms.of(text)] : []), ...(isPseudonym(text) ? [text] : [])]
 }
 
-/** @param found a description of the value. The audit log's errors have only the field in their details. */
+/**
+ * Creates the `INVALID_ARGUMENT` error for a field. The audit log's errors have only the field's name in their details.
+ *
+ * @param found a description of the invalid value.
+ */
 export const invalidField = (field: string, found: string, expected: string): ConcordError =>
   invalidArgument(field, found, expected, { described: true, details: { field } })
 
+/** Parses a line of the log. Returns undefined if the line is not a JSON object. */
 export function entryIn(line: string): AuditEntry | undefined {
   try {
     const found: unknown = JSON.parse(line)
@@ -101,7 +130,11 @@ export function entryIn(line: string): AuditEntry | undefined {
 const A_TIME = 'a time such as 2026-01-31T09:00:00Z'
 const TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?)(Z|[+-]\d\d:\d\d)?)?$/
 
-/** Without an offset, the time is in UTC, as in the entries: the reader and the node may be in different time zones. */
+/**
+ * Converts `from` or `to` to milliseconds since 1970, or returns `none` if the field is not set. A date without a time
+ * means the start of that day. A time without an offset is in UTC, like the times in the entries, because the reader
+ * and the node may be in different time zones.
+ */
 function timeOf(field: string, text: unknown, none: number): number {
   if (text === undefined) return none
   if (isDate(text) && !Number.isNaN(text.getTime())) return text.getTime()
@@ -114,8 +147,9 @@ function timeOf(field: string, text: unknown, none: number): number {
 }
 
 /**
- * For filters that people type: `--from 2026-01-31 --to 2026-01-31` would look as if nothing had happened on that day.
- * Programs get no entries for such a period.
+ * Refuses an empty period in a filter that a person has typed on the command line. For example, in `--from 2026-01-31
+ * --to 2026-01-31` both dates mean the start of that day. The empty result would look as if nothing had happened all
+ * day. Filters from programs are not checked in this way.
  *
  * @throws `INVALID_ARGUMENT` - `from` or `to` is not a valid time, or the period between them is empty.
  */

@@ -1,13 +1,22 @@
 /**
- * Entries on their way to the writer thread. A batch is made of few large objects, because the node's thread pays for
- * every object that it creates or copies.
+ * Packs audit entries for their way from the node's thread, which serves calls, to the thread that writes the log.
+ * Every object that the node's thread creates or copies costs it time. So a batch does not have one object per entry,
+ * but a few large arrays and one long string. `BatchBuilder` packs the entries, and `entriesIn` unpacks them.
+ *
+ * For example, three equal `put` calls for the store keys 'a', 'bc' and 'd' end in the same millisecond. They become:
+ *
+ *     runs       [{ kind, atMs, from: 0 }]    what the entries have in common, stored once
+ *     revisions  [41, 42, 43]                 the store's revision for each entry
+ *     keyText    'abcd'                       all keys, joined
+ *     keyEnds    [1, 3, 4]                    where each key ends in `keyText`
  */
 
-/** Fields that many entries share. */
+/** The fields that many entries have in common. Such entries can share one `Kind` object. */
 export interface Kind {
   readonly operation: string
   /** `OK`, or the error code. */
   readonly code: string
+  /** Whether a failed call had an effect: `not-applied` or `unknown`. */
   readonly outcome: string | undefined
   /** `token:ID`; undefined if unknown. */
   readonly user: string | undefined
@@ -15,7 +24,9 @@ export interface Kind {
    * Origin of the call: `application`, `client` or `plugin`; undefined for entries that the log writes about itself.
    */
   readonly via: string | undefined
+  /** The name of the larger operation, if the call was one step of it. */
   readonly within: string | undefined
+  /** What the call acted on, if that is not a store key. An example is the id of a token. */
   readonly target: string | undefined
   /** Whether the call set a time to live. */
   readonly hasTtl?: boolean | undefined
@@ -33,25 +44,26 @@ export interface Trace {
 /** Fields that only some entries have. */
 export interface Extra {
   readonly trace?: Trace | undefined
-  /** Only in manual entries: the user for whom the application acted. May be personal data. */
+  /** The user for whom the application acted, in an entry from `db.audit.log`. May be personal data. */
   readonly onBehalfOf?: string | undefined
   /** JSON without line breaks. */
   readonly metadata?: string | undefined
 }
 
+/** The store keys that an entry names: one, a list, or none. */
 export type Keys = string | readonly string[] | undefined
 
 export interface Entry {
   readonly kind: Kind
   /** Milliseconds since 1970. */
   readonly atMs: number
-  /** 0 if the entry has none. */
+  /** The store's revision that the call wrote or read, or 0 if there is none. */
   readonly revision: number
   readonly keys: Keys
   readonly extra: Extra | undefined
 }
 
-/** Consecutive entries of the same kind and time, up to the next run. */
+/** Consecutive entries with the same `Kind` object and the same time. A run ends where the next one begins. */
 interface Run {
   readonly kind: Kind
   readonly atMs: number
@@ -63,15 +75,15 @@ export interface Batch {
   readonly runs: readonly Run[]
   /** One per entry. */
   readonly revisions: Float64Array
-  /** The keys of all entries with a single one, joined. */
+  /** The single keys of the entries, joined without a separator. Lists of keys are in `otherKeys`. */
   readonly keyText: string
-  /** For each entry, where its key ends in `keyText`. */
+  /** For each entry, where its key ends in `keyText`. An entry with no key there repeats the previous number. */
   readonly keyEnds: Uint32Array
-  /** The keys of the other entries that have any, by the index of the entry. */
+  /** The lists of keys, by the index of their entry. Also has empty keys, which `keyText` cannot represent. */
   readonly otherKeys: ReadonlyMap<number, Keys>
   /** Estimated memory of all keys, in bytes. */
   readonly keyBytes: number
-  /** Only for entries that have any, by the index of the entry. */
+  /** The rarer fields of the entries that have any, by the index of the entry. */
   readonly extra: ReadonlyMap<number, Extra>
 }
 
@@ -80,7 +92,7 @@ export interface Batch {
  * has been applied to them.
  */
 const MAX_LENGTH = 1024
-/** Maximum number of keys in an entry. */
+/** Maximum number of keys in an entry. Further keys are left out. */
 const MAX_KEYS = 1024
 /** Estimated memory of a key in a list until it is written, without its text, in bytes. */
 const LISTED_KEY_BYTES = 64
@@ -89,8 +101,9 @@ export const shortened = (text: string): string =>
   text.length <= MAX_LENGTH ? text : `${text.slice(0, MAX_LENGTH)}…`
 
 /**
- * Number of entries whose keys are read at a time. When a call has ended, its key is often no longer in the processor's
- * cache. A short loop loads several at once; until then, nothing may look at them, not even at their type.
+ * The builder collects the keys of up to this many entries before it reads them. When a call has ended, its key is
+ * often no longer in the processor's cache, so the first look at the key waits for memory. In a short loop over many
+ * keys, the processor loads several at once. So `add` avoids looking at a key, even with `typeof`.
  */
 const READ_AT_ONCE = 128
 export class BatchBuilder {
@@ -98,13 +111,14 @@ export class BatchBuilder {
   readonly #keyEnds: Uint32Array
   #length = 0
   #keyText = ''
-  /** The keys of the last entries. */
+  /** The keys of the newest entries, which `#readKeys` has not put into the batch yet. */
   #unread: Keys[] = []
   #runs: Run[] = []
   #last: Run | undefined
   /**
-   * Whether the first entry of the last run has a single key, and so all of them. Lists are read immediately: they may be
-   * long, and the size of a batch is only known for keys that have been read.
+   * Whether the first entry of the current run has its key as a string. If so, the run's other entries presumably do
+   * too, and reading their keys is put off. Otherwise keys are read immediately, because a list may be long, and
+   * `keyBytes` counts only the keys that have been read.
    */
   #hasOneKey = false
   #otherKeys = new Map<number, Keys>()
@@ -125,7 +139,7 @@ export class BatchBuilder {
     return this.#length === this.#revisions.length
   }
 
-  /** As in `Batch`, but the keys of the last entries are still missing. */
+  /** Estimated memory of the batch's keys, in bytes. The keys in `#unread` are not counted yet. */
   get keyBytes(): number {
     return this.#keyText.length + this.#otherKeyBytes
   }
@@ -143,6 +157,7 @@ export class BatchBuilder {
     if (this.#unread.push(keys) === READ_AT_ONCE || !this.#hasOneKey) this.#readKeys()
   }
 
+  /** Moves the keys in `#unread` to `#keyText` or `#otherKeys`, and fills in `#keyEnds` for their entries. */
   #readKeys(): void {
     const unread = this.#unread
     const first = this.#length - unread.length
@@ -171,7 +186,7 @@ export class BatchBuilder {
     for (const key of short) this.#otherKeyBytes += key.length + LISTED_KEY_BYTES
   }
 
-  /** Returns the entries since the last call. */
+  /** Returns the entries that were added since the last call as a batch, and empties the builder. */
   take(): Batch {
     const length = this.#length
     this.#readKeys()
@@ -195,7 +210,9 @@ export class BatchBuilder {
   }
 }
 
-/** The keys are parts of one string, so each of them keeps all of it in memory. */
+/**
+ * Unpacks a batch. Single keys are slices of `keyText`, so keeping one of them can keep that whole string in memory.
+ */
 export function entriesIn({ runs, revisions, keyText, keyEnds, otherKeys, extra }: Batch): Entry[] {
   const entries: Entry[] = []
   let start = 0
@@ -211,7 +228,7 @@ export function entriesIn({ runs, revisions, keyText, keyEnds, otherKeys, extra 
   return entries
 }
 
-/** Shared fields of entries that do not describe a call. */
+/** The default `Kind` fields for entries that do not describe a call, such as those of the log about itself. */
 export const OWN: Omit<Kind, 'operation'> = {
   code: 'OK',
   outcome: undefined,

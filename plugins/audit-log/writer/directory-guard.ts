@@ -1,6 +1,10 @@
 /**
- * Holds the lock of the log's directory, and notices changes in it while no entry is written. The writer writes only to a
- * directory that is locked: two writers would break the chain.
+ * Keeps two nodes from writing their audit logs to one directory. Each entry contains the hash of the entry before it,
+ * and two writers would break that chain. So the guard locks the directory. The writer, which normally runs on another
+ * thread, is sent the result (`state`), and refuses to write if it is an error.
+ *
+ * The guard also looks at the directory once a second. Without that, an idle node would not notice that someone has
+ * deleted the directory, removed a file or truncated the current file.
  */
 import { mkdir, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -21,12 +25,14 @@ const CHECK_MS = 1000
 export class DirectoryGuard {
   readonly #ctx: Context
   #lock: LockedDirectory | undefined
+  /** The attempt to lock the directory that is in progress, if any. */
   #renewing: Promise<LockResult> | undefined
   #timer: Timer | undefined
   /** The names in the directory at the last check. */
   #names = ''
-  /** The real path, if the directory could be locked at the start. */
+  /** The path of the directory. If `open` has locked it, this is the real path, with symbolic links resolved. */
   path: string
+  /** The latest result: the `id` of the locked directory (its device and inode), or the reason why it is not locked. */
   state: LockResult = { error: 'the disk has not responded', code: undefined }
 
   constructor(ctx: Context, dir: string) {
@@ -35,10 +41,11 @@ export class DirectoryGuard {
   }
 
   /**
-   * Tries to lock the directory for at most `deadlineMs`. The node also starts if the directory cannot be used now.
+   * Tries to lock the directory at the node's start. If that fails or takes longer than `deadlineMs`, the node starts
+   * anyway, and `state` has the reason. The exception is a directory that another node has locked.
    *
-   * The deadline is for a disk that does not respond. It does not apply to taking over a lock that was never released, which
-   * after a power cut waits five seconds for the former holder.
+   * The deadline is meant for a disk that does not respond. It does not apply to taking over a lock that was never
+   * released. After a power cut, such a takeover waits five seconds for a sign of life from the former holder.
    *
    * @throws `DIRECTORY_LOCKED` - another node writes its log there.
    */
@@ -55,12 +62,16 @@ export class DirectoryGuard {
 
   /** Creates and locks the directory again, unless its lock is held. Never rejects. */
   async renew(): Promise<LockResult> {
-    // An attempt in progress may have begun before the cause of the failure was removed.
+    // Let an attempt in progress finish, and then make a new one. The running attempt may have begun before an operator
+    // repaired the directory, so its result may be out of date.
     if (this.#renewing !== undefined) await this.#renewing
     return this.#attempt()
   }
 
-  /** Runs one attempt at a time, so that a disk that hangs occupies only one thread of the pool. */
+  /**
+   * Starts an attempt to lock once `after` has resolved, or returns the attempt in progress. With one attempt at a
+   * time, a disk that hangs blocks only one thread of Node's thread pool.
+   */
   #attempt(after: Promise<unknown> = Promise.resolve()): Promise<LockResult> {
     return (this.#renewing ??= after.then(() => this.#renew()).finally(() => (this.#renewing = undefined)))
   }
@@ -79,12 +90,18 @@ export class DirectoryGuard {
     return this.state
   }
 
-  /** Until the plugin closes, calls `changed` within a second when the writer has to check its files. */
+  /**
+   * Looks at the directory once a second until the plugin closes.
+   *
+   * @param end returns the name and the size of the current file, as the writer has last reported them.
+   * @param changed called if something has changed, so that the writer can check its files.
+   */
   watch(end: () => LogEnd, changed: () => void): void {
     const { clock, signal } = this.#ctx
     if (signal.aborted) return
     const check = async (): Promise<void> => {
-      // Other errors, such as EMFILE, prove no change.
+      // A missing file or directory counts as a change. Other errors, such as EMFILE, do not show that anything has
+      // changed.
       const hasChanged = await this.#hasChanged(end()).catch(isMissing)
       if (hasChanged && !signal.aborted) changed()
       this.watch(end, changed)
@@ -96,10 +113,15 @@ export class DirectoryGuard {
     this.#ctx.clock.cancel(this.#timer)
   }
 
+  /**
+   * Whether the lock was lost, the list of file names has changed, or the current file is shorter than `bytes`. Returns
+   * false while the directory is not locked.
+   */
   async #hasChanged({ file, bytes }: LogEnd): Promise<boolean> {
     const lock = this.#lock
     if (lock === undefined || this.state.id === undefined) return false
     if (!(await lock.isHeld())) {
+      // Record the loss, unless `renew` has replaced the lock during the `await`, or is still at work.
       if (lock === this.#lock && this.#renewing === undefined)
         this.state = {
           error: `${this.path} was deleted, moved, or locked by another process`,
@@ -114,7 +136,10 @@ export class DirectoryGuard {
   }
 }
 
-/** Whether the directory has a lock file, and its disk responds. A frozen file system answers `stat`, but not `mkdir`. */
+/**
+ * Whether the directory already has a lock file, and its disk responds. A frozen file system still answers `stat`, but
+ * blocks `mkdir`. So this calls `mkdir` on the existing directory as a probe, and expects it to fail with EEXIST.
+ */
 const canTakeOver = (dir: string): Promise<boolean> =>
   stat(join(dir, '.concord.pid'))
     .then(() => mkdir(dir, { mode: 0o700 }))

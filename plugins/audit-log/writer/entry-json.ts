@@ -1,6 +1,15 @@
 /**
- * Converts entries to the lines of the log. The field names are those of the Elixir library that Concord descends
- * from.
+ * Turns audit entries into the lines of the log. This is done for every logged call, so the JSON is put together by
+ * hand from cached pieces. A line looks like this:
+ *
+ *     {"v":1,"seq":7,"prev":"…","timestamp":"…","event_id":"…","operation":"put", … ,"hash":"…"}
+ *
+ * `EntryJson` produces the middle part, from `timestamp` on, which describes the call. Its field names are those of the
+ * Elixir library that Concord descends from.
+ *
+ * `LineBuffer` adds the fields around that part: the format's version, a sequence number, the hash of the previous
+ * line, and the line's own hash. The hashes link the lines into a chain, so that a changed or removed line can be
+ * detected.
  */
 import { randomUUID } from 'node:crypto'
 import { type Head, VERSION } from '../chain/chain.ts'
@@ -11,21 +20,24 @@ import type { Entry, Extra, Keys, Kind } from './batch.ts'
 
 /** Number of hexadecimal digits in the last group of a UUID. */
 const ID_DIGITS = 12
-/** The last two of them. */
+/** The texts '00' to 'ff', for the last two digits of a UUID. */
 const LAST_DIGITS = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, '0'))
 
 /** Converts entries to JSON, without the braces. */
 export class EntryJson {
   readonly #node: string
-  /** Undefined: keys and users are written in plain text. */
+  /**
+   * Replaces store keys and the names in `onBehalfOf` with keyed hashes. If undefined, they are written in plain text.
+   */
   readonly #pseudonyms: Pseudonyms | undefined
+  /** Caches the JSON of each `Kind`, an object with the fields that many entries share, such as operation and user. */
   readonly #kindJson = new WeakMap<Kind, string>()
   /**
-   * The UUIDs of one writer differ only in their last group: generating a random one for each entry would take as long
-   * as the rest of its JSON.
+   * The random beginning of all UUIDs that this object creates. Their last group is a counter, because generating a
+   * random UUID for each entry would take as long as the rest of its JSON.
    */
   readonly #uuidStart = randomUUID().slice(0, -ID_DIGITS)
-  /** All but the last two digits, which 256 entries share. */
+  /** The current UUID without its last two digits. It changes only once in 256 entries. */
   #idStart = ''
   #ids = 0
 
@@ -44,6 +56,7 @@ export class EntryJson {
     )
   }
 
+  /** Returns the next UUID. For example, the 258th ends in `-000000000102`, which is 258 in hexadecimal. */
   #id(): string {
     const id = ++this.#ids
     const last = id % LAST_DIGITS.length
@@ -54,6 +67,7 @@ export class EntryJson {
     return this.#idStart + LAST_DIGITS[last]!
   }
 
+  /** Returns the JSON from the value of `operation` up to the field `node`. */
   #kind(kind: Kind): string {
     let json = this.#kindJson.get(kind)
     if (json !== undefined) return json
@@ -120,7 +134,7 @@ function timestampOf(ms: number): string {
 const FULL_BYTES = 256 * 1024
 /** Room for a usual line beyond that size, in bytes. */
 const SPARE_BYTES = 16 * 1024
-/** Maximum length of the text around the fields of an entry, in bytes. */
+/** Upper bound for the text that `LineBuffer` adds around the fields of an entry, in bytes. */
 const FRAME_BYTES = 256
 /** Maximum size of a character of a string in UTF-8. */
 const CHARACTER_BYTES = 3
@@ -140,8 +154,10 @@ export class LineBuffer {
   }
 
   /**
-   * Adds the line of an entry, and returns the new head of the chain.
+   * Adds the line of an entry. Returns the new head of the chain, which is that line's sequence number and hash.
    *
+   * @param before the sequence number and hash of the previous line.
+   * @param digest computes the hash. If it signs with a secret, the line gets that secret's id as `key_id`.
    * @param fields the fields of the entry as JSON, without the braces.
    */
   add(before: Head, digest: Digest, fields: string): Head {
@@ -149,7 +165,8 @@ export class LineBuffer {
     const seq = before.seq + 1
     const key = digest.keyId === undefined ? '' : `,"key_id":"${digest.keyId}"`
     const covered = `{"v":${VERSION},"seq":${seq},"prev":"${before.hash}"${key},${fields}`
-    // The text, not its bytes in the buffer: the object for a part of a buffer takes more time than encoding the text again.
+    // Hash the string, although that encodes it a second time. Hashing its bytes in the buffer would need a `subarray`,
+    // and creating that object takes longer than the encoding.
     const hash = digest.of(covered)
     this.#length += this.#bytes.write(`${covered},"hash":"${hash}"}\n`, this.#length)
     return { seq, hash }
@@ -164,6 +181,7 @@ export class LineBuffer {
     this.#length = 0
   }
 
+  /** Enlarges the buffer if it has no room for `bytes` more. */
   #reserve(bytes: number): void {
     if (this.#length + bytes <= this.#bytes.length) return
     const larger = Buffer.allocUnsafeSlow(this.#length + bytes)

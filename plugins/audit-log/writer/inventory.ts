@@ -1,23 +1,31 @@
 /**
- * Which files in the directory belong to this log, and which entries each of them has. Retention removes only those, and
- * their entries count as lost if another process removes them.
+ * Keeps track of which files belong to this node's audit log, and which entries they hold. Entries have consecutive
+ * sequence numbers, and each contains the hash of the entry before it, so they form a chain across all files.
+ *
+ * This solves two problems:
+ *
+ * - The directory may also contain files of another log, which must not be removed when old files are cleaned up.
+ *   `ownFiles` follows the chain backwards to find the files of this log.
+ * - Another process may delete or truncate a file. `Inventory` remembers the sequence numbers in each file, so it can
+ *   count the lost entries. If a file had the entries 101 to 200 and now ends at 150, then 50 are lost.
  */
 import { lstatSync } from 'node:fs'
 import { type Head, linkAtStart } from '../chain/chain.ts'
 import type { LogFile } from '../files.ts'
 import { firstBytesOf, lastBytesOf, tailOf } from './tail.ts'
 
-/** The entries of a file. */
+/** Describes the entries of one file by the first and the last of them. */
 interface Span {
   readonly firstSeq: number
   /** Hash of the entry before the first one. */
   readonly prev: string
+  /** The sequence number and hash of the last entry. */
   readonly last: Head
   /** The node that wrote the last entry. */
   readonly node: unknown
 }
 
-/** Undefined for a file without entries, and for one that cannot be read. */
+/** Reads both ends of a file. Returns undefined if the file has no entries or cannot be read. */
 function spanOf(file: LogFile): Span | undefined {
   try {
     const stats = lstatSync(file.path)
@@ -36,13 +44,16 @@ function spanOf(file: LogFile): Span | undefined {
   }
 }
 
-/** Enough for thousands of entries. */
+/** How much of a file's end `forksAt` searches. It is enough for thousands of entries. */
 const FORK_BYTES = 1024 * 1024
 
 /**
- * Whether an entry near the end of the file follows the entry with this hash. Earlier versions locked no directory: a second
- * start of the node appended its entries, and the running node continued from its own last one in a new file.
- * COMPAT(data, 1d2f6fa6)
+ * Whether an entry near the end of the file names `hash` as its predecessor. The caller passes the hash that the next
+ * file also continues from, so true means that the chain splits in two there.
+ *
+ * Earlier versions could write such logs, because they did not lock the directory. If a running node was started a
+ * second time, the second process appended entries to the current file. The first process then began a new file, and
+ * continued from the last entry that it had written itself. COMPAT(data, 1d2f6fa6)
  */
 function forksAt(file: LogFile, hash: string): boolean {
   try {
@@ -53,14 +64,23 @@ function forksAt(file: LogFile, hash: string): boolean {
 }
 
 /**
- * The files of the log that ends at `head`, by name. A file belongs to it if the chain leads to its last entry. Where files
- * are missing in between, it must have earlier entries of the same node; or it is of that node, and forks from the chain.
+ * Returns the files that belong to this log, by name. It goes from the newest file to the oldest, and accepts a file in
+ * three cases:
+ *
+ * - The file's last entry is the one that the accepted files continue from. This is the normal case.
+ * - The file ends at a lower sequence number than the accepted files begin with, as when files in between are missing.
+ * - The chain splits near the end of the file (see `forksAt`).
+ *
+ * In the last two cases, the file's last entry must come from `node`, or from a node that wrote the last entry of an
+ * accepted file.
  *
  * @param files oldest first.
+ * @param head the sequence number and hash of the log's newest entry.
  */
 export function ownFiles(files: readonly LogFile[], head: Head, node: string): Map<string, Span> {
   const own = new Map<string, Span>()
   const nodes = new Set<unknown>([node])
+  // `next` is the start of the oldest file accepted so far. At first, it stands for the entry that will follow `head`.
   let next = { firstSeq: head.seq + 1, prev: head.hash }
   for (const file of files.toReversed()) {
     const span = spanOf(file)
@@ -85,29 +105,32 @@ export class Inventory {
     for (const [name, { firstSeq, last }] of files) this.#files.set(name, { firstSeq, lastSeq: last.seq })
   }
 
-  /** These entries were appended to the file. */
+  /** Notes that the entries from `firstSeq` to `lastSeq` were appended to the file. */
   add(name: string, firstSeq: number, lastSeq: number): void {
     const known = this.#files.get(name)
     if (known === undefined) this.#files.set(name, { firstSeq, lastSeq })
     else known.lastSeq = lastSeq
   }
 
-  /** Retention has removed the file. */
+  /** Forgets a file that the writer has removed on purpose, so that its entries do not count as lost. */
   forget(name: string): void {
     this.#files.delete(name)
   }
 
-  /** Counts the entries of files that are not among the existing ones. */
+  /** Counts the entries of each known file as lost if that file is not in `existing`. */
   compare(existing: readonly LogFile[]): void {
     const names = new Set(existing.map(({ name }) => name))
     for (const name of this.#files.keys()) if (!names.has(name)) this.#keepUpTo(name, 0)
   }
 
-  /** Counts the entries that are missing at the end of a file that was changed. */
+  /** Reads the end of a file that was changed, and counts the entries that are now missing there as lost. */
   recount(file: LogFile): void {
     this.#keepUpTo(file.name, spanOf(file)?.last.seq ?? 0)
   }
 
+  /**
+   * Notes that the file now ends at the entry `seq`, and counts its later entries as lost. 0 means that none is left.
+   */
   #keepUpTo(name: string, seq: number): void {
     const known = this.#files.get(name)
     if (known === undefined || seq >= known.lastSeq) return

@@ -1,6 +1,15 @@
 /**
- * The node's side of the writer: limits the size of unwritten entries, and tracks whether they get written. A disk that
- * does not respond within the deadline is treated as failed.
+ * Tracks the audit entries that the node has sent to the log's writer, so that a slow or broken disk is noticed and
+ * cannot fill the node's memory. The writer normally runs on its own thread, and the queue runs on the node's thread.
+ *
+ * The queue sends numbered messages, which are batches of entries or requests such as `sync`. The writer answers them
+ * in order. An answer without an error means that everything up to that message is written. From the answers, the queue
+ * knows:
+ *
+ * - How many bytes of entries are unwritten. The queue itself refuses nothing, so callers check `isFull` first.
+ * - Whether the log cannot be written (`failure`). That is so if the writer reports an error, or does not answer within
+ *   the deadline. After an error, the writer keeps the entries, and the queue makes it try again about once a second.
+ *   The next answer without an error ends the failure.
  */
 import { type Clock, ConcordError, type Log, LogThrottle, type Timer } from '../../../engine/plugin.ts'
 import type { Batch } from './batch.ts'
@@ -13,13 +22,17 @@ import type { FromWriter, LogEnd, ToWriter, WriterStart } from './writer-message
 
 /** Interval between checks of the deadline, and between attempts to write after an error, in milliseconds. */
 const RETRY_MS = 1000
-/** The writer is behind when unwritten entries fill this fraction of the queue. */
+/**
+ * When unwritten entries fill more than this fraction of the queue, the writer is told that it is behind. It then stops
+ * making the short pauses with which it leaves the CPU to the node.
+ */
 const BEHIND = 0.25
 
 export interface QueueOptions {
+  /** The settings with which the writer is started, such as its directory. */
   readonly start: WriterStart
   readonly isSimulated?: boolean | undefined
-  /** Undefined on a simulated node. */
+  /** Holds the lock of the log's directory. Undefined on a simulated node, which locks nothing. */
   readonly guard?: Pick<DirectoryGuard, 'renew' | 'state'> | undefined
   /** Maximum size of all unwritten entries. */
   readonly limitBytes: number
@@ -33,6 +46,7 @@ export interface QueueOptions {
   readonly onLost: (count: number) => void
   /** Called when `warning` has changed. */
   readonly onWarning?: () => void
+  /** Returns how much disk space the store uses and needs. It goes with each message, so the writer can leave room. */
   readonly storeUse?: () => StoreUse | undefined
 }
 
@@ -50,6 +64,7 @@ interface PendingMessage {
   readonly onAnswer: ((answer: FromWriter) => void) | undefined
 }
 
+/** A message to the writer without its `id`. The conditional type applies `Omit` to each member of the union. */
 type Message = ToWriter extends infer M ? (M extends ToWriter ? Omit<M, 'id'> : never) : never
 
 export class LogQueue {
@@ -61,6 +76,7 @@ export class LogQueue {
   #bytes = 0
   /** Size of the entries that the writer holds after an error, until it has written them. */
   #unwrittenBytes = 0
+  /** The id of the newest message. */
   #ids = 0
   #timer: Timer | undefined
   #failure: WriteFailure | undefined
@@ -69,8 +85,11 @@ export class LogQueue {
   readonly #warningThrottle: LogThrottle
   #isClosed = false
   #isRetrying = false
+  /** The number of unsettled promises from `#keepingAlive`. */
   #callers = 0
+  /** The callers of `written`, oldest first. Each waits for the answer to the message with this id. */
   #waiting: { readonly id: number; readonly resolve: () => void }[] = []
+  /** Where the log ended at the writer's last answer: its newest entry, its current file, and the size of that file. */
   end: LogEnd = { head: START, file: undefined, bytes: 0 }
 
   constructor(options: QueueOptions) {
@@ -108,14 +127,18 @@ export class LogQueue {
     return this.bytes >= this.#options.limitBytes
   }
 
+  /** Sends entries to the writer. `bytes` is their estimated size in memory, which counts until they are written. */
   send(batch: Batch, bytes: number): void {
     const isBehind = this.bytes > BEHIND * this.#options.limitBytes
     this.#post({ kind: 'entries', batch, isBehind }, bytes)
   }
 
   /**
-   * Resolves when everything sent before is written. A cleanup also resolves if it removed files, even if the disk is
-   * still too full to write. Rejects if the writer reports an error, or does not answer within the deadline.
+   * Sends a request, and resolves with the answer when the request and everything sent before it are done. Rejects if
+   * the writer reports an error, or does not answer within the deadline.
+   *
+   * A cleanup, prune or sync that has itself succeeded resolves even if the answer has an error. For example, a cleanup
+   * may have removed files although the disk is still too full for the waiting entries.
    */
   request(message: Exclude<Message, { kind: 'entries' }>): Promise<FromWriter> {
     return this.#keepingAlive((resolve, reject) => {
@@ -129,6 +152,7 @@ export class LogQueue {
             resolve(answer)
           else reject(this.refusal())
         })
+      // During a failure, renew the directory's lock first, because an operator may just have repaired the directory.
       if (this.#failure === undefined || this.#options.guard === undefined) post()
       else void this.#retry().then(post)
     })
@@ -140,7 +164,9 @@ export class LogQueue {
     await this.request({ kind: 'sync' })
   }
 
-  /** Makes the writer check its files. After a failure, the retries do that already. */
+  /**
+   * Makes the writer look for removed or changed files. Does nothing during a failure, because each retry checks them.
+   */
   check(): void {
     if (this.#failure === undefined) this.#post({ kind: 'check', lock: this.#options.guard?.state }, 0)
   }
@@ -160,7 +186,10 @@ export class LogQueue {
     return this.#keepingAlive((resolve) => void this.#waiting.push({ id: this.#ids, resolve }))
   }
 
-  /** Keeps the process alive until the promise is settled. */
+  /**
+   * Like `new Promise(start)`, but keeps the process alive until the promise is settled. The writer's thread does not
+   * do so otherwise.
+   */
   async #keepingAlive<T>(
     start: (resolve: (value: T) => void, reject: (error: Error) => void) => void,
   ): Promise<T> {
@@ -181,13 +210,17 @@ export class LogQueue {
     })
   }
 
-  /** Calls that end later have no entry, and do not wait for one. */
+  /**
+   * Lets the writer finish and stop. If it cannot, logs an error. Entries that are sent later are ignored, and
+   * `written` does not wait for them.
+   */
   async close(): Promise<void> {
     try {
       await this.request({ kind: 'close' })
     } catch {
       this.#options.log.error({ bytes: this.bytes }, 'the last entries of the audit log could not be written')
-      // A thread that has answered all messages ends by itself.
+      // Stop the thread by force, unless it was sent `close` and has answered everything. In that case it ends by
+      // itself.
       if (this.#pending.length > 0 || !this.#isClosed) this.#writer.abandon()
     }
     this.#isClosed = true
@@ -208,6 +241,7 @@ export class LogQueue {
   }
 
   #onAnswer(answer: FromWriter): void {
+    // An answer may belong to no message. An example is the report that an fsync in the background has failed.
     const first = this.#pending[0]?.id === answer.id ? this.#pending.shift() : undefined
     const { bytes = 0, onAnswer } = first ?? {}
     this.#bytes -= bytes
@@ -224,7 +258,16 @@ export class LogQueue {
     this.#release(answer.id)
   }
 
-  /** Runs one timer while messages are pending, a write has to be tried again, or space is low. */
+  /**
+   * Sets the timer, unless it is set already. When the timer fires, it does one of three things:
+   *
+   * - If a message is unanswered, it checks the deadline. The time counts from the sending, or from the start of the
+   *   writer's thread if that was later.
+   * - Otherwise, during a failure, it makes the writer try again.
+   * - Otherwise, if space is low, it makes the writer measure again, so that the warning can end.
+   *
+   * The last two send a message, and that sets the timer again.
+   */
   #watch(): void {
     if (this.#timer !== undefined) return
     const { clock, deadlineMs } = this.#options
@@ -251,6 +294,7 @@ export class LogQueue {
     onWarning?.()
   }
 
+  /** Records that the log cannot be written, and stops all callers of `written` from waiting. */
   #fail(message: string): void {
     const { clock, log, onChange } = this.#options
     if (this.#failure?.message !== message) {
@@ -259,6 +303,7 @@ export class LogQueue {
     }
     this.#release()
     this.#watch()
+    // Every failed retry comes here, so the throttle limits how often the error is logged.
     if (this.#throttle.add() === 0) return
     log.error({ dir: this.#options.start.dir, reason: message }, 'the audit log cannot be written')
   }
@@ -272,11 +317,15 @@ export class LogQueue {
     this.#options.onChange()
   }
 
+  /**
+   * Resolves the promises of `written` that wait for the message `upTo` or an earlier one. By default, resolves all.
+   */
   #release(upTo = Infinity): void {
     while (this.#waiting.length > 0 && this.#waiting[0]!.id <= upTo) this.#waiting.shift()!.resolve()
   }
 }
 
+/** Returns the error's message. If the directory is read-only or forbidden, adds advice for systemd's sandbox. */
 function describe({ message, code }: NonNullable<FromWriter['error']>, dir: string): string {
   if (code === 'EROFS' || code === 'EACCES') {
     return `${message}. Under systemd, set ReadWritePaths=${dir}, or use a directory below LogsDirectory=`

@@ -1,9 +1,12 @@
 /**
- * The current file of the log. It never contains part of a batch: if a write fails, the file is truncated to its
- * previous size.
+ * Appends to the current file of the audit log, and keeps that file intact when the disk fails. It handles two
+ * failures:
  *
- * After a failed fsync the kernel marks the unwritten pages as clean, so a second fsync succeeds without writing them. The
- * bytes since the last successful fsync are therefore written again before each further attempt.
+ * - A write may stop halfway, for example on a full disk. The file is then truncated to its previous size, so that it
+ *   does not end with a partial line.
+ * - An fsync may fail. The kernel then marks the unwritten pages as clean, so a second fsync would succeed without
+ *   writing them. Before each further attempt, the bytes since the last successful fsync are therefore read back and
+ *   written again. A checksum shows whether the bytes that were read back are still the right ones.
  */
 import {
   closeSync,
@@ -28,7 +31,7 @@ const CHUNK_BYTES = 256 * 1024
 
 export class OpenFile {
   readonly file: LogFile
-  /** Entries from this time on (milliseconds since 1970) belong in another file. */
+  /** The end of the file's day (UTC), in milliseconds since 1970. Entries from then on belong in another file. */
   readonly endsMs: number
   readonly #fd: number
   readonly #writeSync: WriteSync
@@ -37,7 +40,7 @@ export class OpenFile {
   #syncedBytes: number
   #unsyncedCrc = 0
   #isInDoubt = false
-  /** Whether the file may end with part of a batch. */
+  /** Whether a write has failed, and the bytes that it may have left at the end of the file are not cut off yet. */
   #isTorn = false
 
   private constructor(file: LogFile, fd: number, bytes: number, write: WriteSync) {
@@ -48,7 +51,7 @@ export class OpenFile {
     this.#writeSync = write
   }
 
-  /** Continues a file after its first `bytes`, and truncates the rest. */
+  /** Opens an existing file for appending. Keeps its first `bytes`, and cuts off the rest. */
   static continue(file: LogFile, bytes: number, write: WriteSync): OpenFile {
     const fd = openSync(file.path, 'a')
     try {
@@ -60,7 +63,11 @@ export class OpenFile {
     return new OpenFile(file, fd, bytes, write)
   }
 
-  /** Creates the next file of that day. */
+  /**
+   * Creates the next file of that day. The files of a day are numbered from 1, and numbers that are taken are skipped.
+   *
+   * @param last the newest file of the log, if there is one.
+   */
   static create(dir: string, day: string, last: LogFile | undefined, write: WriteSync): OpenFile {
     for (let number = last?.day === day ? last.number + 1 : 1; ; number++) {
       const file = fileOf(dir, day, number)
@@ -69,7 +76,7 @@ export class OpenFile {
       try {
         syncDirectory(dir)
       } catch (error) {
-        // The next attempt may come within a second, and would otherwise leave another file and descriptor behind.
+        // Remove the new file. The caller may retry every second, and each attempt would leave a file and a descriptor.
         closeSync(fd)
         unlinkSync(file.path)
         throw error
@@ -92,7 +99,10 @@ export class OpenFile {
     return this.#isInDoubt
   }
 
-  /** Whether the file is still in its place, and no other process has changed its size. */
+  /**
+   * Whether the file is still in its place, and no other process has changed its size. First cuts off what a failed
+   * write has left, because those bytes would look like such a change.
+   */
   get isOwn(): boolean {
     if (inodeAt(this.file.path) !== fstatSync(this.#fd).ino) return false
     this.#removeTorn()
@@ -113,7 +123,9 @@ export class OpenFile {
     this.#unsyncedCrc = zlib.crc32(bytes, this.#unsyncedCrc)
   }
 
-  /** If this fails, it is tried again before the next write. */
+  /**
+   * Cuts off what a failed write has left. If this fails too, the check of `isOwn` before the next write retries it.
+   */
   #removeTorn(): void {
     if (!this.#isTorn) return
     truncate(this.file.path, this.#fd, this.#bytes)
@@ -123,6 +135,7 @@ export class OpenFile {
   sync(): void {
     if (this.isSynced) return
     if (this.#isInDoubt) reopened(this.file.path, this.#fd, (fd) => this.#rewrite(fd))
+    // Set the flag first, so that it stays set if the fsync throws.
     this.#isInDoubt = true
     fdatasyncSync(this.#fd)
     this.#isInDoubt = false
@@ -130,7 +143,13 @@ export class OpenFile {
     this.#unsyncedCrc = 0
   }
 
-  /** If the kernel has dropped the pages by now, the file is truncated to its durable part, and `isOwn` becomes false. */
+  /**
+   * Reads the bytes since the last successful fsync, and writes them to the same place, so that the next fsync saves
+   * them.
+   *
+   * The kernel may have dropped those pages from its cache by now, and then the checksum differs. In that case, this
+   * cuts the file back to its synced part and throws. `isOwn` is false from then on, because the size has changed.
+   */
   #rewrite(fd: number): void {
     const buffer = Buffer.allocUnsafe(CHUNK_BYTES)
     let crc = 0
@@ -183,7 +202,7 @@ function truncate(path: string, appending: number, bytes: number): void {
   }
 }
 
-/** Undefined if the file already exists. */
+/** Creates a file for appending, and returns its descriptor. Returns undefined if the file already exists. */
 function openNew(path: string): number | undefined {
   try {
     return openSync(path, 'ax', 0o600)
@@ -193,17 +212,21 @@ function openNew(path: string): number | undefined {
   }
 }
 
-/** Makes new and removed names survive a power failure, without loading core. Windows does not support this. */
+/**
+ * Makes the creation and removal of files in `dir` survive a power failure. Does nothing on Windows, which does not
+ * support this. It is defined here so that the writer's thread need not load Concord's core modules.
+ */
 export function syncDirectory(dir: string): void {
   if (process.platform === 'win32') return
   withDescriptor(dir, 'r', fsyncSync)
 }
 
 /**
- * Creates the directory of the log. Like `makeDirectory` for plugins, but synchronous, and without loading core in the
- * writer thread.
+ * Creates the directory of the log, and its missing parents. Plugins normally use `makeDirectory` for this, but that is
+ * asynchronous, and would load Concord's core modules in the writer's thread.
  *
- * It creates one level at a time: the option `recursive` of Node.js loops forever where no directory can be created, as in /proc.
+ * It creates one level at a time, because the option `recursive` of Node.js loops forever where no directory can be
+ * created, as in /proc.
  */
 export function makeLogDirectory(dir: string): void {
   if (isDirectory(dir)) return

@@ -1,7 +1,17 @@
 /**
- * Keeps a writer running: when its thread ends, a new one starts after a pause, which doubles with each further
- * failure. The new thread receives the messages that its predecessor had not written. Entries are dropped and counted
- * if two threads in a row ended before writing them.
+ * Replaces the thread that writes the audit log if that thread ends unexpectedly. The new thread starts after a pause,
+ * which doubles with each further failure.
+ *
+ * The node sends numbered messages to the thread, which answers them in order. An answer without an error is a
+ * confirmation: everything up to that message is written. This class keeps each batch of entries until it is confirmed,
+ * and gives the unconfirmed batches to the new thread.
+ *
+ * The old thread may have written some of those entries. Suppose that the log ended at entry 100 at the last
+ * confirmation, and now ends at 107. The new thread then skips the first 7 entries of the batches, or fewer if some of
+ * the 7 may be entries that the log wrote about itself. If in doubt, it writes an entry twice.
+ *
+ * If the new thread also ends before its first confirmation, the batches that it took over are dropped and counted as
+ * lost.
  */
 import { Backoff, type Clock, type Timer } from '../../../engine/plugin.ts'
 import { START } from '../chain/chain.ts'
@@ -25,15 +35,18 @@ export class RestartingWriter {
   readonly #clock: Clock
   readonly #callbacks: WriterCallbacks
   readonly #open: typeof openWriter
+  /** The connection to the current thread. Undefined during the pause between two threads. */
   #port: WriterPort | undefined
   /** Whether the thread has answered its first `check`. Until then, messages wait in `#held`. */
   #isReady = false
   #held: ToWriter[] = []
   /** Ids of the messages that the thread has not answered. */
   #unanswered: number[] = []
-  /** Messages that cause writes, since the writer last confirmed that everything is written. */
+  /** The messages that may add entries to the log, and have been sent but not confirmed. */
   #unwritten: ToWriter[] = []
+  /** The newest answer. It says where the log ends. */
   #last: FromWriter | undefined
+  /** What the next thread takes over from the one that ended. It is cleared at the new thread's first confirmation. */
   #resumption: Resumption | undefined
   /** Sequence number of the newest entry at the last confirmation. */
   #confirmedSeq: number | undefined
@@ -57,7 +70,7 @@ export class RestartingWriter {
     this.#begin()
   }
 
-  /** See `WriterPort`. */
+  /** Why the writer has to run on the node's own thread. Undefined if it has a thread of its own, or needs none. */
   get whyNoThread(): string | undefined {
     return this.#port?.whyNoThread
   }
@@ -67,7 +80,9 @@ export class RestartingWriter {
     return this.#startedMs
   }
 
+  /** Sends a message to the thread, or holds it until a thread is ready. */
   post(message: ToWriter): void {
+    // A `check` may carry the latest result of locking the log's directory. Keep it for the start of the next thread.
     if (message.kind === 'check' && message.lock !== undefined)
       this.#start = { ...this.#start, lock: message.lock }
     if (this.#isReady) {
@@ -84,13 +99,13 @@ export class RestartingWriter {
     }
   }
 
-  /** See `WriterPort`. */
+  /** Sets whether a caller waits for an answer. While one does, the thread keeps the process alive. */
   wait(isWaiting: boolean): void {
     this.#isAwaited = isWaiting
     this.#port?.wait(isWaiting)
   }
 
-  /** See `WriterPort`. No new thread starts after this. */
+  /** Stops the thread without waiting for its answers, and cancels the start of a new one. */
   abandon(): void {
     this.#clock.cancel(this.#timer)
     this.#port?.abandon()
@@ -108,7 +123,10 @@ export class RestartingWriter {
     if (this.#held.length > 0) this.#checkNewThread()
   }
 
-  /** Called only when there is something to write: a node that fails to start leaves no entry. */
+  /**
+   * Sends a new thread its first message, which makes it open the log and write the entry `audit.start`. This is put
+   * off until another message waits, so that a node that fails to start leaves no entry.
+   */
   #checkNewThread(): void {
     this.#port!.post({ kind: 'check', id: NO_MESSAGE_ID })
   }
@@ -131,11 +149,13 @@ export class RestartingWriter {
     }
     if (answer.lost !== undefined && answer.lost > 0) this.#callbacks.onLost(answer.lost)
     this.#callbacks.onAnswer(answer)
+    // The first answer of a thread is the one to `#checkNewThread`. After it, the held messages can be sent.
     if (answer.id !== NO_MESSAGE_ID) return
     this.#isReady = true
     for (const message of this.#held.splice(0)) this.#send(message)
   }
 
+  /** Schedules the next thread, prepares what it takes over, and answers the open messages with an error. */
   #onThreadEnd({ message: why }: Error): void {
     if (this.#clock.monotonicMs() - this.#startedMs > MAX_PAUSE_MS) this.#backoff.reset()
     this.#port = undefined
@@ -143,23 +163,28 @@ export class RestartingWriter {
     this.#startedMs = Infinity
     this.#timer = this.#clock.after(this.#backoff.next(), () => this.#begin())
 
+    // If `#resumption` is still set, this thread never confirmed the batches that it took over. They are given up. A
+    // batch has one element in `revisions` for each entry.
     const lost = this.#resumption?.batches.reduce((sum, { revisions }) => sum + revisions.length, 0) ?? 0
     const unwritten = this.#unwritten
     this.#unwritten = []
-    // Removal by size writes an entry per file, and only the thread knew their number.
+    // Find the most entries about removed files that the thread may have written since its last confirmation. Removing
+    // expired files writes at most one per `cleanup`. Removing by size (`maxBytes` or `prune`) writes one per file, and
+    // only the thread knew how many. With Infinity, the next thread skips nothing.
     const removals =
       this.#start.maxBytes !== undefined || unwritten.some(({ kind }) => kind === 'prune')
         ? Infinity
         : unwritten.filter(({ kind }) => kind === 'cleanup').length
     this.#resumption = {
       after: this.#confirmedSeq,
-      // One entry per cleanup, and the one that each thread writes at its start.
+      // A thread that has never confirmed may also have written its entry `audit.start`.
       ownEntries: removals + (this.#hasConfirmed ? 0 : 1),
       batches: unwritten.flatMap((message) => (message.kind === 'entries' ? [message.batch] : [])),
     }
     if (lost > 0) this.#callbacks.onLost(lost)
     const { head = START, file, bytes = 0 } = this.#last ?? {}
     const error = { message: `the thread that writes the log ended: ${why}`, code: undefined }
+    // The extra answer with `NO_MESSAGE_ID` reports the failure even if no message is open.
     for (const id of [NO_MESSAGE_ID, ...this.#unanswered.splice(0)])
       this.#callbacks.onAnswer({ id, error, head, file, bytes, removed: undefined })
   }

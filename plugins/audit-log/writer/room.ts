@@ -1,33 +1,47 @@
 /**
- * How large the log may become on its volume. It shares a pool with the store: the free space, its own files, and the Raft log,
- * which grows and shrinks. It leaves what the store needs of that pool, but may always take a quarter, so that a small log
- * still works on a volume that is small or nearly full.
- * On a volume without the store, the log may take everything, and only the warning applies.
+ * Keeps the audit log from taking the disk space that the store needs, if both are on the same volume. The store needs
+ * space for its snapshots and for its Raft log, which is the list of its recent writes. In this file, "the log" alone
+ * means the audit log.
+ *
+ * The two share a pool, which is the sum of the free space, the audit log's files and the Raft log's files. Counting
+ * the Raft log in keeps the pool steady while the Raft log grows and shrinks. The audit log's capacity is the pool
+ * minus what the store needs. But it is at least a quarter of the pool, so that a small log still works on a volume
+ * that is small or nearly full. For example, with a pool of 1000 MiB, the capacity is 700 MiB if the store needs 300
+ * MiB, and 250 MiB if the store needs 900 MiB.
+ *
+ * On a volume without the store, the log may take all free space. In both cases, a warning begins at three quarters of
+ * the capacity.
  */
 import { statfsSync, statSync } from 'node:fs'
 
 /** The files of the store on this node. */
 export interface StoreUse {
   readonly dataDir: string
+  /** The present size of the Raft log. */
   readonly logBytes: number
-  /** For the Raft log, `logBytes` included, and the next snapshot. */
+  /** The space that the store needs for the Raft log (including `logBytes`) and for its next snapshot. */
   readonly neededBytes: number
+  /** The total size of the store's volume. */
   readonly volumeBytes: number
 }
 
 const MIB = 1024 * 1024
-/** The audit log may always reach this fraction of the pool, and this size. */
+/** The capacity is at least this fraction of the pool, and at least `MIN_BYTES`. */
 const MIN_SHARE = 1 / 4
 const MIN_BYTES = MIB
-/** The warning begins at this fraction of the possible size. */
+/** The warning begins at this fraction of the capacity. */
 const WARNING_SHARE = 0.75
-/** The volume is measured again after this many bytes. */
+/** The volume is measured again after the log has written this many bytes. */
 const MEASURE_BYTES = 64 * 1024
 
 const REMEDY =
   'Enlarge the volume, set plugins.audit-log.maxBytes to a size that fits, or run "concord audit prune"'
 
-/** The possible size of the log beside the store. @param availableBytes the free space plus the size of the log. */
+/**
+ * Returns the log's capacity on a volume that it shares with the store.
+ *
+ * @param availableBytes the free space plus the size of the audit log.
+ */
 function capacityBeside({ logBytes, neededBytes }: StoreUse, availableBytes: number): number {
   const pool = availableBytes + logBytes
   return Math.max(pool - neededBytes, pool * MIN_SHARE, MIN_BYTES)
@@ -40,19 +54,26 @@ export class Room {
   /** Size of the log; undefined if its files have to be counted. */
   #usedBytes: number | undefined
   #capacityBytes = Infinity
+  /** Whether the store is on the same volume. */
   #isShared = false
+  /** The bytes written since the last measurement. It starts at Infinity, so that the first `check` measures. */
   #unmeasuredBytes = Infinity
   /** The store's use of its volume; undefined if it has no files on this node. */
   store: StoreUse | undefined
 
-  /** @param countBytes returns the size of all files of the log. */
+  /**
+   * @param maxBytes the configured size limit, which the writer keeps by removing old files.
+   * @param countBytes returns the size of all files of the log.
+   */
   constructor(dir: string, maxBytes: number | undefined, countBytes: () => number) {
     this.#dir = dir
     this.#maxBytes = maxBytes ?? Infinity
     this.#countBytes = countBytes
   }
 
-  /** The warning that the log is close to its possible size. There is none if `maxBytes` keeps the log within that size. */
+  /**
+   * The warning that the log is close to its capacity. There is none if `maxBytes` keeps the log within the capacity.
+   */
   get warning(): string | undefined {
     const isLow =
       (this.#usedBytes ?? 0) > this.#capacityBytes * WARNING_SHARE && this.#maxBytes > this.#capacityBytes
@@ -65,7 +86,8 @@ export class Room {
   check(bytes: number): void {
     if (this.#unmeasuredBytes + bytes > MEASURE_BYTES || !this.#fits(bytes)) this.#measure()
     if (this.#fits(bytes)) return
-    // The text has no figures, because each change of it is written to the store.
+    // The message has no figures. The node saves the reason for a failure in the store whenever its text changes, so
+    // changing figures would cause a write each time.
     throw Object.assign(new Error(`the space left on the volume is kept for the store. ${REMEDY}`), {
       code: 'ENOSPC',
     })
@@ -95,16 +117,19 @@ export class Room {
       if (blocks === 0) return // the file system reports no sizes
       const store = this.#storeOnVolume(blocks, bavail)
       this.#isShared = store !== undefined
-      // `bsize` is not the unit of the counts everywhere. The store has determined the right one.
+      // Convert the free blocks (`bavail`) to bytes. On some systems, `bsize` is not the size of the blocks that are
+      // counted. The store has determined its volume's true size, so derive the block size from that where possible.
       const available = this.#usedBytes + bavail * (store === undefined ? bsize : store.volumeBytes / blocks)
       this.#capacityBytes = store === undefined ? available : capacityBeside(store, available)
     } catch {} // a volume that cannot be measured may still be writable
   }
 
+  /** Returns `store` if the store is on the log's volume, which has these numbers of total and free blocks. */
   #storeOnVolume(blocks: number, bavail: number): StoreUse | undefined {
     const { store } = this
     if (store === undefined || statSync(store.dataDir).dev === statSync(this.#dir).dev) return store
-    // Subvolumes and overlays have different devices, but the same counts.
+    // Subvolumes and overlays have different device numbers although they share their space. Equal block counts reveal
+    // that.
     const other = statfsSync(store.dataDir)
     return other.blocks === blocks && other.bavail === bavail ? store : undefined
   }

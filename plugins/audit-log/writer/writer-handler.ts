@@ -1,4 +1,14 @@
-/** Handles the messages to the writer thread. */
+/**
+ * Carries out the messages that the node sends to the writer of the audit log. It normally runs on the writer's own
+ * thread. `LogWriter` does the file I/O. This class calls it, decides when to fsync, and answers each message.
+ *
+ * A message brings a batch of `entries`, or asks the writer to `check` its files, `sync` them, `rotate` to a new file,
+ * remove old files (`cleanup` and `prune`), or `close`. An error does not end the thread, but is reported in the
+ * answer.
+ *
+ * After a failed write, `LogWriter` keeps the entries. Messages of every kind also try to write those waiting entries.
+ * So an answer without an error tells the node that everything it has sent up to that message is written.
+ */
 import { entriesIn } from './batch.ts'
 import { LogWriter, type Removed } from './log-writer.ts'
 import { NO_MESSAGE_ID, type FromWriter, type ToWriter, type WriterStart } from './writer-messages.ts'
@@ -13,9 +23,14 @@ export class WriterHandler {
   readonly #writer: LogWriter
   readonly #answer: (answer: FromWriter) => void
   readonly #pause: (() => void) | undefined
+  /** The timer of the next fsync in the background. */
   #syncing: NodeJS.Timeout | undefined
 
-  /** @param pause called at intervals while entries are written, unless the writer is behind. */
+  /**
+   * @param start the writer's settings.
+   * @param pause leaves the CPU to the node for a moment. It is called at intervals while a batch is written, unless
+   *   the message says that too many entries are waiting (`isBehind`).
+   */
   constructor(start: WriterStart, answer: (answer: FromWriter) => void, pause?: () => void) {
     this.#start = start
     this.#writer = new LogWriter(start)
@@ -27,8 +42,11 @@ export class WriterHandler {
     let error: FromWriter['error']
     let removed: Removed | undefined
     let hasSynced = false
+    // Each message says how much disk space the store needs now, so that the log can leave that space free.
     this.#writer.room.store = message.store
     try {
+      // Sync and remove files before `#process` writes the waiting entries. On a full disk, that write throws, but
+      // these requests must still be carried out. `hasSynced` and `removed` then report their success beside the error.
       if (message.kind === 'sync') {
         this.#writer.sync()
         hasSynced = true
@@ -44,6 +62,9 @@ export class WriterHandler {
     this.#report(message.id, error, removed, hasSynced)
   }
 
+  /**
+   * Sends an answer. It also says where the log now ends: the newest entry (`head`), the current file, and its size.
+   */
   #report(id: number, error: FromWriter['error'], removed?: Removed, hasSynced = false): void {
     const { head, file, bytes, room } = this.#writer
     this.#answer({
@@ -59,6 +80,7 @@ export class WriterHandler {
     })
   }
 
+  /** Writes the waiting entries and those in the message, and carries out `check` and `rotate`. */
   #process(message: ToWriter): void {
     const writer = this.#writer
     if (message.kind === 'check') writer.check(message.lock)
@@ -78,6 +100,10 @@ export class WriterHandler {
     }
   }
 
+  /**
+   * Applies the setting `sync`. With 'always', it syncs now, before the answer is sent. With a number, it syncs after
+   * that many milliseconds. With 0, it leaves the timing to the operating system.
+   */
   #sync(): void {
     const { sync } = this.#start
     if (sync === 'always') this.#writer.sync()
@@ -87,6 +113,7 @@ export class WriterHandler {
         try {
           this.#writer.sync()
         } catch (thrown) {
+          // The message that set the timer has been answered already, so send an answer that belongs to no message.
           this.#report(NO_MESSAGE_ID, errorOf(thrown))
         }
       }, sync)
