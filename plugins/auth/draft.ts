@@ -1,4 +1,15 @@
-/** The command for a group of changes, and this node's tokens and roles as they will be after that command. */
+/**
+ * Collects several changes of access tokens and roles into one transaction. Each change has to see the changes before
+ * it, although none has been written yet. For example, if one change deletes a role, the next must not assign it. So a
+ * `Draft` answers reads from its own pending writes first, and otherwise from this node's copy of the data.
+ *
+ * `add` takes in one change, and `request` returns the transaction. The transaction succeeds only if the keys that the
+ * changes relied on still have the same revision. A key's revision changes with each write of the key, and is 0 if the
+ * key does not exist.
+ *
+ * The transaction also compares the key `EPOCH`, which is rewritten by every change that takes a permission away. So it
+ * fails if, for example, another node has revoked a token since the draft was made.
+ */
 import type {
   Entry,
   Key,
@@ -14,10 +25,11 @@ import { newSecret } from './token.ts'
 
 type Write = Extract<TxnOperation, { readonly op: 'put' | 'delete' }>
 
+/** What one change, such as the revocation of a token, adds to a draft. */
 export interface Decided {
-  /** The keys on which the change was decided, in addition to the epoch. */
+  /** The keys that the change relied on, with the revisions that they must still have. `EPOCH` need not be listed. */
   readonly seen?: TxnRequest['compare']
-  /** None: there is nothing to change. */
+  /** Empty if there is nothing to change. */
   readonly writes: readonly Write[]
   /** True if any token loses a permission. */
   readonly removesPermissions: boolean
@@ -29,10 +41,13 @@ export class Draft {
   readonly #compared = new Map<Key, Revision>()
   readonly #writes = new Map<Key, Write>()
   #removesPermissions = false
-  /** By their ids. Read when they are first needed, and then kept up to date. */
+  /** The cache of `tokens()`. It is filled at the first call, and then kept up to date with the draft's writes. */
   #tokens: Map<string, TokenRecord> | undefined
 
-  /** @param epoch the revision of `EPOCH`, before anything else is read. */
+  /**
+   * @param space the keys of the plugin `auth`. `space.local` reads them synchronously from this node's copy.
+   * @param epoch the revision of `EPOCH`. It must have been read before anything else that the changes rely on.
+   */
   constructor(space: PluginSpace, epoch: Revision) {
     this.#space = space
     this.#epoch = epoch
@@ -42,6 +57,7 @@ export class Draft {
     return this.#removesPermissions
   }
 
+  /** Whether the draft writes or deletes this key. */
   changes(key: Key): boolean {
     return this.#writes.has(key)
   }
@@ -52,13 +68,17 @@ export class Draft {
     return write.op === 'put' ? (write.value as T) : undefined
   }
 
-  /** A key that the draft writes has the revision 0, which is never compared. */
+  /**
+   * Like `get`, but also returns the key's revision and its remaining seconds to live. A key that the draft writes has
+   * no revision yet, and gets 0. That does no harm, because `add` ignores the revisions of such keys.
+   */
   async getEntry<T>(key: Key): Promise<Pick<Entry<T>, 'value' | 'revision' | 'ttl'> | undefined> {
     const write = this.#writes.get(key)
     if (write === undefined) return this.#space.getEntry<T>(key, { consistency: 'eventual' })
     return write.op === 'put' ? { value: write.value as T, revision: 0, ttl: write.ttl ?? null } : undefined
   }
 
+  /** Returns a predefined or stored role, or undefined if no role has this name. */
   readonly role = (name: string): Role | undefined => {
     const grants = (PREDEFINED.get(name) ?? this.get<RoleRecord>(ROLES + name))?.grants
     return grants && { name, grants }
@@ -75,6 +95,7 @@ export class Draft {
   }
 
   add({ seen = [], writes, removesPermissions }: Decided): void {
+    // Skip a key that the draft already writes: the change has seen the draft's value, not the stored one.
     for (const { key, revision } of seen)
       if (!this.#writes.has(key) && !this.#compared.has(key)) this.#compared.set(key, revision)
     for (const write of writes) {
@@ -84,10 +105,12 @@ export class Draft {
     this.#removesPermissions ||= removesPermissions
   }
 
-  /** Undefined: there is nothing to write. */
+  /** Returns the transaction for all changes that were added, or undefined if there is nothing to write. */
   request(): Pick<TxnRequest, 'compare' | 'success'> | undefined {
     if (this.#writes.size === 0) return undefined
-    // A restore may bring back an epoch that was never set: it has to differ from the one before.
+    // Give `EPOCH` a new random value if permissions are removed, and also if it has never been set. Restoring a backup
+    // can remove permissions too, and so has to change `EPOCH`. It would not if the key were missing both before and
+    // after the restore.
     const newEpoch = this.#removesPermissions || this.#epoch === 0 ? [put(EPOCH, newSecret())] : []
     const seen = Array.from(this.#compared, ([key, revision]) => ({ key, revision }))
     return {
@@ -104,6 +127,7 @@ export class Draft {
   }
 }
 
+/** A condition for `Decided.seen`: the key must not exist. */
 export const absent = (key: Key) => ({ key, revision: 0 })
 /** @param ttl in seconds; default: the key does not expire. */
 export const put = (key: Key, value: Value, ttl?: number): Write => ({ op: 'put', key, value, ttl })

@@ -1,6 +1,11 @@
 /**
- * Roles, grants, and the rule for permissions: a token has a permission on a key if any of its roles, or any of its
- * own grants, gives it on that key. There are no rules that deny.
+ * Says what an access token may do, and validates and parses the permissions that users give to tokens.
+ *
+ * A grant gives permissions on all keys with a certain prefix. A role is a named list of grants. A token has roles, and
+ * may have grants of its own. It has a permission on a key if any of these grants gives it. No rule can deny.
+ *
+ * For example, a token with the role `viewer` and the grant `write:app/` may read every key, and may write `app/x` but
+ * not `logs/x`. `write:app/` is the text form of a grant, which the command line uses.
  */
 import { ConcordError, type Access, type Permission, abridge, quote } from '../../engine/plugin.ts'
 
@@ -40,7 +45,7 @@ export const PREDEFINED: ReadonlyMap<string, Role> = new Map(
   ].map((role) => [role.name, role]),
 )
 
-/** A grant, and its source. */
+/** One grant of a token, together with where the token got it from. */
 export interface Ruling {
   /** `role editor`, or `grant` for one of the token's own. */
   readonly by: string
@@ -58,7 +63,10 @@ export function rulingsOf(
   return [...byRole, ...grants.map((grant) => ({ by: 'grant', grant }))]
 }
 
-/** The grant that allows an access; undefined if none does. */
+/**
+ * Returns the first grant that allows an access, or undefined if none does. An access asks for one permission. It asks
+ * for it on one key, on all keys with a prefix, or (with neither) on the cluster itself.
+ */
 export function allowing(
   rulings: readonly Ruling[],
   { permission, key, prefix }: Access,
@@ -71,23 +79,34 @@ function isAllowedBy(grant: Grant, permission: Permission, key?: string, prefix?
   if (!grant.permissions.includes(permission)) return false
   if (key !== undefined) return key.startsWith(grant.prefix)
   if (prefix !== undefined) return prefix.startsWith(grant.prefix)
-  // For the cluster: `read` on any key is enough to read its state; a change needs the permission on all keys.
+  // The access is to the cluster itself. To read its status, `read` on any prefix is enough. Any other permission must
+  // be granted on all keys.
   return permission === 'read' || grant.prefix === ''
 }
 
-/** The prefixes of the grants to read that lie within a prefix. */
+/**
+ * Returns the prefixes that the token may read and that begin with `prefix`. For 'app/', these may be 'app/a/' and
+ * 'app/b/'. A wider grant, such as one on '', is not included.
+ */
 export const readablePrefixes = (rulings: readonly Ruling[], prefix: string): readonly string[] =>
   rulings
     .filter(({ grant }) => grant.permissions.includes('read') && grant.prefix.startsWith(prefix))
     .map(({ grant }) => grant.prefix)
 
-/** Selects the readable keys below a prefix, if only some are readable; undefined: none of them is. */
+/**
+ * Returns a filter for a scan of `prefix` by a token that may not read that whole prefix. The filter accepts the keys
+ * that the token may read. Returns undefined if the token may read no part of the prefix.
+ */
 export function readable(rulings: readonly Ruling[], prefix: string): ((key: string) => boolean) | undefined {
   const within = readablePrefixes(rulings, prefix)
   return within.length === 0 ? undefined : (key) => within.some((start) => key.startsWith(start))
 }
 
-/** @throws `INVALID_ARGUMENT` - names the field, the value found and the value expected. */
+/**
+ * Validates a list of grants that a user has given, and returns a copy. `field` is the list's name in errors.
+ *
+ * @throws `INVALID_ARGUMENT` - names the faulty field and what was expected.
+ */
 export function checkGrants(grants: unknown, field: string): readonly Grant[] {
   if (!Array.isArray(grants)) throw invalid(field, 'an array of { prefix, permissions }')
   return grants.map((given: unknown, at) => {
@@ -104,7 +123,10 @@ export function checkGrants(grants: unknown, field: string): readonly Grant[] {
   })
 }
 
-/** A prefix is no pattern: with a `*` at its end it would allow nothing that it was meant to allow. */
+/**
+ * Refuses a prefix that contains `*`. Someone who writes `app/*` means a pattern, but prefixes are compared literally,
+ * so the grant would not cover `app/x`.
+ */
 function checkPrefix(prefix: string, field: string): void {
   const at = prefix.indexOf('*')
   if (at < 0) return
@@ -136,9 +158,16 @@ export function grantIn(word: string): Grant {
 }
 
 /**
- * Matches the spaces between two grants. Other spaces belong to a prefix, as in `read:my files/`. Spaces also separate
- * after a colon or a slash, and before a bare permission. So `read: app/`, `read:a/ b/` and `read:a write` are refused
- * as mistakes, and not taken for odd prefixes. A line break always separates.
+ * Matches the white space between two grants. A prefix may itself contain spaces, so `read:my files/` is one grant.
+ * White space separates grants only if it:
+ *
+ * - contains a line break,
+ * - follows a colon or a slash,
+ * - comes before a word that contains a colon, or
+ * - comes before the name of a permission.
+ *
+ * These rules also expose likely mistakes. `read: app/`, `read:a/ b/` and `read:a write` are each split in two. The
+ * second part is not a valid grant, so the user gets an error rather than a grant on an odd prefix.
  */
 const BETWEEN_GRANTS = new RegExp(
   `\\s*\\n\\s*|(?<=[:/])\\s+|\\s+(?=\\S*:|(?:${PERMISSIONS.join('|')})(?:[,\\s]|$))`,

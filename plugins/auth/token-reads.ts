@@ -1,4 +1,18 @@
-/** Reads of tokens, for the calls that list and change them. */
+/**
+ * Reads stored access tokens for the calls that list and change them. (The check of each call's own token uses a cache
+ * instead, in known-tokens.ts.)
+ *
+ * A token's text consists of an id and a secret. The token also has a name, which is only for display and need not be
+ * unique. These keys in the plugin's own key space describe a token:
+ *
+ * - `TOKENS + id` holds its record, with the hash of the secret.
+ * - `ENDS + id` exists if the token has a time to live. Once this key has expired, the token counts as gone, even if
+ *   its record is still there.
+ * - `OLD + id` holds the hash of the previous secret, while that secret remains valid after a rotation.
+ *
+ * A change reads through a `Draft`, which shows these keys as they will be after the earlier changes that share its
+ * transaction.
+ */
 import {
   ConcordError,
   type PluginSpace,
@@ -18,10 +32,12 @@ const MAX_TOKENS_LISTED = 100_000
 /** Maximum number of ids in an error message. */
 const MAX_IDS_NAMED = 3
 
-/** A token, and the compare that detects a concurrent change of it. */
+/** A token that was found. */
 export interface Found {
   readonly record: TokenRecord
+  /** The seconds until the token expires, or null if it does not expire. */
   readonly ttl: number | null
+  /** A condition for a transaction, which fails if the token's record has changed since this read. */
   readonly seen: TxnRequest['compare']
 }
 
@@ -41,6 +57,7 @@ async function allTokens(space: PluginSpace, options?: ReadOptions): Promise<Lis
     const id = key.slice(TOKENS.length)
     const ttl =
       value.expires === true ? (await space.getEntry(ENDS + id, { consistency: 'eventual' }))?.ttl : null
+    // `ttl` is undefined if the key `ENDS` is gone, which means that the token has expired.
     if (ttl !== undefined) found.push({ id, record: value, ttl })
   }
   return found
@@ -57,7 +74,11 @@ export async function listTokens(space: PluginSpace): Promise<TokenInfo[]> {
 export const tokenRecords = async (space: PluginSpace): Promise<Map<string, TokenRecord>> =>
   new Map((await allTokens(space)).map(({ id, record }) => [id, record]))
 
-/** @param given an id, or a complete token: then its secret must be valid, too. */
+/**
+ * Returns the token, or undefined if it does not exist or has expired.
+ *
+ * @param given an id, or the complete text of a token. In the second case the secret must be valid, too.
+ */
 export async function findToken(source: Source, given: string): Promise<Found | undefined> {
   const token = parseToken(given)
   const id = token?.id ?? given
@@ -71,7 +92,10 @@ export async function findToken(source: Source, given: string): Promise<Found | 
   return ends && { record, ttl: ends.ttl, seen }
 }
 
-/** A secret that a rotation has replaced must not select the token that has the new one. */
+/**
+ * Whether the secret is the token's current one, or its previous one that is still valid. A text with an outdated
+ * secret has the right id, but must not select the token.
+ */
 async function hasSecret(source: Source, { id, secret }: Token, record: TokenRecord): Promise<boolean> {
   const hash = hashOf(secret)
   return (
@@ -79,6 +103,7 @@ async function hasSecret(source: Source, { id, secret }: Token, record: TokenRec
   )
 }
 
+/** Like `findToken`, but throws `INVALID_ARGUMENT` if there is no such token. */
 export async function mustFindToken(draft: Draft, given: string): Promise<Found> {
   const found = await findToken(draft, given)
   if (found !== undefined) return found
@@ -88,14 +113,19 @@ export async function mustFindToken(draft: Draft, given: string): Promise<Found>
 
 /** Throws an error that explains the mistake if `id` is the name of an existing token. */
 export function checkIsNotName(draft: Draft, id: string): void {
-  // Few ids have the form of a name, so most need no look at other tokens.
+  // Names have no capital letters, and most ids have some. So this test usually saves reading all tokens.
   if (!isName(id)) return
   const ids: string[] = []
   draft.tokens().forEach(({ name }, named) => name === id && ids.push(named))
   if (ids.length > 0) throw noToken(id, `; it is the name of ${ids.slice(0, MAX_IDS_NAMED).join(', ')}`)
 }
 
-/** The message never quotes a secret, because errors are logged. @param hint appended to the message. */
+/**
+ * Returns the error for a token that was not found. If `id` is the complete text of a token, the message leaves out the
+ * secret, because errors are logged.
+ *
+ * @param hint appended to the message, unless `id` is a complete token.
+ */
 export function noToken(id: string, hint = ''): ConcordError {
   const token = parseToken(id)
   const text =

@@ -1,6 +1,10 @@
 /**
- * Records when tokens were last used, so that operators can find unused ones. Each node writes the uses that it has
- * seen to its own keys. These records do not affect permissions.
+ * Records when access tokens were last used, so that operators can find unused ones. These records do not affect
+ * permissions.
+ *
+ * A replicated write for each call would be far too costly. So `note` only remembers a use in memory, and every 15
+ * seconds the node writes the uses that it has collected. Each node writes to a key of its own,
+ * `used/TOKEN_ID/NODE_ID`, whose value is the time of the use. `lastUses` takes the latest time over all nodes.
  */
 import type { Context, Key, PluginSpace } from '../../engine/plugin.ts'
 import { put, remove } from './draft.ts'
@@ -10,20 +14,24 @@ import type { Retries } from './retries.ts'
 /** Interval between two writes of recorded uses, in milliseconds. */
 const WRITE_MS = 15_000
 /**
- * Minimum time between two records of the same token on one node, in milliseconds: a minute, including the time until
- * the next write.
+ * Minimum time between two recorded uses of one token on one node, in milliseconds. A use may wait another `WRITE_MS`
+ * to be written, so the stored time is accurate to about a minute.
  */
 const NOTE_MS = 60_000 - WRITE_MS
 /** Maximum number of tokens whose last use is kept in memory. */
 const MAX_NOTED = 10_000
 /** Time after which a recorded use expires, in seconds. */
 const KEPT_SECONDS = 90 * 24 * 3600
-/** Most nodes that have a record of one token: only the latest use counts, and each deploy may bring new names. */
+/**
+ * Maximum number of nodes whose records are kept for one token. Each deploy may bring nodes with new ids, so the
+ * records would pile up. Only the latest use counts, so the oldest records can go.
+ */
 const MAX_NODES = 16
 
 export class TokenUse {
   readonly #ctx: Context
   readonly #retries: Retries
+  /** For each token's id, the time of the last use that was put into `#toWrite`. */
   readonly #notedAt = new Map<string, number>()
   /**
    * Tokens seen since the last write. Most calls have a token that is already in this set, and need not read the
@@ -38,7 +46,7 @@ export class TokenUse {
     this.#retries = retries
   }
 
-  /** Records the use of a token that was accepted: at most once a minute for each token. */
+  /** Notes that a token was accepted. Does nothing if a use of this token was noted within the last `NOTE_MS`. */
   note(id: string): void {
     if (this.#seen.has(id)) return
     if (this.#seen.size >= MAX_NOTED) this.#seen.clear()
@@ -61,11 +69,15 @@ export class TokenUse {
     this.#seen.clear()
     for (const [id, atMs] of this.#toWrite) {
       await this.#writeOne(id, this.#ctx.node.id, atMs)
+      // Keep the entry if a newer use was noted during the write.
       if (this.#toWrite.get(id) === atMs) this.#toWrite.delete(id)
     }
   }
 
-  /** Expires with the token, so that records of short-lived tokens do not accumulate for months. */
+  /**
+   * Writes this node's record for one token, and removes the oldest records of other nodes beyond `MAX_NODES`. The
+   * record expires no later than the token, so that records of short-lived tokens do not accumulate for months.
+   */
   async #writeOne(id: string, node: string, atMs: number): Promise<void> {
     const { space } = this.#ctx
     const token = await space.getEntry(TOKENS + id)
@@ -73,8 +85,10 @@ export class TokenUse {
     const ttl = Math.min(token.ttl ?? Infinity, KEPT_SECONDS)
     const key = `${USED}${id}/${node}`
     const others = [...space.local.scan<number>({ prefix: `${USED}${id}/` })].filter((use) => use.key !== key)
+    // Keep the newest `MAX_NODES - 1` other records. The end of the slice limits the size of the transaction.
     const oldest = others.sort((a, b) => b.value - a.value).slice(MAX_NODES - 1, 2 * MAX_NODES)
     await space.txn({
+      // Write nothing if the token has changed meanwhile. If it was revoked, the record would be left behind.
       compare: [{ key: token.key, revision: token.revision }],
       success: [put(key, atMs, ttl), ...oldest.map((use) => remove(use.key))],
     })

@@ -1,4 +1,16 @@
-/** Carries out the policy on the leader, one step at a time. On other members it has no timer. */
+/**
+ * Runs the autopilot, which keeps a cluster able to accept writes while its members come and go. A member is either a
+ * voter, which counts towards the majority, or a learner, which only receives the data.
+ *
+ * What to do is decided by `nextStep` in policy.ts. It returns one "step": promote learners, demote voters, remove
+ * silent learners, or transfer the leadership. For example, if a voter announces that it is shutting down, one step
+ * demotes it and promotes a learner in its place.
+ *
+ * This file is the loop around `nextStep`. The leader checks the members whenever they change, and also on a timer. It
+ * carries out one step at a time, and records the result in the log, the metrics and the report. After a failed step it
+ * pauses, and then asks `nextStep` again. The pauses grow while steps keep failing. Members other than the leader take
+ * no steps, and run no timer.
+ */
 import {
   Backoff,
   ConcordError,
@@ -21,14 +33,20 @@ import {
 } from './policy.ts'
 import { type AutopilotReport, type AutopilotStep, bounded } from './report.ts'
 
-/** Silence and age cause no event, so the leader checks them at this interval. */
+/**
+ * The longest interval between two checks. A timer is needed because no event reports that a member has now been
+ * silent, or ready to vote, for long enough.
+ */
 const CHECK_MS = 250
 const STEP_TIMEOUT_MS = 5000
 const FIRST_PAUSE_MS = 50
 const LONGEST_PAUSE_MS = 2000
+/** The report lists this many of the latest steps. */
 const KEPT_STEPS = 20
+/** A step in the report names at most this many members. */
 const NAMES_PER_STEP = 10
 
+/** The log message for each kind of step that has succeeded. */
 const DONE = {
   promote: 'gave votes to learners',
   demote: 'took votes from members',
@@ -45,8 +63,9 @@ export class Controller {
   readonly #stepsTaken: Counter<'kind' | 'result'>
   readonly #failedHandovers: Counter
   readonly #pauses = new Backoff(FIRST_PAUSE_MS, LONGEST_PAUSE_MS)
+  /** The latest steps, newest first. */
   #steps: readonly AutopilotStep[] = []
-  /** Undefined unless this node leads. */
+  /** Tracks over time how long each member has been silent, ready or leaving. Undefined unless this node leads. */
   #observer: Observer | undefined
   #timer: Timer
   #isRunning = false
@@ -55,7 +74,7 @@ export class Controller {
   #isBlocked = false
   #pausedUntilMs = -Infinity
 
-  /** During `setup`. */
+  /** Must be called during the plugin's `setup`. No step is taken before `start`. */
   constructor(ctx: Context, membership: MembershipControl, timing: Timing) {
     this.#ctx = ctx
     this.#membership = membership
@@ -88,7 +107,8 @@ export class Controller {
 
   start(): void {
     this.#isRunning = true
-    // `increase()` of Prometheus misses the first value of a series.
+    // Start the counters at 0. `increase()` of Prometheus ignores the first value of a series, so it would otherwise
+    // miss the first step.
     for (const kind of Object.keys(DONE)) this.#stepsTaken.add(0, { kind, result: 'ok' })
     this.#failedHandovers.add(0)
     this.#check()
@@ -115,7 +135,11 @@ export class Controller {
     })
   }
 
-  /** Only the leader gets answers from the voters, so the other members count their connections. */
+  /**
+   * Estimates how many more voters may fail, on a member that is not the leader. Only the leader gets answers from the
+   * voters, so this counts the connected voters instead. Of 5 voters, 3 are a majority, so with 4 connected the result
+   * is 1. Returns null if the autopilot is not running or no leader is known.
+   */
   #toleratedByConnections(): number | null {
     if (!this.#isRunning) return null
     const { raft, members } = this.#ctx.figures()
@@ -125,18 +149,24 @@ export class Controller {
     return Math.max(0, connected.length - majorityOf(voters.length))
   }
 
-  /** Undefined unless this node leads. `index` is undefined while the membership is changing. */
+  /**
+   * Returns what the leader knows about the members now, or undefined if this node does not lead. `index` is the log
+   * position of the last membership change. It is undefined while a change is in progress.
+   */
   #observe(): { readonly situation: Situation; readonly index: number | undefined } | undefined {
     const view = this.#membership.view()
     if (!view.isLeader) {
       this.#observer = undefined
       return undefined
     }
+    // The observer takes a gap of more than two check intervals for a stall of this process, and does not hold the
+    // excess time against the members.
     this.#observer ??= new Observer(2 * this.#checkMs)
     const situation = this.#observer.observe(view, this.#ctx.clock.monotonicMs())
     return { situation, index: view.isSettled ? view.index : undefined }
   }
 
+  /** Sets the timer for the next check, and starts a step if one is needed and may start now. */
   #check(): void {
     if (!this.#isRunning) return
     const { clock } = this.#ctx
@@ -148,6 +178,7 @@ export class Controller {
     }
     const pauseMs = this.#pausedUntilMs - clock.monotonicMs()
     const delayMs = Math.min(this.#checkMs, pauseMs > 0 ? pauseMs : Infinity)
+    // `untraced` keeps this background work out of the application's OpenTelemetry traces.
     this.#timer = untraced(() => clock.after(delayMs, () => this.#check()))
     if (this.#isStepping || pauseMs > 0 || index === undefined) return
     const step = nextStep(situation, this.#timing)
@@ -162,6 +193,10 @@ export class Controller {
     })
   }
 
+  /**
+   * Carries out a step, records its result, and checks again. `expected` is the `index` from `#observe`. A change of
+   * the members is refused if they have changed since then, because the step may no longer be right.
+   */
   async #take(step: Step, expected: number): Promise<void> {
     const result = await this.#attempt(step, expected).then(() => 'ok', resultOf)
     this.#isStepping = false
@@ -181,12 +216,14 @@ export class Controller {
     return this.#membership.change(change, options)
   }
 
+  /** Adds a step to the report, the metrics and the log. `result` is `ok`, or says why the step failed. */
   #record(step: Step, result: string): void {
     const { kind, promote, demote, remove, successor, reason } = step
     const { clock, log } = this.#ctx
     const concerned = successor === undefined ? [...promote, ...demote, ...remove] : [successor]
     const members = concerned.slice(0, NAMES_PER_STEP).map(({ name }) => name)
     const [last] = this.#steps
+    // If the same step fails again in the same way, replace its entry in the report, and log it only at debug level.
     const isRepeated =
       result !== 'ok' &&
       last?.result === result &&
@@ -211,6 +248,7 @@ export class Controller {
       return
     }
     log.info(fields, DONE[kind])
+    // A voter that is shutting down should lose its vote while it still runs. Warn if the step came too late.
     const stopped = demote.filter((voter) => voter.isLeaving && !answers(voter))
     if (stopped.length === 0) return
     this.#failedHandovers.add(stopped.length)
@@ -218,7 +256,7 @@ export class Controller {
   }
 }
 
-/** A label of a metric: one of a fixed set of words. */
+/** Returns the `result` of a failed step. It is a label of a metric, so it must be one of a fixed set of words. */
 function resultOf(error: unknown): string {
   if (!ConcordError.is(error)) return 'INTERNAL'
   const reason = error.code === 'CHANGE_REFUSED' ? error.details?.['reason'] : undefined

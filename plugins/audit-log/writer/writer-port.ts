@@ -1,6 +1,10 @@
 /**
- * Starts the thread that writes the log. Where that thread cannot run, the node's own thread writes
- * the log, which delays calls by the time for hashing and disk I/O.
+ * Keeps the work of the audit log from delaying the node's calls. Hashing the log's entries and writing them to disk
+ * takes time, so the code that does it (the "writer") normally runs in a worker thread.
+ *
+ * `openWriter` starts that thread, and returns a `WriterPort` through which the node sends messages to the writer.
+ * Sometimes the thread cannot be started, for example because a bundler has left out the thread's file. The port then
+ * calls the writer directly on the node's own thread, and the node's calls are delayed while the writer works.
  */
 import { existsSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
@@ -13,9 +17,12 @@ export interface WriterPort {
   /** Why the writer could not get a thread of its own; undefined if it has one, or needs none. */
   readonly whyNoThread: string | undefined
   post(message: ToWriter): void
-  /** Sets whether a caller waits for an answer. If not, the process may exit before pending entries are written. */
+  /**
+   * Sets whether a caller is waiting for an answer from the writer. The thread keeps the process alive only while a
+   * caller waits. At other times, the process may exit before pending entries are written.
+   */
   wait(isWaiting: boolean): void
-  /** Stops the writer without waiting for pending messages, if the disk does not respond. */
+  /** Stops the writer's thread without waiting for pending messages. This is for a disk that does not respond. */
   abandon(): void
 }
 
@@ -31,11 +38,16 @@ export function openWriter(start: WriterStart, callbacks: WriterCallbacks): Writ
   return why === undefined ? inThread(file!, start, callbacks) : onThisThread(start, callbacks, why)
 }
 
-/** For a simulated node, which may be killed without a `close` that would end a thread. */
+/**
+ * Like `openWriter`, but starts no thread. This is for the simulated nodes of tests. Such a node may be killed without
+ * being closed, and its thread would then keep running.
+ */
 export const openSimulatedWriter: typeof openWriter = (start, callbacks) => onThisThread(start, callbacks)
 
+/** Returns the reason why the thread could not run in this process, or undefined if none is known. */
 function obstacleToThread(): string | undefined {
-  // The thread starts without the preloaded modules of the application, and so without Yarn's loader.
+  // `pnp` is set under Yarn Plug'n'Play, where packages are found by a loader that Yarn preloads. The thread starts
+  // without the application's preloaded modules, so it would lack that loader.
   if (process.versions['pnp'] === undefined) return undefined
   return "a thread cannot load packages under Yarn Plug'n'Play (nodeLinker: node-modules in .yarnrc.yml changes that)"
 }
@@ -89,10 +101,12 @@ function onThisThread(start: WriterStart, callbacks: WriterCallbacks, whyNoThrea
 /**
  * Lets the process exit without waiting for a thread that is blocked on the disk.
  *
- * Node.js waits for each thread when a process exits, even after
- * `terminate`, which cannot interrupt a system call. Replacing the program of the process (`execve`) ends all threads
- * and keeps the exit code. Unlike a signal that the process sends itself, this also works for the first process of a
- * container.
+ * When a process exits, Node.js waits for each of its threads. `terminate` does not help, because it cannot interrupt a
+ * system call. So if the thread still exists when the process exits, `execve` replaces the running program with a new
+ * Node.js that only exits with the same code. Replacing the program ends all threads.
+ *
+ * If `execve` is not possible, the process sends itself SIGKILL. That is the second choice, because the exit code is
+ * lost, and because the first process of a container cannot kill itself in this way.
  */
 function abandonThread(thread: Worker): void {
   const exit = (code: number): void => {
@@ -102,12 +116,13 @@ function abandonThread(thread: Worker): void {
     } catch {} // not available on Windows, or if the process may not start programs
     process.kill(process.pid, 'SIGKILL')
   }
-  // In a worker thread of the application, `exit` would end only that thread.
+  // The application may run Concord itself in a worker thread. The event `exit` then means that only this worker thread
+  // ends, so the process must be left alone.
   if (isMainThread) {
     process.once('exit', exit)
     thread.once('exit', () => process.off('exit', exit))
   }
   void thread.terminate()
-  // `terminate` keeps the process alive until the thread has ended.
+  // `terminate` makes the thread keep the process alive until the thread has ended. Undo that.
   thread.unref()
 }
