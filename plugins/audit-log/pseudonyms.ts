@@ -1,10 +1,17 @@
 /**
- * Keyed pseudonyms. Equal texts have equal pseudonyms, and without the key, they cannot be guessed by trying texts. The
- * key is in a separate file in the directory of the log. Once it is destroyed, the pseudonyms can no longer be traced
- * back, but the chain remains valid.
+ * Keeps personal data out of the audit log. The name of a key in the store, such as `users/ada@example.com`, may
+ * identify a person. So by default the log shows a pseudonym in its place: `keyed:` followed by a hash of a secret and
+ * the text. The same applies to the user that an application names in an entry of its own.
+ *
+ * Equal texts have equal pseudonyms, so a search can compute the pseudonym of a text and look for that. Without the
+ * secret, nobody can find the text behind a pseudonym by trying likely texts.
+ *
+ * The secret, which the code below calls the key, is in a separate file in the log's directory. Once that file is
+ * destroyed, the pseudonyms can no longer be traced back. No entry has to change for that, so the log still passes its
+ * check for tampering.
  */
-// The default import, because a named import of `hash` fails on versions of Node.js that lack it, before the error that
-// names the required version.
+// Use the default import. On a version of Node.js that lacks `hash`, a named import would fail before Concord could
+// report which version it requires.
 import crypto from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
@@ -20,18 +27,19 @@ export const PSEUDONYM_KEY = 'pseudonyms.key'
 const pathIn = (dir: string): string => join(dir, PSEUDONYM_KEY)
 
 /**
- * Maximum number of cached texts. Most calls use few keys, and computing a digest takes ten times as long as a lookup.
+ * Maximum number of cached texts. The cache pays off because most calls name the same few texts, and computing a hash
+ * takes ten times as long as a lookup.
  */
 const CACHED_TEXTS = 16_384
 /**
- * Number of texts for which the cache is off after most texts were not found in it: with many keys in random order, it only
- * takes time.
+ * How many texts bypass the cache after it has filled up with more misses than hits. With many different texts in
+ * random order, the cache would only cost time.
  */
 const UNCACHED_TEXTS = 16 * CACHED_TEXTS
 /** Maximum length of a cached text, in characters. */
 const CACHED_LENGTH = 128
 
-/** Whether a filter is a pseudonym, or its beginning with at least 8 digits. */
+/** Whether a search term is itself a pseudonym, or the beginning of a pseudonym with at least 8 digits. */
 export const isPseudonym = (text: string): boolean => /^keyed:[0-9a-f]{8,32}$/.test(text)
 
 export class Pseudonyms {
@@ -40,7 +48,7 @@ export class Pseudonyms {
   readonly #cache = new Map<string, string>()
   /** Number of texts found in the cache since it was empty. */
   #hits = 0
-  /** Number of texts for which the cache stays off. */
+  /** How many more texts will bypass the cache. */
   #uncached = 0
 
   /** @param key 64 hexadecimal digits. */
@@ -49,8 +57,11 @@ export class Pseudonyms {
   }
 
   /**
-   * The first half of SHA-256 over the key and the text. An attacker who wants to extend the text would need the half
-   * that is left out, so this is as secure as HMAC here, at a third of its cost.
+   * Returns the pseudonym of a text, which is the first half of the SHA-256 hash of the key followed by the text.
+   *
+   * A full hash of this kind would allow a length extension attack, in which the hash of a longer text is computed
+   * without the key. That attack needs the half that is left out. So this is as secure as HMAC here, at a third of its
+   * cost.
    */
   of(text: string): string {
     if (this.#uncached > 0) {
@@ -73,11 +84,13 @@ export class Pseudonyms {
 
   #keep(text: string, pseudonym: string): void {
     if (this.#cache.size === CACHED_TEXTS) {
+      // Filling the cache took at least `CACHED_TEXTS` misses. If it had fewer hits than that, bypass it for a while.
       if (this.#hits < CACHED_TEXTS) this.#uncached = UNCACHED_TEXTS
       this.#hits = 0
       this.#cache.clear()
     }
-    // A copy, because the text may be a part of a much larger one, which would stay in memory with it.
+    // Cache a copy of the text. V8 may hold the text as a slice of a much larger string, and the cache would then keep
+    // that whole string in memory.
     this.#cache.set(JSON.parse(JSON.stringify(text)) as string, pseudonym)
   }
 }
@@ -86,8 +99,9 @@ const KEY = /^[0-9a-f]{64}\s*$/
 const TRUNCATED_KEY = /^[0-9a-f]{0,63}$/
 
 /**
- * Creates the key if it is missing, or was written only partly because the disk was full. A file with any other content
- * is an error and is not overwritten, since a new key would make the existing entries unsearchable.
+ * Reads the key for the writer of the log. Creates a new key if the file is missing, or was written only partly because
+ * the disk was full. Throws if the file has any other content that is not a key. Such a file is not overwritten,
+ * because a new key would make the existing entries unsearchable.
  */
 export function openPseudonyms(dir: string): Pseudonyms {
   const path = pathIn(dir)
@@ -109,7 +123,7 @@ function textIn(path: string): string {
   }
 }
 
-/** For readers of the log. Undefined if there is no key. */
+/** Reads the key for a reader of the log, and creates none. Returns undefined if no valid key can be read. */
 export async function findPseudonyms(dir: string): Promise<Pseudonyms | undefined> {
   const found = await readFile(pathIn(dir), 'utf8').catch(() => '')
   return KEY.test(found) ? new Pseudonyms(found.trim()) : undefined

@@ -1,6 +1,12 @@
 /**
- * Verbs for a command line that lacks the code of their plugin. The node describes them as data, and calls the functions
- * that format their results.
+ * Lets the command line run the verbs of a plugin that is installed only on the node. A verb is a subcommand of
+ * `concord`, such as `backup create`. A plugin either writes a verb by hand, in its `commands`, or has it derived from
+ * the declaration of an operation (a method that the plugin adds to the store).
+ *
+ * A verb consists of data and functions, and functions cannot be sent to another process. So the node helps in two
+ * ways. `describeVerbs` gives the command line the data that it needs to show help and to parse arguments. Later, when
+ * the node has run a verb, `formatResult` calls the verb's formatting functions there, and their output is sent along
+ * with the result.
  */
 import { derivedStream } from '../../helpers/derived-stream.ts'
 import { isAsyncIterable } from '../../../core/base/guards.ts'
@@ -16,15 +22,27 @@ export interface VerbDescription extends Pick<
   'name' | 'summary' | 'arguments' | 'options' | 'confirm' | 'isText' | 'takesCommand'
 > {
   readonly plugin: string
+  /** Whether the verb has a function `text`, which formats a result for people to read. */
   readonly hasText: boolean
+  /** Whether the verb has a function `progress`, which turns the records of its stream into lines of progress. */
   readonly hasProgress: boolean
-  /** It runs code of the plugin in the process of the command line. */
+  /**
+   * True if code of the plugin has to run in the process of the command line. The description is then not enough, and
+   * the command line has to load the plugin.
+   */
   readonly needsCode: boolean
-  /** Of a resumable stream, which the client has to open itself: its operation, from which the verb is derived again. */
+  /**
+   * Present if the verb is a watch: an endless stream that can be resumed after a lost connection. To resume it, the
+   * command line has to call the operation itself. So it gets the operation's name and declaration here, and derives
+   * its own copy of the verb from them.
+   */
   readonly watch?: { readonly name: string; readonly operation: Omit<Operation, 'run'> } | undefined
 }
 
-/** A result, or a record of a stream, with what the functions of its verb return for it. */
+/**
+ * A result, or one record of a stream, in `value`. The other fields hold what the verb's functions of the same names
+ * have returned for that value.
+ */
 export interface FormattedResult {
   readonly value: unknown
   readonly text?: string | undefined
@@ -32,9 +50,10 @@ export interface FormattedResult {
   readonly exitCode?: number | undefined
 }
 
-/** `table`: for people, with `text`. */
+/** The output that the user wants. `table` is for people, and only then is the verb's function `text` called. */
 export type ResultFormat = 'table' | 'json'
 
+/** Describes all verbs of one plugin, both the hand-written and the derived ones. */
 export function describeVerbs(definition: AnyDefinition): VerbDescription[] {
   const watches = Object.entries(definition.operations ?? {}).filter(
     ([, { resumable }]) => resumable === true,
@@ -42,6 +61,7 @@ export function describeVerbs(definition: AnyDefinition): VerbDescription[] {
   return commandsOf(definition).map((command) => {
     const { name, summary, arguments: given, options, confirm, isText, takesCommand } = command
     const isWritten = definition.commands?.includes(command) === true
+    // `method` and `operation` are undefined unless this verb is a watch.
     const [method, operation] = watches.find((watch) => verbName(...watch) === name) ?? []
     const { input: convert, show, arguments: placed } = operation?.verb || {}
     const watch = operation && {
@@ -55,7 +75,12 @@ export function describeVerbs(definition: AnyDefinition): VerbDescription[] {
         verb: { name, arguments: placed },
       } as const,
     }
-    // A derived verb has `runAtClient` only against flags that the node lacks, and these flags are the node's own.
+    // A watch always runs in the command line. It needs the plugin's code if it is hand-written, or if it has a
+    // function that converts its input or its records.
+    //
+    // Any other verb needs the code if it is hand-written and has a function that runs in the command line
+    // (`runAtClient` or `runStandalone`). A derived verb may have `runAtClient` too, but can do without it here. There
+    // it guards against flags that the node does not know, and the flags in this description come from the node itself.
     const needsCode = watch
       ? isWritten || (convert ?? show) !== undefined
       : isWritten && (command.runAtClient !== undefined || command.runStandalone !== undefined)
@@ -79,7 +104,10 @@ export function describeVerbs(definition: AnyDefinition): VerbDescription[] {
   })
 }
 
-/** A `FormattedResult`, or a stream of them. */
+/**
+ * Calls the verb's formatting functions on its result, and returns a `FormattedResult`. If the result is a stream,
+ * returns a stream with one `FormattedResult` for each record.
+ */
 export function formatResult(
   plugin: string,
   command: PluginCommand,
@@ -90,6 +118,8 @@ export function formatResult(
     try {
       const progress = isRecord ? command.progress?.(value as never) : undefined
       if (progress !== undefined) return { value, progress }
+      // Only a final result has an exit code. In a stream with progress, that is the record for which `progress`
+      // returns undefined. Other streams have no final result.
       const isResult = !isRecord || command.progress !== undefined
       const text = format === 'table' && value !== undefined ? command.text?.(value as never) : undefined
       return { value, text, exitCode: isResult ? command.exitCode?.(value) : undefined }

@@ -1,21 +1,31 @@
 /**
- * Stores the head of the hash chain, the anchor, in the key-value store. A log whose files were rewritten completely,
- * or truncated at the end of a line, still has a valid chain; only the comparison with its anchor shows the change. If
- * the log no longer contains the anchored entry, no new anchor is stored until an operator has accepted the loss.
+ * Detects that someone has cut entries off the audit log, or has rewritten the whole log.
  *
- * A restored backup of the store may bring back an older anchor. That one matches as well: the log still contains its
- * entry, or retention has removed it.
+ * Each entry of the log contains the hash of the entry before it, so changing one entry breaks this chain. But a log
+ * that was cut off at the end of a line, or rewritten with new hashes, still has a valid chain. So the node regularly
+ * saves the head of the log (the sequence number and hash of its newest entry) outside of the files, in the key-value
+ * store. A saved head is called an anchor. If the anchor names entry 100 and the log ends at entry 90, entries were
+ * removed.
+ *
+ * Once the log lacks the anchored entry, the node stores no new anchor, because that would overwrite the evidence. It
+ * continues when an operator has accepted the loss.
+ *
+ * Restoring a backup of the store may bring back an older anchor. That raises no false alarm: either the log still
+ * contains that entry, or the entry was deleted with the oldest files, which `hasEntry` allows.
  */
 import type { Context, Timer } from '../../../engine/plugin.ts'
 import type { Head } from './chain.ts'
 import { hasEntry, containsEnd } from '../reader/read-log.ts'
 import type { LogEnd } from '../writer/writer-messages.ts'
 
-/** Followed by the name of the node. */
+/** The prefix of the anchors' keys in the plugin's own part of the store (`ctx.space`). The node's name follows. */
 export const ANCHORS = 'head/'
 
 export interface StoredAnchor extends Head {
-  /** Of the node that stored it; absent in the first format. */
+  /**
+   * The incarnation of the node that stored the anchor. That is an id which changes whenever the node starts without
+   * its earlier data. Anchors in the first format lack this field.
+   */
   readonly incarnation?: string | undefined
 }
 
@@ -27,13 +37,16 @@ export class Anchors {
   readonly #sync: () => Promise<void>
   readonly #dropPredecessor: (() => Promise<void>) | undefined
   #timer: Timer | undefined
+  /** The head that this run anchored last, with the file and the offset at which its entry ends. */
   #last: LogEnd | undefined
   #isBroken = false
 
   /**
+   * @param intervalMs the time between two anchors. With 0, `begin` does nothing.
    * @param end resolves with the current end of the log, once all pending entries are written.
    * @param sync resolves when the written entries are on disk.
-   * @param dropPredecessor see `Succession.dropPredecessor`.
+   * @param dropPredecessor is awaited before the stored anchor is read. If this node has replaced a node of the same
+   *   name and begun a new log, it deletes that node's anchor. See succession.ts.
    */
   constructor(
     ctx: Context,
@@ -92,7 +105,8 @@ export class Anchors {
       this.#reportMismatch(last.head)
     const { seq, hash } = end.head
     if (this.#isBroken || seq === last?.head.seq) return
-    // An anchor whose entry is lost in a power cut would look like tampering.
+    // Flush the log to disk first. Otherwise a power cut could lose the entry but keep its anchor, which would look
+    // like tampering.
     await this.#sync()
     const { incarnation } = this.#ctx.node
     await this.#ctx.space.put(ANCHORS + this.#ctx.node.id, { seq, hash, ...(incarnation && { incarnation }) })

@@ -1,11 +1,16 @@
 /**
- * Succession: what happens to the records of a node when a new incarnation takes its name.
+ * Prevents a false alarm of tampering when a node is replaced by a node with the same name and an empty disk.
  *
- * The records in the store are kept by a node's name. A node with the same name and an empty disk is a new incarnation, whose
- * log begins a new chain: the anchor and the key record of its predecessor say nothing about that.
+ * The replicated store holds two records about each node's audit log, under the node's name. The anchor is the sequence
+ * number and hash of a recent entry. The key record says from which entry on each signing key was used. A replacement
+ * node begins a new log at entry 1. Compared with its predecessor's anchor for, say, entry 500, the new log would seem
+ * to have lost entries. So the predecessor's records have to be deleted.
  *
- * They are dropped only if the first entry of the log names this incarnation, and they name another one. So a log that is
- * deleted under the same incarnation is still compared with its anchor, and so is one that a new incarnation continues.
+ * The two nodes are told apart by their incarnation, an id that changes whenever a node starts without its earlier
+ * data. A record is deleted only if both of these conditions hold:
+ * - The record names another incarnation. So if someone merely deletes a node's log, the anchor stays and shows it.
+ * - Entry 1 of the log names the current incarnation. So if the new node continues its predecessor's log, that log is
+ *   still compared with its anchor.
  */
 import type { Context } from '../../../engine/plugin.ts'
 import { oldestFirst } from '../reader/read-log.ts'
@@ -14,11 +19,14 @@ import { KEY_USES, type KeyUse } from './key-record.ts'
 
 export interface SuccessionParts {
   readonly dir: string
-  /** Undefined if the log outlives the incarnations of its node. */
+  /**
+   * The node's current incarnation. Undefined if the log is meant to outlive the node's data, as with a node in memory
+   * that writes its log to a configured directory. No record is deleted then.
+   */
   readonly incarnation: string | undefined
   /** Resolves when all entries so far are in the files, or cannot be written. */
   readonly written: () => Promise<void>
-  /** Records the last anchor of the previous chain in the log. */
+  /** Writes the predecessor's last anchor into the new log, so that a trace of it remains. */
   readonly record: (previous: StoredAnchor) => Promise<void>
 }
 
@@ -33,7 +41,10 @@ export class Succession {
     this.#parts = parts
   }
 
-  /** To be awaited before the records are read. Rejects if the store does not respond; the caller then has to try again. */
+  /**
+   * Deletes the predecessor's records, if there are any. Await this before you read the anchor or the key record.
+   * Concurrent calls share one attempt. Rejects if the store does not respond, and the caller then has to try again.
+   */
   async dropPredecessor(): Promise<void> {
     if (this.#isDone || this.#parts.incarnation === undefined) return
     await (this.#dropping ??= this.#dropRecords().finally(() => (this.#dropping = undefined)))
@@ -46,13 +57,14 @@ export class Succession {
       space.get<StoredAnchor>(ANCHORS + node.id),
       space.get<readonly KeyUse[]>(KEY_USES + node.id),
     ])
-    // A record of the first format has no incarnation, and may be this one's.
+    // Tells whether a record names another incarnation. A record in the first format names none. It may belong to the
+    // current incarnation, so it is kept.
     const isOfOther = (found: { readonly incarnation?: string | undefined } | undefined): boolean =>
       (found?.incarnation ?? incarnation) !== incarnation
     if (isOfOther(anchor) || isOfOther(uses?.at(-1))) {
       await written()
       const first = await this.#firstEntry()
-      // The log cannot be written yet.
+      // The log is empty, because it cannot be written yet. Leave `#isDone` false, so that the next call checks again.
       if (first === undefined) return
       if (first.seq === 1 && first.incarnation === incarnation) {
         if (isOfOther(anchor)) {
@@ -69,6 +81,10 @@ export class Succession {
     this.#isDone = true
   }
 
+  /**
+   * Reads the oldest entry of the log, or returns undefined if there is none. The result has an incarnation only if the
+   * entry is an `audit.start`, which a node writes when it opens the log.
+   */
   async #firstEntry(): Promise<{ readonly seq: number; readonly incarnation: unknown } | undefined> {
     for await (const [found] of oldestFirst(this.#parts.dir, {})) {
       if (found === undefined) continue

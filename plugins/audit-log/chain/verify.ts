@@ -1,4 +1,19 @@
-/** Verifies the chain across all files, one line at a time. */
+/**
+ * Checks whether someone has tampered with the files of an audit log, and reports which entries are affected.
+ *
+ * Each line of the log is one entry. It contains a sequence number (`seq`), the hash of the entry before it (`prev`),
+ * and its own hash. So the entries form a chain, which breaks where an entry is changed, removed or inserted. If the
+ * node has a signing key, the hash is an HMAC, which nobody can recompute without that key.
+ *
+ * `verify` reads the files from oldest to newest, and hands each line to a `ChainCheck`. For example, the sequence
+ * numbers 1, 2, 4 mean that entry 3 is missing. With 1, 2, 4, 3, entry 3 has been moved.
+ *
+ * Two cases need more than the chain:
+ * - A log whose end was cut off still has a valid chain. To detect that, the caller can pass an anchor: the sequence
+ *   number and hash of an entry that the log is known to have reached.
+ * - The node itself deletes its oldest files, so a log need not begin at entry 1. The node records each such removal in
+ *   an entry `audit.removed`. A missing beginning is accepted only if such an entry accounts for it.
+ */
 import { listFiles, type LogFile } from '../files.ts'
 import type { AuditReport } from '../methods.ts'
 import { linesOf } from '../reader/read-lines.ts'
@@ -12,6 +27,8 @@ import { quote } from '../../../engine/plugin.ts'
 const MAX_RESTARTS = 20
 
 /**
+ * Verifies the log in `dir`. Starts again if a file disappears before it has been read.
+ *
  * @param keys the keys that may have signed entries.
  * @param signal stops the reading, which would otherwise keep the process alive after its node has closed.
  */
@@ -28,8 +45,8 @@ export async function verify(
 }
 
 /**
- * Checks all files. With `mayRestart`, returns undefined if one was removed before it was read, because its entries would count
- * as missing.
+ * Checks all files once. A running node may delete an old file after it was listed here, but before it is read. The
+ * file's entries would then be reported as missing. If that happens and `mayRestart` is true, returns undefined.
  */
 async function checkFiles(
   dir: string,
@@ -39,7 +56,8 @@ async function checkFiles(
 ): Promise<AuditReport | undefined> {
   let rest = ''
   for (const file of await listFiles(dir)) {
-    // Only the newest file may end with an incomplete entry.
+    // `rest` is the text after the last line end of the previous file. Only the newest file may end with an incomplete
+    // entry, so check this text like any other line.
     if (rest !== '') check.take(rest)
     rest = ''
     check.enter(file)
@@ -50,6 +68,7 @@ async function checkFiles(
       ;({ rest } = chunk)
       isEmpty = false
     }
+    // A deleted file reads like an empty one, so look whether the file still exists.
     if (isEmpty && mayRestart && !(await listFiles(dir)).some(({ name }) => name === file.name))
       return undefined
   }
@@ -95,7 +114,7 @@ export interface Problem {
 const MAX_PROBLEMS = 100
 /** Maximum number of gaps, and of consecutive unreadable lines, that are kept in memory. */
 const MAX_GAPS = 10_000
-/** Text in the entry that records which files retention has removed. */
+/** Text by which an entry `audit.removed` is found without parsing every line. */
 const CLEANUP = '"operation":"audit.removed"'
 
 /** A range of missing sequence numbers, and where it was found. */
@@ -108,9 +127,9 @@ interface Gap {
 
 /** Reference data that is stored outside of the log. */
 export interface VerifyReferences {
-  /** The head of this log at an earlier time. */
+  /** The sequence number and hash of the entry that was the newest at some earlier time. */
   readonly anchor?: Head | undefined
-  /** From which entry on each key signs. */
+  /** The signing keys that the node has used, oldest first. Each has its id, and the entry from which on it signed. */
   readonly keyUses?: readonly KeyUse[] | undefined
 }
 
@@ -119,20 +138,23 @@ export interface VerifyReferences {
  * line at a time, and the ranges of missing sequence numbers.
  */
 class ChainCheck {
+  /** The hash function for each key id. The id `undefined` stands for unsigned entries, which use plain SHA-256. */
   readonly #digests: ReadonlyMap<string | undefined, Digest>
   readonly #anchor: Head | undefined
   readonly #keyUses: readonly KeyUse[]
   readonly #problems: Problem[] = []
   readonly #gaps: Gap[] = []
-  /** Entries that retention has removed, according to the log: sequence number of the last one -> its hash. */
+  /** The removals of old files that the log records. Maps the sequence number of the last removed entry to its hash. */
   readonly #removed = new Map<number, string>()
   #file = ''
   #line = 0
   /** The entry with the highest sequence number so far. */
   #head: Head = START
+  /** Whether any entry so far was signed. */
   #isSigned = false
   /**
-   * Unreadable lines since the last readable entry. The next one shows whether they replace entries or were inserted.
+   * The unreadable lines since the last readable entry. `#classifyUnreadable` reports them when the next readable entry
+   * shows whether they replace entries or were inserted.
    */
   #unreadable: Problem[] = []
   #entries = 0
@@ -151,11 +173,13 @@ class ChainCheck {
     this.#keyUses = keyUses
   }
 
+  /** Begins the next file. */
   enter({ name }: LogFile): void {
     this.#file = name
     this.#line = 0
   }
 
+  /** Checks the next line. */
   take(line: string): void {
     this.#line++
     const link = linkOf(line)
@@ -163,14 +187,17 @@ class ChainCheck {
       if (this.#unreadable.length < MAX_GAPS) this.#unreadable.push(this.#problem('altered', null))
       return
     }
+    // The line is in a format that this code does not know.
     if ('version' in link) {
       this.#add('unknown-version', null)
       return
     }
     this.#entries++
+    // `covered` is the part of the line over which its hash was computed.
     const { seq, hash, prev, keyId, covered } = link
     const time = timeIn(line) ?? ''
     this.#first ??= { seq, prev, file: this.#file, time }
+    // If the log does not begin at entry 1, trust its first entry for now. `report` checks the missing beginning.
     if (this.#entries === 1 && seq > 1) this.#head = { seq: seq - 1, hash: prev }
     this.#lastTime = time
     this.#checkPosition(seq, prev)
@@ -184,9 +211,15 @@ class ChainCheck {
     if (line.includes(CLEANUP)) this.#noteRemoved(line)
   }
 
+  /**
+   * Ends the check, and adds the entries that are missing at the beginning, in the middle and at the end of the log.
+   *
+   * @param rest the text after the last line end of the newest file. If there is any, the last entry is incomplete.
+   */
   report(rest: string): AuditReport {
     this.#classifyUnreadable(Infinity)
     const first = this.#first
+    // The node itself has removed the beginning if a recorded removal ends just before the first remaining entry.
     const wasRemoved = first !== undefined && this.#removed.get(first.seq - 1) === first.prev
     if (first !== undefined && first.seq > 1 && !wasRemoved)
       this.#problems.unshift({ kind: 'missing', file: first.file, line: 1, seq: 1, to: first.seq - 1 })
@@ -215,8 +248,12 @@ class ChainCheck {
     }
   }
 
-  /** A valid signature does not count if its key had already been replaced. */
+  /**
+   * Checks that an entry whose hash is correct was signed with the right key. Once signing has begun, an entry without
+   * a signature is a problem. So is an entry whose key had already been replaced, because that key may have leaked.
+   */
   #checkKey(seq: number, keyId: string | undefined): void {
+    // The position in `#keyUses` of the key that was in use at this entry, or -1 if no key is recorded for it.
     const current = this.#keyUses.findLastIndex(({ from }) => from <= seq)
     if (keyId === undefined) {
       if (this.#isSigned || current !== -1) this.#add('unsigned', seq)
@@ -228,15 +265,19 @@ class ChainCheck {
     this.#classifyUnreadable(seq - this.#head.seq - 1)
     const { seq: last, hash } = this.#head
     if (seq === last + 1) {
-      // The previous entry was rewritten, with a hash that matches its new content.
+      // The number is right. If `prev` is not, the previous entry was rewritten and given a hash that matches its new
+      // content, so report that entry. Entry 1 has no previous entry, and is reported itself.
       if (prev !== hash && hash !== UNKNOWN) this.#add('altered', last === 0 ? seq : last)
       return
     }
+    // Numbers were skipped. Only note the gap, because its entries may still turn up later in the log.
     if (seq > last) {
       if (this.#gaps.length < MAX_GAPS)
         this.#gaps.push({ from: last + 1, to: seq - 1, file: this.#file, line: this.#line })
       return
     }
+    // The number is not higher than the highest so far. If it lies in a gap, the entry was moved here, and its number
+    // is taken out of the gap. Otherwise the entry is an extra one.
     const at = this.#gaps.findIndex(({ from, to }) => seq >= from && seq <= to)
     this.#add(at === -1 ? 'inserted' : 'moved', seq)
     if (at === -1) return
@@ -248,7 +289,13 @@ class ChainCheck {
     this.#gaps.splice(at, 1, ...parts.filter(({ from, to }) => from <= to))
   }
 
-  /** @param missing number of sequence numbers that are missing at the position of these lines. */
+  /**
+   * Reports the waiting unreadable lines. As far as sequence numbers are missing at their position, they count as
+   * altered entries, and the remaining lines count as inserted. For example, of two unreadable lines between the
+   * entries 4 and 6, the first is the altered entry 5, and the second was inserted.
+   *
+   * @param missing how many sequence numbers are missing at the position of these lines.
+   */
   #classifyUnreadable(missing: number): void {
     if (this.#unreadable.length === 0) return
     let { seq } = this.#head
@@ -258,13 +305,16 @@ class ChainCheck {
       this.#push({ ...problem, kind: isReplaced ? 'altered' : 'inserted', seq: isReplaced ? seq : null })
     }
     this.#unreadable = []
-    // These entries are reported as altered, so they do not count as missing.
+    // Advance past the entries that were just reported as altered, so that they are not also reported as missing.
     if (seq > this.#head.seq) this.#head = { seq, hash: UNKNOWN }
   }
 
+  /** If the line records that the node has removed old files, notes the last entry that those files contained. */
   #noteRemoved(line: string): void {
     const { operation, via, within, metadata } = entryIn(line) ?? {}
-    // A manual entry may contain the same text. Only entries of the log itself have neither `via` nor `within`.
+    // An application can write an entry with the same text through `db.audit.log`, and must not be able to hide a
+    // removal that way. The fields `via` and `within` say where a call came from. Only the entries that the log writes
+    // about itself have neither.
     if (operation !== 'audit.removed' || via !== undefined || within !== undefined) return
     const { through_seq: seq, through_hash: hash } = metadata ?? {}
     if (typeof seq === 'number' && typeof hash === 'string') this.#removed.set(seq, hash)
@@ -292,7 +342,7 @@ const timeIn = (line: string): string | undefined => /"timestamp":"([^"]*)"/.exe
 const UNKNOWN = '?'
 
 /**
- * The head of a chain as text, `SEQ:HASH`, for the command line and the HTTP API.
+ * Parses the text `SEQ:HASH`, in which users of the command line and the HTTP API pass an anchor.
  *
  * @throws `INVALID_ARGUMENT` - the text has another form.
  */

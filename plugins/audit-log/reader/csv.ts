@@ -1,6 +1,10 @@
 /**
- * Entries as CSV (RFC 4180), for spreadsheets. Texts that a spreadsheet would evaluate as a formula, or convert to a
- * number or a date, are prefixed with an apostrophe; numbers remain numbers.
+ * Formats entries of the audit log as CSV (RFC 4180) that is safe to open in a spreadsheet.
+ *
+ * Entries contain texts that callers have chosen, such as keys, and a spreadsheet does not show every text as it is. It
+ * evaluates `=1+1` as a formula, which an attacker could exploit. It also converts `0042` to the number 42, and `1/2`
+ * to a date. So such texts get an apostrophe in front, which makes the spreadsheet treat them as text. Real numbers and
+ * the column `timestamp` are written unchanged.
  */
 import { escapeLine } from '../../../engine/helpers/control-characters.ts'
 import type { AuditEntry } from '../methods.ts'
@@ -35,26 +39,34 @@ const COLUMNS = [
   'compressed',
 ] as const satisfies readonly (keyof AuditEntry)[]
 
+/** Matches a text that begins like a formula. The last four signs are the full-width forms of the first four. */
 const FORMULA = /^\s*[=+\-@＝＋－＠]/
 /**
- * Where the decimal sign is a comma, a spreadsheet splits at semicolons. Quotes do not prevent that, since they are then
- * not at the start of a cell.
+ * Matches a semicolon inside a text that is followed by a formula, as in `a;=1+1`. In countries with a decimal comma, a
+ * spreadsheet splits rows at semicolons, so the formula would begin a cell of its own. Our quotes around the text do
+ * not prevent that split. The spreadsheet respects a quote only at the start of a cell, and it does not take our commas
+ * for the ends of cells.
  */
 const FORMULA_AFTER_SEMICOLON = /;(?=[\s"]*[=+\-@＝＋－＠])/g
 
-/** Texts that a spreadsheet converts: 0042 to 42, 1/2 to a date, an id such as 12345e67 to a huge number. */
+/** Patterns for the texts that a spreadsheet converts to another type. */
 const CONVERTED = [
+  // Numbers, amounts, dates and times, such as 0042, $5, 1/2 and 9:30pm. Also an id such as 12345e67, which would
+  // become a huge number.
   /^(?=\P{Nd}*\p{Nd})[\s\p{Nd}\p{Sc}.,:/()%'’+年月日년월일-]+(?:e[+-]?\d+)?(?:[ap]m)?$/iu,
+  // ISO timestamps.
   /^\d{4}-\d\d-\d\dt[\d:.]+(?:z|[+-][\d:]+)?$/i,
+  // The words for true and false in various languages.
   /^(?:true|wahr|vrai|verdadero|verdadeiro|vero|waar|sant?|sann|sand|tosi|prawda|pravda|igaz|doğru|истина)$/iu,
   /^(?:false|falsch|faux|falso|onwaar|falskt?|usann|epätosi|fałsz|nepravda|hamis|yanl[ıi]ş|ложь)$/iu,
 ]
 
-/** A word next to a number, which is a date if the word is a month: 5 Mar, 3. Mär. */
+/** Matches one word next to a number, and captures the word. If it is a month, the text is a date: 5 Mar, 3. Mär. */
 const WORD_WITH_NUMBER = /^(?=\D*\d)[\s\d.,/-]*(\p{L}+)[\s\d.,:/-]*$/u
 const LANGUAGES = 'en en-GB de fr es pt it nl sv da nb fi pl cs hu ro el tr ru uk id'.split(' ')
 let months: ReadonlySet<string> | undefined
 
+/** Returns the long and short names of the months in all `LANGUAGES`, in lower case and without a dot. */
 function monthNames(): Set<string> {
   const formats = LANGUAGES.flatMap((language) =>
     (['long', 'short'] as const).map(
@@ -67,6 +79,7 @@ function monthNames(): Set<string> {
   return new Set(names.map((name) => name.toLowerCase().replace('.', '')))
 }
 
+/** Whether a spreadsheet might convert this text to a number, a date or a boolean. */
 function isConverted(text: string): boolean {
   if (CONVERTED.some((converted) => converted.test(text))) return true
   const word = WORD_WITH_NUMBER.exec(text)?.[1]
@@ -78,9 +91,11 @@ const BYTE_ORDER_MARK = '\ufeff'
 
 export const CSV_HEADER = `${BYTE_ORDER_MARK}${COLUMNS.join(',')}\r\n`
 
+/** Returns the row for one entry, including its line end. */
 export const csvOf = (entry: AuditEntry): string =>
   `${COLUMNS.map((column) => (column === 'timestamp' ? entry.timestamp : cellOf(entry[column]))).join(',')}\r\n`
 
+/** Formats one cell. Lists and objects become JSON, and control characters such as line breaks become `\uXXXX`. */
 function cellOf(value: unknown): string {
   if (value === undefined || value === null) return ''
   if (typeof value === 'number') return String(value)

@@ -1,25 +1,37 @@
-/** Reads the lines of a file, from its start or from its end, in chunks. */
+/**
+ * Reads the lines of an audit log file, forwards (`linesOf`) or backwards (`linesFromEnd`). Each line is one entry.
+ *
+ * A file may be large, so it is read in chunks of bytes. A chunk usually ends in the middle of a line. The partial line
+ * is kept in `rest`, and joined with the chunk that is read next. Only then is it decoded, so a UTF-8 character that
+ * spans two chunks stays intact.
+ *
+ * The file itself may end in the middle of a line, for example because the node is still writing. `linesOf` reports
+ * that text separately, and `linesFromEnd` skips it.
+ */
 import { type FileHandle, open } from 'node:fs/promises'
 
 /** Size of a read, in bytes. */
 const CHUNK_BYTES = 262_144
 const NEWLINE = 10
 /**
- * Maximum length of a line in bytes, which no entry exceeds. Of a longer line, only parts are returned, so that it is
- * not taken for an entry.
+ * Limits the memory that one line can take, in bytes. No real entry is this long. Of a longer line, parts are dropped,
+ * so what is returned for it is not a valid entry.
  */
 const MAX_LINE_BYTES = 16 * 1024 * 1024
 
 /** The lines of one chunk. */
 export interface Chunk {
   readonly lines: readonly string[]
-  /** An incomplete entry after the last line end. Only in the last chunk. */
+  /** The text after the last line end of the file, which is an incomplete entry. Empty except in the last chunk. */
   readonly rest: string
 }
 
 const EMPTY = Buffer.alloc(0)
 
-/** A file that does not exist has no lines: retention may remove it while the log is being read. */
+/**
+ * Opens a file, or returns undefined if it does not exist. That is no error, because the node may delete an old file
+ * while the log is being read. Such a file is treated as having no lines.
+ */
 async function opened(path: string): Promise<FileHandle | undefined> {
   try {
     return await open(path, 'r')
@@ -29,7 +41,12 @@ async function opened(path: string): Promise<FileHandle | undefined> {
   }
 }
 
-/** @param from offset of the first line, in bytes. */
+/**
+ * Yields the lines of a file in their order, chunk by chunk. `end` is the offset after the last complete line so far.
+ * To continue later, pass it as `from`.
+ *
+ * @param from offset of the first line, in bytes.
+ */
 export async function* linesOf(path: string, from = 0): AsyncGenerator<Chunk & { readonly end: number }> {
   const file = await opened(path)
   if (file === undefined) return
@@ -43,6 +60,7 @@ export async function* linesOf(path: string, from = 0): AsyncGenerator<Chunk & {
       if (bytesRead === 0) break
       at += bytesRead
       const found = Buffer.concat([rest, buffer.subarray(0, bytesRead)])
+      // The number of bytes that belong to complete lines.
       const whole = found.lastIndexOf(NEWLINE) + 1
       rest = found.subarray(whole)
       if (whole > 0) {
@@ -58,9 +76,9 @@ export async function* linesOf(path: string, from = 0): AsyncGenerator<Chunk & {
 }
 
 /**
- * Newest line first, without an incomplete one.
+ * Yields the complete lines of a file from last to first, in arrays that are never empty.
  *
- * @param to offset at which to start, in bytes. Default: the end of the file.
+ * @param to the offset from which to read backwards, in bytes. Default: the end of the file.
  */
 export async function* linesFromEnd(path: string, to = Infinity): AsyncGenerator<readonly string[]> {
   const file = await opened(path)
@@ -68,6 +86,7 @@ export async function* linesFromEnd(path: string, to = Infinity): AsyncGenerator
   try {
     let at = Math.min(to, (await file.stat()).size)
     let rest: Buffer = EMPTY
+    // True until the last line end has been found. The bytes after it are an incomplete line, and are dropped.
     let isAtEnd = true
     while (at > 0) {
       const length = Math.min(CHUNK_BYTES, at)
@@ -79,6 +98,8 @@ export async function* linesFromEnd(path: string, to = Infinity): AsyncGenerator
         found = found.subarray(0, found.lastIndexOf(NEWLINE) + 1)
         isAtEnd = found.length === 0
       }
+      // Find the first line that is known to begin in `found`. The bytes before it are the end of a line that may begin
+      // earlier in the file, so they are kept in `rest`.
       const start = at === 0 ? 0 : found.indexOf(NEWLINE) + 1
       // The chunk contains no start of a line, so its line starts in an earlier chunk.
       if (start === 0 && at > 0) rest = found
@@ -93,6 +114,7 @@ export async function* linesFromEnd(path: string, to = Infinity): AsyncGenerator
   }
 }
 
+/** Splits bytes that end with a line end into lines. */
 function linesIn(bytes: Buffer): string[] {
   const lines = bytes.toString('utf8').split('\n')
   lines.pop()

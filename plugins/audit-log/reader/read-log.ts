@@ -1,8 +1,18 @@
 /**
- * Reads entries from the files, newest or oldest first, in chunks.
+ * Reads entries from the files of an audit log, for searches, exports and checks for lost entries. It needs only the
+ * log's directory, so both the node and the command line use it.
  *
- * A search checks its `signal` at each chunk. Closing the generator is not enough, because that takes effect only at the
- * next match, and a search without matches would read the whole log after its caller has gone.
+ * The log is a series of files, each for one day or a part of a day, with one entry per line as JSON. Entries have
+ * rising sequence numbers, and each has a hash. The files are read in chunks, because the log may be too large for
+ * memory.
+ *
+ * A search turns its filter into a `selection`, which rules out files by their day and picks the matching lines. By
+ * default the log shows pseudonyms (hashes made with a secret) in place of keys, so the selection needs that secret. If
+ * nothing matched and the missing secret may be the reason, `checkNoMatches` throws, so that the empty result misleads
+ * nobody.
+ *
+ * A search checks its `signal` at each chunk. Closing the generator is not enough, because that takes effect only at
+ * the next match, and a search without matches would read the whole log after its caller has gone.
  */
 import { join } from 'node:path'
 import { type Head, linkOf } from '../chain/chain.ts'
@@ -20,7 +30,7 @@ export interface Found {
   readonly line: string
 }
 
-/** Newest entry first. */
+/** Yields up to `limit` entries that match the filter, newest first. */
 export async function* newestFirst(
   dir: string,
   filter: AuditFilter,
@@ -44,7 +54,7 @@ export async function* newestFirst(
   if (left === limit) selection.checkNoMatches()
 }
 
-/** Oldest entry first, in one array per chunk of a file. */
+/** Yields the entries that match the filter, oldest first, in one array per chunk of a file. An array may be empty. */
 export async function* oldestFirst(
   dir: string,
   filter: AuditFilter,
@@ -68,8 +78,9 @@ export async function* oldestFirst(
 }
 
 /**
- * Whether the log still contains the entry `head`, which ended `file` at the offset `bytes`. This usually reads only the end of
- * that file.
+ * A faster `hasEntry` for an entry whose position is known. `head` is the entry's sequence number and hash, and its
+ * line ended at the offset `bytes` in `file`. Usually the line is still there, and nothing else has to be read.
+ * Otherwise the whole log is searched. `file` is undefined if the log had no file yet, so nothing can have been lost.
  */
 export async function containsEnd(dir: string, { head, file, bytes }: LogEnd): Promise<boolean> {
   if (file === undefined) return true
@@ -82,8 +93,10 @@ export async function containsEnd(dir: string, { head, file, bytes }: LogEnd): P
 }
 
 /**
- * Whether the log contains this entry, or contained it before retention removed it. In that case, all remaining entries
- * are newer.
+ * Whether the log contains the entry with this sequence number and hash. Searches backwards from the newest entry.
+ *
+ * Also returns true if the log has entries and all of them are newer. The node regularly deletes its oldest files, so
+ * the entry is then assumed to have been in one of them.
  */
 export async function hasEntry(dir: string, { seq, hash }: Head): Promise<boolean> {
   let oldest: number | undefined
@@ -91,6 +104,7 @@ export async function hasEntry(dir: string, { seq, hash }: Head): Promise<boolea
     for await (const lines of linesFromEnd(file.path)) {
       for (const line of lines) {
         const link = linkOf(line)
+        // Skip lines that are unreadable, or in an unknown format.
         if (link === undefined || 'version' in link) continue
         if (link.seq === seq) return link.hash === hash
         if (link.seq < seq) return false
@@ -101,7 +115,7 @@ export async function hasEntry(dir: string, { seq, hash }: Head): Promise<boolea
   return oldest !== undefined && oldest > 1
 }
 
-/** Lines as written, or rows of CSV, including line ends. */
+/** Yields the matching entries oldest first, as the lines of a JSONL or CSV file, including their line ends. */
 export async function* exported(
   dir: string,
   filter: AuditFilter,
