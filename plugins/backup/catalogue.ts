@@ -1,4 +1,14 @@
-/** Lists the backups in a storage place, from their first and last lines, and verifies them. */
+/**
+ * Names backup files, lists them, and checks them for damage. The files are in a "place", which is a directory, an S3
+ * bucket or a custom storage.
+ *
+ * A place may hold hundreds of large backups, so a listing cannot download them all. It reads only the two ends of each
+ * file. The first line (the header) describes the backup, and the last line (the trailer) shows that the file was
+ * written to its end.
+ *
+ * Damage in the middle of a file is found by `verify`, which reads the whole file. Its result is remembered as a
+ * "verdict", so that later listings show the damage too.
+ */
 import { createHash } from 'node:crypto'
 import { isDesktopFile } from '../../engine/helpers/desktop-files.ts'
 import { type Clock, ConcordError, abridge, quote, sleep } from '../../engine/plugin.ts'
@@ -13,8 +23,12 @@ import { Verdicts } from './verdicts.ts'
 
 export const SUFFIX = '.backup'
 
-/** A Mac keeps the attributes of `a.backup` in `._a.backup`. */
+/**
+ * Whether this is the name of a backup file. Files that a desktop creates do not count. For example, a Mac keeps the
+ * attributes of `a.backup` in `._a.backup`.
+ */
 export const isBackupName = (name: string): boolean => name.endsWith(SUFFIX) && !isDesktopFile(name)
+/** A listing looks for the trailer in this many bytes at the end of a file. */
 const TRAILER_BYTES = 256
 /** Number of files that are read in parallel. */
 const TOGETHER = 8
@@ -22,13 +36,19 @@ const TOGETHER = 8
 export const NAME_PREFIX = 'concord_backup_'
 const RECENT_TAG = /(?<=Z)\.recent-[0-9a-f]{8}/
 
-/** `concord_backup_20260131T030000.000Z.backup`, so that the alphabetical order is the order of time. */
+/**
+ * Returns the file name for a backup of this time, such as `concord_backup_20260131T030000.000Z.backup`. The
+ * alphabetical order of these names is their order in time.
+ */
 export const nameOf = (createdMs: number): string =>
   `${NAME_PREFIX}${new Date(createdMs).toISOString().replaceAll(/[-:]/g, '')}${SUFFIX}`
 
 /**
- * `concord_backup_20260131T030000.000Z.recent-1f0c44d2.backup`. A recent backup is written without the lock, and soon deleted by
- * its name. So that name must differ from those of other backups and other clusters in the same millisecond.
+ * Returns the file name for a "recent" backup, which the option `afterChangeMs` makes soon after a change. An example
+ * is `concord_backup_20260131T030000.000Z.recent-1f0c44d2.backup`. The tag is from a hash of the cluster's id.
+ *
+ * A recent backup is written without the lock that lets one backup run at a time, and is soon deleted by its name. The
+ * tag keeps that name apart from an ordinary backup, or another cluster's backup, of the same millisecond.
  */
 export function recentNameOf(createdMs: number, cluster: string): string {
   const tag = createHash('sha256').update(cluster).digest('hex').slice(0, 8)
@@ -37,32 +57,38 @@ export function recentNameOf(createdMs: number, cluster: string): string {
 
 export const isRecentName = (name: string): boolean => RECENT_TAG.test(name)
 
-/** Reverses `nameOf` and `recentNameOf`; NaN for another name. */
+/** Returns the time in a name from `nameOf` or `recentNameOf`, in ms since 1970 UTC. Returns NaN for other names. */
 export function timeIn(fileName: string): number {
   const name = fileName.replace(RECENT_TAG, '')
   const stamp = name.slice(NAME_PREFIX.length, -SUFFIX.length)
+  // Put back the dashes and colons that `nameOf` has removed.
   const createdMs = Date.parse(stamp.replace(/^(\d{4})(\d\d)(\d\dT\d\d)(\d\d)/, '$1-$2-$3:$4:'))
   return !Number.isNaN(createdMs) && nameOf(createdMs) === name ? createdMs : NaN
 }
 
+/** One backup in a listing. `info` is what users see, and `info.problem` says why the backup cannot be used. */
 export interface Listed {
   readonly file: KeptFile
   readonly info: BackupInfo
+  /** True if a user has uploaded the file through Concord. A small file beside the backup records that. */
   readonly isUploaded?: boolean
   /** Fields of the file's header; absent if the header cannot be read. */
   readonly header?: Pick<Header, 'isLast' | 'isRecent' | 'clusterTime'>
 }
 
-/** Changes when the file is replaced. */
+/** Identifies a file for caching. The id changes if the file is replaced by one with another time or size. */
 export const idOf = ({ modifiedMs, sizeBytes, name }: KeptFile): string =>
   `${modifiedMs}/${sizeBytes}/${name}`
 
-/** The backups in a place. Each file is read once, since a backup never changes: a bucket may have hundreds. */
+/** The backups in one place. `keyring` has the keys with which encrypted backups are checked. */
 export class Catalogue {
   readonly #place: BackupPlace
   readonly #keyring: Keyring
   readonly #clock: Clock
-  /** Backups whose first and last lines show no problem, by `idOf` their file. */
+  /**
+   * The backups in which the previous listing found no problem, by the `idOf` of their file. A backup never changes, so
+   * the next listing does not read these files again.
+   */
   #known: ReadonlyMap<string, Listed> = new Map()
   readonly verdicts: Verdicts
 
@@ -73,7 +99,7 @@ export class Catalogue {
     this.verdicts = new Verdicts(place.name, clock)
   }
 
-  /** The newest backup first. */
+  /** Lists the backups, the newest first. A backup that is damaged or unreadable is listed with its problem. */
   async list(): Promise<Listed[]> {
     const listing = await this.#place.list()
     const wasUploaded = uploadsIn(listing)
@@ -90,7 +116,10 @@ export class Catalogue {
       .toSorted((a, b) => Date.parse(b.info.createdAt) - Date.parse(a.info.createdAt))
   }
 
-  /** Reads the whole file. Throws if it cannot be read now, or if its key is missing. */
+  /**
+   * Reads the whole file, and records the verdict. Damage is returned in the report. Throws if the file cannot be read
+   * now, or if its encryption key is missing.
+   */
   async verify(file: KeptFile, signal?: AbortSignal): Promise<BackupReport> {
     const { name } = file
     let keys = 0
@@ -99,6 +128,7 @@ export class Catalogue {
       const { header, state } = await readBackup(this.#place.read(name), this.#keyring)
       for await (const _ of usersKeys(header, state)) {
         signal?.throwIfAborted()
+        // Pause now and then, so that a large backup does not block the event loop.
         if (++keys % 1024 === 0) await sleep(this.#clock, 0, { keepAlive: true })
       }
     } catch (error) {
@@ -114,12 +144,17 @@ export class Catalogue {
     return this.verdicts.isVerified(file)
   }
 
+  /** Returns a file's description from the previous listing if it can, and otherwise reads the file's two ends. */
   async #find(file: KeptFile): Promise<Listed> {
     const known = file.unreadable === undefined ? this.#known.get(idOf(file)) : undefined
     return { ...(known ?? (await describe(this.#place, file, this.#keyring))), file }
   }
 
-  /** Leaves out recent backups that were deleted between the listing and their read, so that they are not reported as damaged. */
+  /**
+   * Leaves out the files that were deleted after the place was listed. Recent backups are deleted often, so one may
+   * vanish before its header is read, and would then be reported as damaged. So if the header of a recent backup could
+   * not be read, this lists the place again.
+   */
   async #withoutDeleted(found: readonly Listed[]): Promise<readonly Listed[]> {
     const hasFailed = ({ file, header }: Listed): boolean => header === undefined && isRecentName(file.name)
     if (!found.some(hasFailed)) return found
@@ -135,9 +170,10 @@ export class Catalogue {
 }
 
 /**
- * The file of a backup that can be read.
+ * Returns the file of the backup with this name.
  *
- * @throws `INVALID_ARGUMENT` - there is no backup of that name. `NOT_READY` - the storage place cannot read it now.
+ * @throws `INVALID_ARGUMENT` - there is no backup of that name. `NOT_READY` - the file cannot be read now, because it
+ *   must first be brought back from an archive.
  */
 export async function mustFind(place: BackupPlace, name: string): Promise<KeptFile> {
   const files = (await place.list()).filter((file) => isBackupName(file.name))
@@ -146,7 +182,7 @@ export async function mustFind(place: BackupPlace, name: string): Promise<KeptFi
   if (found !== undefined) return found
   const [newest] = files.toSorted((a, b) => b.modifiedMs - a.modifiedMs)
   const hint = newest === undefined ? 'there is none' : `the newest is ${newest.name}`
-  // Not the name of a backup that was made here: probably a copy.
+  // If the name looks like a path or a renamed backup, the user probably means a file on their own machine.
   const isFile = /[/\\]/.test(name) || (name.endsWith(SUFFIX) && !name.startsWith(NAME_PREFIX))
   const upload = isFile
     ? '. To restore a local file, upload it first: `npx concord-kv backup upload FILE`'
@@ -155,6 +191,7 @@ export async function mustFind(place: BackupPlace, name: string): Promise<KeptFi
   throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'name', found: abridge(name) } })
 }
 
+/** Describes a backup from its header and trailer. A failure is not thrown, but returned in `info.problem`. */
 async function describe(place: BackupPlace, file: KeptFile, keyring: Keyring): Promise<Omit<Listed, 'file'>> {
   const { name, sizeBytes, modifiedMs, unreadable } = file
   const unknown = { revision: null, keys: null, node: null, cluster: null, version: null, isEncrypted: false }
@@ -164,6 +201,7 @@ async function describe(place: BackupPlace, file: KeptFile, keyring: Keyring): P
     const { header } = await openedHeader(await firstLineOf(place, file), keyring)
     const { revision, keys, node, cluster = null, version, createdMs, encryption } = header
     const end = await bytesOf(place, name, Math.max(0, sizeBytes - TRAILER_BYTES), sizeBytes)
+    // The trailer is a JSON object without nested objects, so it begins at the file's last '{'.
     const last = end.subarray(Math.max(0, end.lastIndexOf('{'))).toString('latin1')
     const isComplete = last.endsWith('\n') && trailerOf(last) !== undefined
     const info: BackupInfo = {
@@ -180,12 +218,16 @@ async function describe(place: BackupPlace, file: KeptFile, keyring: Keyring): P
     const { isLast, isRecent, clusterTime } = header
     return { info, header: { isLast, isRecent, clusterTime } }
   } catch (error) {
+    // An error with a `keyId` means that the backup is encrypted with a key that is not configured.
     const isEncrypted = ConcordError.is(error) && error.details?.['keyId'] !== undefined
     return { info: { ...about, ...unknown, isEncrypted, problem: problemOf(error as Error) } }
   }
 }
 
-/** Needs no key, and so proves nothing about an encrypted file. Throws like `headerOf`, and the errors of the place. */
+/**
+ * Reads the header of a file. It needs no encryption key, and so cannot tell whether someone has changed the header of
+ * an encrypted file. Throws the errors of the place, `CORRUPTED`, and `UNSUPPORTED` for a newer format.
+ */
 export const headerIn = async (place: BackupPlace, file: KeptFile): Promise<Header> =>
   headerOf((await firstLineOf(place, file)).toString())
 

@@ -1,4 +1,12 @@
-/** The checks of `concord doctor`: the storage place, the time for the last backup, and forks. */
+/**
+ * The backup plugin's checks for `concord doctor`, which find problems before a backup is needed. They ask:
+ * - Does the destination work? The destination, or `place`, is the directory or bucket that holds the backups.
+ * - If the whole cluster stopped now, would its last member have time to make a final backup while it closes?
+ * - Has the history forked? That means that two clusters of the same name each have writes that the other lacks.
+ *
+ * If no node is running, the checks run in the command line's process, and `call.service` is undefined. Only the
+ * destination is checked then. Otherwise `service.unreported` gives access to the running plugin's parts.
+ */
 import { randomBytes } from 'node:crypto'
 import { access, constants } from 'node:fs/promises'
 import { dirname } from 'node:path'
@@ -33,7 +41,7 @@ async function checkFork({
   service,
   signal,
 }: ChecksCall<BackupConfig, BackupService>): Promise<CheckResult[]> {
-  // The check of the destination reports a place that fails.
+  // Ignore a failure to read the destination, because `checkDestination` reports a destination that fails.
   const found = await service?.unreported.forks.check(signal).catch(() => undefined)
   if (found === undefined) return []
   const next =
@@ -41,14 +49,16 @@ async function checkFork({
   return [{ check: 'history', result: 'failed', found, expected: 'one history in the backups', next }]
 }
 
-/** Does with a small file all that backups and retention do in the storage place. */
+/** Checks that files can be written, listed, read and deleted at the destination. */
 async function checkDestination(call: ChecksCall<BackupConfig, BackupService>): Promise<CheckResult[]> {
   const { service, options, node, signal } = call
+  // A drill rehearses a restore from another cluster's backups, and must not write to the destination.
   if (options.atFounding === 'drill') return []
   try {
     if (service !== undefined) return [await probe(service.place, service.unreported.spool, signal)]
     const dir = directoryOf(node, options)
-    // A directory that the command creates might belong to another user than the node's.
+    // If the directory does not exist, only check that it could be created. A test file would create it now, and it
+    // would then belong to the user of this command, who may not be the user that runs the node.
     if (dir !== undefined && (await writableAncestor(dir)) !== dir)
       return [destination('ok', `${dir} does not exist yet, and can be created`)]
     return [await probe(await placeOf(call, options), new Spool(undefined), signal)]
@@ -57,7 +67,7 @@ async function checkDestination(call: ChecksCall<BackupConfig, BackupService>): 
   }
 }
 
-/** The directory itself if it exists. Throws if the nearest one that exists cannot be written. */
+/** Returns `dir` if it exists, or else its nearest parent that exists. Throws if that directory is not writable. */
 async function writableAncestor(dir: string): Promise<string> {
   try {
     await access(dir, constants.W_OK)
@@ -68,8 +78,12 @@ async function writableAncestor(dir: string): Promise<string> {
   }
 }
 
+/**
+ * Writes a small test file, lists it, reads it back and deletes it. A place copies what it writes from a local file, so
+ * `spool` first puts the bytes into a temporary file.
+ */
 async function probe(place: BackupPlace, spool: Spool, signal: AbortSignal): Promise<CheckResult> {
-  // Without the suffix of backups, so that it is never listed as one.
+  // The name does not end in `.backup`, so that the file is never listed as a backup.
   const name = `concord_doctor_${randomBytes(8).toString('hex')}.tmp`
   const content = randomBytes(1024)
   await spool.with(Readable.from([content]), signal, (file) => place.write(name, file, signal))
@@ -82,7 +96,8 @@ async function probe(place: BackupPlace, spool: Spool, signal: AbortSignal): Pro
   } finally {
     await place.remove(name).catch((error: Error) => (undeleted = error))
   }
-  // Credentials without the permission to delete are a common protection for backups.
+  // A failed delete is only a warning, because operators often deny that permission to protect their backups. Backups
+  // still work then, but retention (the deletion of old backups) does not.
   return undeleted === undefined
     ? destination('ok', place.name)
     : destination('warning', `retention will fail, since ${name} could not be deleted: ${undeleted.message}`)

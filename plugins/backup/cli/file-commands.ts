@@ -1,6 +1,10 @@
 /**
- * `concord backup download | upload`: transfer between local files of the user and the node, on whatever machine it
- * runs.
+ * The commands `concord backup download` and `concord backup upload`, which copy a backup between a file on the user's
+ * machine and the node's backups.
+ *
+ * The node may run on another machine, and so cannot open the user's file. These commands therefore run in the command
+ * line's process (`runAtClient`). They read or write the file there, and move its bytes in parts through `store`, which
+ * is a client of the node. `backup create --path` and `backup restore FILE` use the same two functions.
  */
 import { randomUUID } from 'node:crypto'
 import fs from 'node:fs'
@@ -16,6 +20,7 @@ import { progress, withProgress } from './progress.ts'
 import { sizeText } from './text.ts'
 import { isName } from '../transfers.ts'
 
+/** An upload sends the file in parts of this size, one call for each part. */
 const PART_BYTES = 256 * 1024
 
 interface Moved {
@@ -25,7 +30,12 @@ interface Moved {
 
 export const pause = (ms: number): Promise<void> => setTimeout(ms)
 
-/** The file appears under its name only when it is complete. */
+/**
+ * Downloads a backup to a new file at `path`. It writes a temporary file and renames that at the end, so that a failed
+ * download leaves no partial file at `path`. Throws if `path` exists already.
+ *
+ * `report` is called with the number of bytes so far, and with the share that is done, from 0 to 1.
+ */
 export async function downloadTo(
   store: Store,
   { name, sizeBytes: known }: { readonly name: string; readonly sizeBytes?: number },
@@ -38,7 +48,8 @@ export async function downloadTo(
   let sizeBytes = 0
   try {
     let total = known ?? Infinity
-    // Only for the progress bar: the download does not wait for it.
+    // If the caller does not know the backup's size, look it up in the background. Only the progress bar needs the
+    // size, so the download does not wait for it.
     if (known === undefined)
       void store.backup.list().then(
         (all) => (total = all.find((one) => one.name === name)?.sizeBytes ?? Infinity),
@@ -50,6 +61,7 @@ export async function downloadTo(
     }
     await syncDescriptor(file.fd, fs)
     await file.close()
+    // Check again, because `rename` would overwrite a file that has appeared during the download.
     await mustBeNew(path)
     await retryWhileBusy(() => rename(part, path))
     await syncDirectory(dirname(path), fs)
@@ -61,6 +73,10 @@ export async function downloadTo(
   }
 }
 
+/**
+ * Uploads the file at `path`, as a backup named `target.name`, or by default under the file's own name. With
+ * `isTemporary`, the node holds the file only for one restore, and does not add it to its backups.
+ */
 export async function uploadFrom(
   store: Store,
   path: string,
@@ -101,7 +117,7 @@ async function mustBeNew(path: string): Promise<void> {
   if (found !== undefined) throw wrongFile(path, 'it exists already, and is not overwritten')
 }
 
-/** The name of the file, if a backup can have it. */
+/** Returns the file's name without its directory. Throws if that is not a valid name for a backup. */
 function ownNameOf(path: string): string {
   const name = basename(path)
   if (isName(name)) return name
@@ -143,7 +159,10 @@ export const fileCommands: readonly PluginCommand[] = [
   },
 ]
 
-/** Command lines of versions that do not support verbs of this kind call this. COMPAT(wire, b806cff) */
+/**
+ * COMPAT(wire, b806cff): a command line of that build does not know `runAtClient`, and asks the node to run the
+ * command instead. The node cannot reach the user's files, so it refuses.
+ */
 function rejectAtNode(): never {
   throw new ConcordError('UNSUPPORTED', 'this verb needs the command line of the version that the node has')
 }

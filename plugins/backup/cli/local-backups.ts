@@ -1,6 +1,12 @@
 /**
- * Backups that the command line reads by itself: a file, the directory of `--path`, or the storage place of a stopped
- * node. Such paths are those of the user's machine, and are never sent to a node.
+ * Works out which backups a `concord backup` command means, and whether the command line can read them by itself.
+ * Backups are needed most when no node is running, so the commands must not depend on one.
+ *
+ * The command line reads three things by itself: a file that the user names, the directory given with `--path`, and the
+ * configured backups of a stopped node. These paths are on the user's machine, and are never sent to a node. In the
+ * remaining case, `localPlace` and `localBackup` return undefined, and the caller asks the running node.
+ *
+ * A "place" is where backup files are stored: a directory, an S3 bucket or a custom storage.
  */
 import { access, constants, stat } from 'node:fs/promises'
 import { basename, dirname, resolve } from 'node:path'
@@ -22,7 +28,7 @@ export interface LocalBackup {
 export const invalid = (field: string, why: string): ConcordError =>
   new ConcordError('INVALID_ARGUMENT', `${field}: ${why}`, { details: { field } })
 
-/** The absolute path of `--path`. It need not exist. */
+/** Returns the absolute path of `--path`, or undefined without that flag. The directory need not exist. */
 export async function pathOf({ options }: Call): Promise<string | undefined> {
   const path = options['path'] as string | undefined
   if (path === undefined) return undefined
@@ -32,14 +38,15 @@ export async function pathOf({ options }: Call): Promise<string | undefined> {
   return resolve(path)
 }
 
-/** The place that the command line reads; undefined if a running node has to be asked. */
+/** Returns the directory of `--path`, or else the place of a stopped node. Returns undefined if the node is running. */
 export async function localPlace(call: Call): Promise<BackupPlace | undefined> {
   const path = await pathOf(call)
   if (path !== undefined) return directoryPlace(path)
   if (!(await call.isStopped())) return undefined
   const { config = {}, node } = await call.local()
   const dir = directoryOf(node, config as BackupConfig)
-  // More likely a wrong directory than a node without backups: `connect` throws the error that says so.
+  // No node is running, and its backup directory does not exist. The user has more likely pointed at the wrong data
+  // directory than at a node without backups. So call `connect`, which throws the usual error for a missing node.
   if (dir !== undefined && !(await exists(dir))) {
     call.hint(`No backups here: ${dir} does not exist. For those in another directory, use --path DIR`)
     await call.connect()
@@ -49,7 +56,13 @@ export async function localPlace(call: Call): Promise<BackupPlace | undefined> {
   return place
 }
 
-/** The backup that the argument names; undefined if it is a name for the running node. */
+/**
+ * Finds the backup that the command's argument `name` means. The first rule that fits decides:
+ * 1. With `--path`, it is a file in that directory.
+ * 2. A name with a directory in it, such as `./a.backup`, is a local file.
+ * 3. The name of a file in the current directory means that file, unless the running node has a backup of that name.
+ * 4. Otherwise it is one of the node's backups. The result is undefined if the node is running.
+ */
 export async function localBackup(call: Call): Promise<LocalBackup | undefined> {
   const name = call.arguments['name'] as string
   const path = await pathOf(call)
@@ -63,11 +76,15 @@ export async function localBackup(call: Call): Promise<LocalBackup | undefined> 
   return place && { place, file: await mustFind(place, name) }
 }
 
-/** The node's backups are not available to this user. */
+/** The error codes that mean that this user cannot get at the node's backups. A local file is then used silently. */
 const WITHOUT_NODE: readonly string[] = ['CANNOT_CONNECT', 'PLUGIN_NOT_ENABLED', 'UNAUTHORIZED', 'FORBIDDEN']
-/** How long the list may take. A place that never answers would otherwise delay a restore by up to 15 minutes. */
+/**
+ * How long the node may take to list its backups. Without this limit, a place that never answers would delay the
+ * restore of a local file by up to 15 minutes.
+ */
 const LIST_MS = 10_000
 
+/** Whether the running node has a backup of this name. Also false if the node or its place is not available. */
 async function isOnNode(call: Call, name: string): Promise<boolean> {
   try {
     const { store } = await call.connect()
@@ -81,6 +98,7 @@ async function isOnNode(call: Call, name: string): Promise<boolean> {
   }
 }
 
+/** Presents a local file as a backup whose place is the file's directory. Throws unless it is a readable file. */
 async function fileAt(path: string): Promise<LocalBackup> {
   const found = await access(path, constants.R_OK)
     .then(() => stat(path))
@@ -95,7 +113,10 @@ async function fileAt(path: string): Promise<LocalBackup> {
 const exists = async (path: string): Promise<boolean> =>
   (await stat(path).catch(() => undefined)) !== undefined
 
-/** The plugin's options from the local config, or else the encryption key from `CONCORD_BACKUP_KEY` or `CONCORD_BACKUP_KEY_FILE`. */
+/**
+ * Returns the plugin's options from the local config. If there are none, returns just the encryption key from the
+ * environment: `CONCORD_BACKUP_KEY` or `CONCORD_BACKUP_KEY_FILE`.
+ */
 async function localConfig(call: Call): Promise<Partial<BackupConfig>> {
   const { CONCORD_BACKUP_KEY: key, CONCORD_BACKUP_KEY_FILE: keyFile } = process.env
   const { config } = await call.local().catch((error: Error) => {
@@ -105,7 +126,10 @@ async function localConfig(call: Call): Promise<Partial<BackupConfig>> {
   return (config as BackupConfig | undefined) ?? { key: key || undefined, keyFile: keyFile || undefined }
 }
 
-/** With the key of `--key-file` instead of the configured one, which may not be readable on this machine. */
+/**
+ * Creates the `Catalogue` that lists and verifies the backups in `place`. It uses the configured encryption keys. With
+ * `--key-file`, it uses that key and skips the config, whose key file may not be readable on this machine.
+ */
 export async function catalogueOf(call: Call, place: BackupPlace): Promise<Catalogue> {
   const keyFile = call.options['key-file'] as string | undefined
   const given = keyFile === undefined ? await localConfig(call) : { keyFile }

@@ -1,4 +1,17 @@
-/** Reads the records in a backup, and computes what a restore would change. */
+/**
+ * Reads the keys in a backup, and counts how a restore would change the store. Verifying a backup needs the first part,
+ * and the dry run of a restore needs both.
+ *
+ * The "state" is the content of a backup after decryption and decompression. It is a stream of records, each with one
+ * key and its value. A record's `space` says whether the key belongs to the users or to a plugin.
+ *
+ * The backup and the store both give their keys in order, so `differenceOf` walks through them side by side, and holds
+ * neither in memory. If the backup has the keys a and b, and the store has b and c, a restore adds a and removes c. It
+ * changes b if the two values differ.
+ *
+ * An application can install `read` hooks (also called taps), which transform a value when it is read, or refuse it by
+ * throwing. The store's values come through these hooks, so the backup's values are put through them too.
+ */
 import {
   ConcordError,
   type ReadHooks,
@@ -11,11 +24,12 @@ import {
 } from '../../../engine/plugin.ts'
 import { type Header, damaged } from './header.ts'
 
-/** Number of records between two pauses. */
+/** `differenceOf` lets other work run each time that it has read this many records. */
 const STEP_RECORDS = 512
 
 /**
- * The records of users' keys, in key order. Reads the whole state, and throws if it does not match the header.
+ * Yields the records of users' keys, in key order. At the end it throws `CORRUPTED` if the state stops in the middle of
+ * a record, or if the number of keys is not the number in the backup's header.
  *
  * @param other called with each record that is not a user's key.
  */
@@ -39,6 +53,7 @@ export async function* usersKeys(
   if (parser.isCut || found !== keys) throw damaged(`it has ${found} keys, but its header says ${keys}`)
 }
 
+/** Yields the records that this chunk completes. Any error but `UNSUPPORTED` is reported as damage of the backup. */
 function* recordsIn(parser: StateParser, chunk: Uint8Array): Generator<StateRecord, void, undefined> {
   try {
     for (const record of parser.records(chunk)) yield new BackupRecord(record)
@@ -48,8 +63,11 @@ function* recordsIn(parser: StateParser, chunk: Uint8Array): Generator<StateReco
 }
 
 /**
- * A value is decoded only when it is read, so that is when its damage is found. It is a class because an object literal
- * would allocate a getter for each record, which doubles the memory that reading a backup takes.
+ * Wraps a record, so that a value which cannot be decoded is reported as damage of the backup. A value is decoded only
+ * when `value` is read, so `recordsIn` cannot catch that error.
+ *
+ * This is a class because an object literal would allocate a getter for each record, which doubles the memory that
+ * reading a backup takes.
  */
 class BackupRecord implements StateRecord {
   readonly space: StateRecord['space']
@@ -75,13 +93,18 @@ class BackupRecord implements StateRecord {
   }
 }
 
-/** A key of the store. `value` is absent if a `read` tap refuses it. */
+/** A key that is in the store now. `value` is absent if a `read` hook refuses the value. */
 interface CurrentKey {
   readonly key: string
   readonly value?: unknown
 }
 
-/** The store's keys below a prefix, in order. A refused value does not end the list: a restore is the way to replace it. */
+/**
+ * Yields the store's keys that begin with `prefix`, in order.
+ *
+ * If a `read` hook refuses a value, `store.entries` throws. This function then yields that key without a value, and
+ * lists again from the next key on. It must not fail there, because a restore is the way to replace such a value.
+ */
 export async function* currentKeys(
   store: Store,
   prefix: string,
@@ -90,10 +113,11 @@ export async function* currentKeys(
   let after: string | undefined
   for (;;) {
     try {
-      // Only the first listing waits for a read point.
+      // Only the first listing waits until the node is up to date. The later ones use 'eventual' to skip that wait.
       yield* store.entries({ prefix, ...(after !== undefined && { after, consistency: 'eventual' }) })
       return
     } catch (error) {
+      // Go on only if a hook has refused a key beyond `after`. Otherwise the loop would make no progress.
       if (!isFromReadTap(error) || !isBefore(after ?? '', error.details.key)) throw error
       after = error.details.key
     }
@@ -104,7 +128,9 @@ export async function* currentKeys(
 
 /** How a restore would change the keys. */
 export interface Difference {
+  /** The number of the backup's keys that would be restored. It includes those in `added` and `changed`. */
   readonly restored: number
+  /** The number of the backup's keys that would be left out because they have expired. */
   readonly expired: number
   readonly added: number
   readonly changed: number
@@ -112,9 +138,14 @@ export interface Difference {
 }
 
 /**
- * @param saved the keys of the backup, in key order, like `standing`, the current keys of the store.
- * @param readHooks those that the values in `standing` have passed.
- * @param dueMs in the clusterTime of the backup: keys that expire by then are left out.
+ * Counts how a restore would change the keys that begin with `prefix`.
+ *
+ * @param saved the keys of the backup, in key order.
+ * @param standing the current keys of the store below `prefix`, in key order.
+ * @param readHooks the `read` hooks through which the values in `standing` have come.
+ * @param dueMs keys that expire by this time are left out. It is a time on the clock of the cluster that made the
+ *   backup, like each record's `expiresAt`.
+ * @param pause lets other work run.
  */
 export async function differenceOf(
   saved: AsyncIterable<StateRecord>,
@@ -144,6 +175,7 @@ export async function differenceOf(
         continue
       }
       difference.restored++
+      // The store's keys that sort before this record have no match in the backup, so a restore would remove them.
       while (entry !== undefined && isBefore(entry.key, record.key)) {
         difference.removed++
         ;({ value: entry } = await entries.next())
@@ -164,7 +196,7 @@ export async function differenceOf(
   }
 }
 
-/** Whether a read would return the same after the restore. It would not if a tap refuses either value. */
+/** Whether a read of the key would return the same after the restore. False if a hook refuses either value. */
 function readsAs(entry: CurrentKey, { key, value }: StateRecord, readHooks: ReadHooks): boolean {
   if (!('value' in entry)) return false
   try {

@@ -1,4 +1,15 @@
-/** Reads a backup file. Do not rely on its state until the trailer has proved that the file is complete. */
+/**
+ * Reads a backup file as a stream, and checks it on the way. The result is the "state", which is the store's keys and
+ * values as bytes. A file has these parts:
+ *
+ *   header    One line of JSON that describes the backup.
+ *   blocks    Each is a 4-byte length, and then that many bytes, compressed with zstd and optionally encrypted.
+ *   end       A length of 0. In an encrypted file, a 16-byte authentication tag follows.
+ *   trailer   One line of JSON with the number of blocks, and the SHA-256 hash of all bytes before this line.
+ *
+ * Each block is passed on as soon as it is read, but the hash can be checked only at the end. So do not rely on any
+ * part of the state until the iteration has finished without an error.
+ */
 import { createHash } from 'node:crypto'
 import { promisify } from 'node:util'
 import * as zlib from 'node:zlib'
@@ -7,7 +18,7 @@ import type { Keyring } from './keyring.ts'
 import type { FileCipher } from './encryption.ts'
 import { BLOCK_BYTES, LENGTH_BYTES } from './write-file.ts'
 
-/** Compression and encryption can enlarge a block by at most this much. */
+/** The largest valid block in a file. Compression and encryption can enlarge a block, but by less than 4096 bytes. */
 const MAX_BLOCK_BYTES = BLOCK_BYTES + 4096
 const END_TAG_BYTES = 16
 const NEWLINE = 10
@@ -17,14 +28,17 @@ const decompress = promisify(zlib.zstdDecompress)
 export interface BackupFile {
   readonly header: Header
   /**
-   * Iterate over it once, to the end: it throws `CORRUPTED` if the file is damaged, at the latest after the last
-   * bytes.
+   * The decrypted and decompressed blocks. Iterate over them once, and to the end. If the file is damaged, the
+   * iteration throws `CORRUPTED`, possibly only after the last block.
    */
   readonly state: AsyncIterable<Uint8Array>
 }
 
 /**
- * @throws `CORRUPTED`, `UNSUPPORTED`, and `INVALID_ARGUMENT` if `keyring` lacks the key of the backup.
+ * Reads and checks the header. The rest of the file is read when the caller iterates over `state`.
+ *
+ * @throws `CORRUPTED`, `UNSUPPORTED` for a newer format, and `INVALID_ARGUMENT` if `keyring` lacks the key of the
+ *   backup.
  */
 export async function readBackup(file: AsyncIterable<Uint8Array>, keyring: Keyring): Promise<BackupFile> {
   const bytes = new ByteSource(file)
@@ -38,7 +52,10 @@ export async function readBackup(file: AsyncIterable<Uint8Array>, keyring: Keyri
   }
 }
 
-/** Throws the same errors as `readBackup`. */
+/**
+ * Parses a file's first line. For an encrypted file, it also finds the key, and checks the line's field `mac`, which is
+ * a signature of the other fields. Throws the same errors as `readBackup`.
+ */
 export async function openedHeader(
   line: Buffer,
   keyring: Keyring,
@@ -46,6 +63,7 @@ export async function openedHeader(
   const { mac, ...header } = headerOf(line.toString()) as Header & { readonly mac?: string }
   const cipher = header.encryption && (await keyring.cipherFor(header.encryption))
   if (cipher !== undefined && mac !== cipher.macOf(header)) throw damaged('its first line was changed')
+  // From now on, a block can be decrypted only if it was encrypted together with exactly this header.
   cipher?.bind(line)
   return { header, cipher }
 }
@@ -74,6 +92,8 @@ async function* blocksIn(
     yield await unpacked(cipher?.decrypt(packed, blocks, false) ?? packed, blocks)
     blocks++
   }
+  // Check the tag at the end. It is an encrypted empty block that depends on the number of blocks, so this throws if
+  // blocks were removed from the end. The trailer cannot prove that, because anyone can compute a new hash.
   cipher?.decrypt(await bytes.take(END_TAG_BYTES), blocks, true)
   const found = bytes.digest()
   const trailer = trailerOf((await bytes.line()).toString())
@@ -90,10 +110,14 @@ async function unpacked(block: Buffer, at: number): Promise<Buffer> {
   }
 }
 
-/** Reads as many bytes as requested, and hashes them. */
+/**
+ * Turns a stream of chunks of any size into reads of an exact number of bytes, or of one line. It hashes the bytes that
+ * it hands out. A read throws `CORRUPTED` if the stream ends too early.
+ */
 class ByteSource {
   readonly #source: AsyncIterator<Uint8Array>
   readonly #hash = createHash('sha256')
+  /** The bytes that have arrived from the stream, but have not been handed out yet. */
   #rest: Buffer = Buffer.alloc(0)
 
   constructor(source: AsyncIterable<Uint8Array>) {
@@ -142,6 +166,7 @@ class ByteSource {
     await this.#source.return?.()
   }
 
+  /** Replaces `#rest` with the stream's next chunk. */
   async #fill(): Promise<void> {
     const { done, value } = await this.#source.next()
     if (done === true) throw damaged('it is cut short')

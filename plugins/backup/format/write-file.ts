@@ -1,6 +1,11 @@
 /**
- * Writes the bytes of a backup file from a state: in blocks of the same size, each compressed and optionally
- * encrypted.
+ * Produces the bytes of a backup file from a "state", which is the store's keys and values as a stream of bytes. The
+ * state may be large, so it is cut into blocks that are compressed and encrypted one at a time. A file has these parts:
+ *
+ *   header    One line of JSON that describes the backup.
+ *   blocks    Each is a 4-byte length, and then that many bytes, compressed with zstd and optionally encrypted.
+ *   end       A length of 0. In an encrypted file, a 16-byte authentication tag follows.
+ *   trailer   One line of JSON with the number of blocks, and the SHA-256 hash of all bytes before this line.
  */
 import { createHash } from 'node:crypto'
 import { promisify } from 'node:util'
@@ -8,7 +13,7 @@ import * as zlib from 'node:zlib'
 import { type Header, lineOf } from './header.ts'
 import type { FileCipher } from './encryption.ts'
 
-/** Size of a block before compression. */
+/** Size of a block before compression. The last block may be smaller. */
 export const BLOCK_BYTES = 256 * 1024
 /** Size of the length field before each block; a length of 0 follows the last block. */
 export const LENGTH_BYTES = 4
@@ -18,9 +23,9 @@ const compress = promisify(zlib.zstdCompress)
 export interface WriteOptions {
   /** Compression level of zstd. */
   readonly level: number
-  /** The cipher; the header must then have the encryption fields. */
+  /** Encrypts the blocks, or is undefined for an unencrypted file. With a cipher, the header needs `encryption`. */
   readonly cipher: FileCipher | undefined
-  /** Called with the number of bytes of the state that were processed. */
+  /** Called after each block, with the number of bytes of the state that have been processed so far. */
   readonly progress?: ((bytes: number) => void) | undefined
 }
 
@@ -34,6 +39,8 @@ export async function* backupFile(
     hash.update(bytes)
     return bytes
   }
+  // In an encrypted file, the header stays readable, but gets a signature in the field `mac`. `bind` then makes the
+  // encryption of each block depend on this line, so that the blocks cannot be used with another header.
   const first = lineOf(cipher === undefined ? header : { ...header, mac: cipher.macOf(header) })
   cipher?.bind(first)
   yield hashed(first)
@@ -50,11 +57,13 @@ export async function* backupFile(
     progress?.(taken)
   }
   yield hashed(lengthOf(0))
-  // Proves that no further blocks existed: it contains their number.
+  // Write the tag at the end: an encrypted empty block that is marked as the last, and depends on the number of blocks.
+  // Without the key, nobody can remove blocks from the end and make a tag that fits.
   if (cipher !== undefined) yield hashed(cipher.encrypt(Buffer.alloc(0), blocks, true))
   yield lineOf({ blocks, sha256: hash.digest('hex') })
 }
 
+/** Regroups chunks of any size into blocks of `BLOCK_BYTES`, and a smaller last block if bytes are left over. */
 async function* blocksOf(state: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer, void, undefined> {
   let block = Buffer.allocUnsafeSlow(BLOCK_BYTES)
   let filled = 0
