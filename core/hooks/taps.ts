@@ -12,6 +12,7 @@
 import type { Logger } from 'pino'
 import { AbortError, ConcordError, messageOf } from '../errors.ts'
 import { describe } from '../base/arguments.ts'
+import { checkKey } from '../codec/index.ts'
 import { discardPromise, isThenable } from '../base/guards.ts'
 import { type Clock, MAX_TTL_SECONDS } from '../base/time.ts'
 import type { Telemetry, TimedListener } from '../telemetry.ts'
@@ -102,6 +103,7 @@ export function wrapWrite(tap: Tap): (request: WriteRequest, done: Done) => void
       let rewritten: WriteRequest | undefined
       try {
         rewritten = returned === undefined ? request : rewrite(request, returned)
+        rewritten?.writes.forEach(checkWrite)
       } catch (error) {
         return fail(error)
       }
@@ -119,6 +121,22 @@ export function wrapWrite(tap: Tap): (request: WriteRequest, done: Done) => void
     if (isAsync) Promise.resolve(returned).then(settle, fail)
     else settle(returned)
   }
+}
+
+/**
+ * Throws if the write would give a command that no node can decode. A tap can change a write in place, which `rewrite`
+ * does not notice. With a TTL of -1, for example, the command would stop every member, and again at each start.
+ */
+function checkWrite(write: Write): void {
+  checkKey(write.key)
+  if (write.op === 'delete') return
+  const { op, ttlMs } = write
+  if (op !== 'put' && op !== 'touch' && op !== 'increment')
+    throw new Error(`op: found ${describe(op)}, expected the operation of the call`)
+  if (ttlMs === undefined ? op === 'touch' : !(ttlMs > 0 && ttlMs < Infinity))
+    throw new Error(`ttlMs: found ${describe(ttlMs)}, expected a finite number of ms above 0`)
+  if (op === 'increment' && typeof write.by !== 'number' && typeof write.by !== 'bigint')
+    throw new Error(`by: found ${describe(write.by)}, expected a number or a bigint`)
 }
 
 const NOT_A_REWRITE =

@@ -12,7 +12,7 @@
  */
 import { nameKeyIn } from '../../base/arguments.ts'
 import { Writer } from '../../codec/bytes.ts'
-import { encodeValue } from '../../codec/index.ts'
+import { checkKey, encodeValue } from '../../codec/index.ts'
 import {
   COMMAND_VERSION,
   type Compare,
@@ -309,7 +309,8 @@ function writeGuards(writer: Writer, guards: Guards): void {
 
 function writeRights(writer: Writer, { space, key, revision }: RightsRevision): void {
   writer.varint(space)
-  writer.utf8(key)
+  // A plugin has chosen this key, and no node could decode a command with an invalid one.
+  writer.utf8(checkKey(key))
   writer.varint(revision)
 }
 

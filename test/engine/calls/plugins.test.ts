@@ -315,3 +315,46 @@ test('calls through applicationStore have the rights of the application, not tho
   assert.equal(await service.forApplication(token), 1)
   assert.equal((await rejection(service.forApplication())).code, 'UNAUTHORIZED')
 })
+
+test('a write that a hook has made invalid in place is refused, and the store stays usable', async (t) => {
+  let change: object = {}
+  let decidedBy = 'rights'
+  const editor = definePlugin({
+    name: 'counter',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup({ hooks, space }) {
+      hooks.authorize.tap((request) => void (request.decidedBy = { plugin: 'counter', key: decidedBy }))
+      hooks.write.tap(({ writes }) => void Object.assign(writes[0]!, change))
+      return space
+    },
+  })
+  const db = await memoryNode(t, withPlugin(editor))
+  await db.plugin(editor).put('rights', 1)
+  const put = (): Promise<unknown> => db.put('a', 1)
+  const cases: [object, () => Promise<unknown>, RegExp][] = [
+    [{ ttlMs: -1 }, put, /ttlMs: found -1, expected/],
+    [{ ttlMs: 0 }, put, /ttlMs/],
+    [{ ttlMs: NaN }, put, /ttlMs/],
+    [{ ttlMs: null }, put, /ttlMs/],
+    [{ ttlMs: Infinity }, put, /ttlMs/],
+    [{ ttlMs: undefined }, () => db.touch('a', 5), /ttlMs/],
+    [{ by: '1' }, () => db.increment('a'), /by: found/],
+    [{ op: 'set' }, () => db.txn({ success: [{ op: 'put', key: 'a', value: 1 }] }), /op: found/],
+    [{ key: '' }, put, /a key must have/],
+  ]
+  for (const [fields, write, message] of cases) {
+    change = fields
+    await assert.rejects(write(), {
+      outcome: 'not-applied',
+      message,
+      details: { plugin: 'counter', hook: 'write' },
+    })
+  }
+  change = { ttlMs: 3_600_000 }
+  decidedBy = ''
+  await assert.rejects(put(), { code: 'INVALID_KEY' })
+  decidedBy = 'rights'
+  await put()
+  assert.ok((await db.ttl('a'))! > 3000)
+})
