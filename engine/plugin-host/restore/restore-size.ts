@@ -5,6 +5,7 @@
 import { TimeSlice } from '../../../core/base/time.ts'
 import { MalformedError } from '../../../core/codec/bytes.ts'
 import { encodedOf } from '../../../core/codec/stored.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import { type DeclaredRecords, pluginOfRecord } from '../../../core/hooks/builtin-records.ts'
 import {
   INDEX,
@@ -47,7 +48,7 @@ const SLICE_MS = 5
  * Passes the chunks of a state on.
  *
  * @param isFirst the state is the first of a new cluster, so it only has to fit into the memory of the members.
- * @throws `MEMORY_FULL` - as soon as the records so far do not fit.
+ * @throws `MEMORY_FULL` - as soon as the records so far do not fit. `CORRUPTED` - the state's end is missing.
  */
 export async function* withinQuota(
   state: AsyncIterable<Uint8Array>,
@@ -83,6 +84,8 @@ export async function* withinQuota(
     checkFitsVolume(memory, before.bytes + stagedBytes, Math.max(lasting.bytes, after.bytes))
     yield chunk
   }
+  // The machine would accept a state that stops between two frames, and delete the keys that the rest contained.
+  if (size.lacksEnd) throw new ConcordError('CORRUPTED', 'the saved state is incomplete: its end is missing')
 }
 
 /**
@@ -148,6 +151,10 @@ class RestoredSize {
     // Only a restore of all keys creates indexes. They must not prevent the recovery of a lost cluster, whose nodes can
     // run without an index that they cannot hold.
     this.#addsIndex = (id) => prefix === '' && !isFirst && !machine.indexes.has(id)
+  }
+
+  get lacksEnd(): boolean {
+    return this.#parser?.lacksEnd === true
   }
 
   add(chunk: Uint8Array): void {

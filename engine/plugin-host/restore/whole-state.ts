@@ -114,7 +114,7 @@ interface RestoredSpaces {
    * negative ids, which match no key of the saved state.
    */
   readonly replaced: Record<string, number>
-  /** One notice for each plugin whose keys the caller wants restored, but which is transient in this cluster. */
+  /** One notice for each plugin whose keys the caller wants restored, but which is transient or makes the restore. */
   readonly ignored: readonly LeftOut[]
 }
 
@@ -161,17 +161,22 @@ export class StateOfCluster implements WholeState {
 
   #spacesToRestore(saved: CheckOptions['spaces'] = {}, prefix: string | undefined): RestoredSpaces {
     const transient = this.#transient
-    const spaces = restorable(Object.entries(saved).filter(([name]) => !transient.includes(name)))
+    // The space of the calling plugin holds the staged parts, so replacing it would delete them before they are read.
+    const skipped = [...new Set([...transient, this.#plugin])].filter((name) => Object.hasOwn(saved, name))
+    const spaces = restorable(Object.entries(saved).filter(([name]) => !skipped.includes(name)))
     // A restore of all keys (the prefix '') also lists the transient spaces to be emptied, except that of the calling
     // plugin, which holds the staged parts. It also creates the empty `RESTORED_SPACE`, as a mark that such a restore
     // has happened.
     const emptied =
       prefix === '' ? [...transient.filter((name) => name !== this.#plugin), RESTORED_SPACE] : []
-    const message = 'its keys are not restored: the plugin of that name is transient in this cluster'
+    const why = (plugin: string): string =>
+      transient.includes(plugin)
+        ? 'the plugin of that name is transient in this cluster'
+        : 'a plugin cannot restore its own keys'
     return {
       spaces,
       replaced: { ...spaces, ...Object.fromEntries(emptied.map((name, at) => [name, -1 - at])) },
-      ignored: transient.filter((name) => Object.hasOwn(saved, name)).map((plugin) => ({ plugin, message })),
+      ignored: skipped.map((plugin) => ({ plugin, message: `its keys are not restored: ${why(plugin)}` })),
     }
   }
 
@@ -188,6 +193,8 @@ export class StateOfCluster implements WholeState {
     const { spaces, wanted } = spacesToRead(machine, [...leaveOut, ...this.#transient])
     const source = snapshotSource(machine, limitBytes ?? DEFAULT_LIMIT_BYTES, wanted)
     const { revision, clusterTime, wallTime } = source
+    const plugin = this.#plugin
+    let isUsed = false
     return {
       cluster: this.#ports.clusterId(),
       applyVersion: machine.settings.applyVersion,
@@ -203,10 +210,17 @@ export class StateOfCluster implements WholeState {
         return source.share
       },
       async *[Symbol.asyncIterator]() {
+        // A second iteration would yield nothing, and a restore of nothing deletes all keys.
+        if (isUsed) {
+          const text = `plugin "${plugin}": the result of ctx.state.read can be iterated only once; call read again`
+          throw new ConcordError('PLUGIN_INVALID', text, { details: { plugin } })
+        }
+        isUsed = true
         try {
           for (let chunk = source.next(CHUNK_BYTES); chunk !== undefined; chunk = source.next(CHUNK_BYTES)) {
             if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
-            if (chunk.length > 0) yield chunk
+            // Copy the chunk, because the source reuses its buffer while a consumer such as a file stream still holds it.
+            if (chunk.length > 0) yield Buffer.from(chunk)
             await log.pause()
           }
         } finally {

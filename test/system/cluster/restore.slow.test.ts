@@ -1,6 +1,6 @@
 // The state of a cluster as a backup reads it, and its restore by one entry of the log.
 import assert from 'node:assert/strict'
-import { suite, test } from 'node:test'
+import { type TestContext, suite, test } from 'node:test'
 
 import { type RestoreOptions, type StateReading, type Store, definePlugin } from '../../../engine/plugin.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
@@ -20,6 +20,7 @@ const keeper = definePlugin({
   apiVersion: 1,
   setup: ({ state, space }) => ({
     space,
+    state,
     async take(): Promise<Taken> {
       const reading = await state.read({ leaveOut: ['keeper'] })
       const chunks: Buffer[] = []
@@ -71,6 +72,57 @@ suite('the state of a cluster', () => {
     await cluster.start('n3')
     await cluster.node('n3').db.ready()
     assert.deepEqual(await whole(cluster.node('n3').db), { ...before, after: 1 })
+  })
+
+  /** A node whose state takes several chunks. */
+  async function filled(t: TestContext) {
+    const cluster = await testCluster({ nodes: 1, config })
+    t.after(() => cluster.close())
+    const { db } = cluster.node('n1')
+    await Promise.all(Array.from({ length: 200 }, (_, i) => db.put(`k/${i}`, `${i}`.padEnd(1000, 'x'))))
+    return { cluster, db, service: db.plugin(keeper) }
+  }
+
+  test('comes in chunks that the reader may keep', async (t) => {
+    const { cluster, service } = await filled(t)
+    const reading = await cluster.settle(service.state.read())
+    const kept: Uint8Array[] = []
+    for await (const chunk of reading) kept.push(chunk)
+    const { chunks } = await cluster.settle(service.take())
+    assert.ok(kept.length > 1)
+    assert.ok(Buffer.concat(kept).equals(Buffer.concat(chunks)))
+  })
+
+  test('cannot be read twice, which would restore an empty state', async (t) => {
+    const { cluster, db, service } = await filled(t)
+    const reading = await cluster.settle(service.state.read())
+    await cluster.settle(service.state.check(reading, {}))
+    const restored = service.state.restore(reading, { prefix: '', clusterTime: 0, elapsedMs: 0 })
+    await assert.rejects(cluster.settle(restored), { code: 'PLUGIN_INVALID', message: /only once/ })
+    assert.equal(Object.keys(await whole(db)).length, 200)
+  })
+
+  test('is not restored without its last chunk', async (t) => {
+    const { cluster, db, service } = await filled(t)
+    const { reading, chunks } = await cluster.settle(service.take())
+    for (const isDryRun of [true, false]) {
+      const restored = service.restore({ reading, chunks: chunks.slice(0, -1) }, { isDryRun })
+      await assert.rejects(cluster.settle(restored), { code: 'CORRUPTED' })
+    }
+    assert.equal(Object.keys(await whole(db)).length, 200)
+  })
+
+  test('is restored without the keys of the plugin that restores it', async (t) => {
+    const { cluster, db, service } = await filled(t)
+    await cluster.settle(service.space.put('position', 1))
+    const reading = await cluster.settle(service.state.read())
+    await cluster.settle(service.space.put('position', 2))
+    await db.delete('k/1')
+    const { spaces, clusterTime } = reading
+    const options = { prefix: '', spaces, clusterTime, elapsedMs: 0 }
+    const { restored, leftOut } = await cluster.settle(service.state.restore(reading, options))
+    assert.deepEqual([restored, leftOut.map(({ plugin }) => plugin)], [200, ['keeper']])
+    assert.equal(service.space.local.get('position'), 2)
   })
 
   test('ends a watch with COMPACTED when it is restored', async (t) => {
