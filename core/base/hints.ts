@@ -114,12 +114,12 @@ const UNITS: Readonly<Record<string, number>> = { ms: 0.001, s: 1, m: 60, h: 360
 
 /**
  * Converts a duration such as `30`, `500ms` or `1.5h` to seconds. A number without a unit is in seconds. Returns
- * undefined unless the text is a positive duration.
+ * undefined unless the text is a positive duration, or is zero and `minimum` is 0.
  */
-export function secondsIn(text: string): number | undefined {
+export function secondsIn(text: string, minimum?: 0): number | undefined {
   const [, number, unit = 's'] = /^(\d+(?:\.\d+)?)(ms|s|m|h|d)?$/.exec(text) ?? []
-  const found = number === undefined ? 0 : Number(number) * UNITS[unit]!
-  return found > 0 ? found : undefined
+  const found = Number(number) * UNITS[unit]!
+  return found > 0 || found === minimum ? found : undefined
 }
 
 /**

@@ -99,6 +99,8 @@ const REQUEST_ID: CommandOption = {
 export interface DerivedOption extends CommandOption {
   /** Set if the field has several items, so that the command line adds up the values of a repeated flag. */
   readonly holds?: 'list' | 'map' | undefined
+  /** Set if the field is a duration that may be 0. */
+  readonly minimum?: 0 | undefined
 }
 
 function holdsOf(field: Field): DerivedOption['holds'] {
@@ -112,6 +114,7 @@ const flagOf = (name: string, field: Field): DerivedOption => ({
   type: field.type === 'boolean' && field.default === true ? 'string' : FLAGS[field.type],
   summary: `${field.description ?? name}${field.type === 'array' ? (field.items.type === 'object' ? ', as a JSON array' : ', with commas or as JSON') : ''}`,
   ...(holdsOf(field) && { holds: holdsOf(field) }),
+  ...(field.type === 'duration' && field.minimum === 0 && { minimum: 0 }),
 })
 
 async function* shown(
@@ -141,7 +144,7 @@ function read(field: Field, found: unknown): unknown {
   }
   if (typeof found !== 'string') return found
   if (field.type === 'number' || field.type === 'integer' || field.type === 'duration') {
-    const seconds = field.type === 'duration' ? secondsIn(found) : undefined
+    const seconds = field.type === 'duration' ? secondsIn(found, field.minimum) : undefined
     return seconds ?? (found.trim() === '' ? found : Number(found))
   }
   if (field.type === 'boolean') return found === 'true' ? true : found === 'false' ? false : found
