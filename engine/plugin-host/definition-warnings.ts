@@ -1,11 +1,16 @@
 /** Finds the parts of a valid definition that have no effect. They are not refused, because published plugins may have them. */
 import type { AnyDefinition } from './definition.ts'
+import { CORE_FLAGS } from './definition-checks.ts'
 import { KEYWORDS } from './operations/operation-definition.ts'
 import { takesTurn } from './operations/operation-order.ts'
 import type { Fields } from './operations/operation.ts'
 
 /** One message for each such part, which begins with its path. */
-export function* definitionWarnings({ records = [], operations = {} }: AnyDefinition): Generator<string> {
+export function* definitionWarnings({
+  records = [],
+  operations = {},
+  commands = [],
+}: AnyDefinition): Generator<string> {
   for (const [at, kind] of records.entries())
     yield* unknownFields(`records[${at}]`, kind, ['prefix', 'matches'])
   for (const [name, operation] of Object.entries(operations)) {
@@ -13,6 +18,9 @@ export function* definitionWarnings({ records = [], operations = {} }: AnyDefini
       yield `operations.${name}.order is ignored: it needs effect: 'write', without stream, timeoutMs or passes: 'all'`
     yield* unknownInItems(`operations.${name}.input`, operation.input)
   }
+  for (const [at, { options = {} }] of commands.entries())
+    for (const name of Object.keys(options).filter((option) => CORE_FLAGS.includes(option)))
+      yield `commands[${at}].options.${name} is ignored: --${name} is a global flag, so the command never gets its value`
 }
 
 function* unknownInItems(path: string, fields: Fields = {}): Generator<string> {

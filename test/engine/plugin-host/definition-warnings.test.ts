@@ -15,6 +15,14 @@ test('a node logs each ignored part of a definition, and runs the plugin', async
   }
   const sample = pluginOf(operations, 'sample', {
     records: [{ prefix: 'jobs/', matches: () => false, ttl: 1 }],
+    commands: [
+      {
+        name: 'sample dump',
+        summary: 'dump',
+        options: { env: { type: 'string', summary: 'env' } },
+        run() {},
+      },
+    ],
   })
   const lines: { readonly plugin?: string; readonly msg: string }[] = []
   const logger = pino({ level: 'warn' }, { write: (line) => void lines.push(JSON.parse(line)) })
@@ -22,7 +30,12 @@ test('a node logs each ignored part of a definition, and runs the plugin', async
   assert.equal(await call(db, 'hello', { tags: ['long'] }), null)
   assert.deepEqual(
     lines.filter(({ plugin }) => plugin === 'sample').map(({ msg }) => msg.split(' is ignored')[0]),
-    ['records[0].ttl', 'operations.hello.order', 'operations.hello.input.tags.items.maxLength'],
+    [
+      'records[0].ttl',
+      'operations.hello.order',
+      'operations.hello.input.tags.items.maxLength',
+      'commands[0].options.env',
+    ],
   )
 })
 
