@@ -1,4 +1,11 @@
-/** Uploads in parts, with one call for each part, for clients that cannot send a stream. */
+/**
+ * Lets a client upload a backup file although it cannot send a stream. The client sends the file in parts, with one
+ * call for each part, and this file joins the parts into a stream again.
+ *
+ * An upload is identified by the name of the backup. A part at offset 0 begins an upload, and cancels an unfinished one
+ * of the same name. Each further part must begin where the previous part ended. A call resolves only when the stream
+ * has room again, so a client that awaits each call cannot fill the node's memory.
+ */
 import { PassThrough } from 'node:stream'
 import { ConcordError, type Context, type Timer } from '../../engine/plugin.ts'
 import type { Received } from './transfers.ts'
@@ -14,16 +21,22 @@ export interface Part {
   readonly at: number
   readonly bytes: Uint8Array
   readonly isLast: boolean
+  /** True to keep the file only for one restore. It is read from the first part. */
   readonly isTemporary?: boolean | undefined
 }
 
 interface OpenUpload {
+  /** The stream into which the parts are written. */
   readonly content: PassThrough
+  /** Settles when the reader of `content` has stored the file, or has failed. */
   readonly received: Promise<Received>
+  /** The offset at which the next part must begin. */
   at: number
+  /** Cancels the upload after `SILENCE_MS` without a part. */
   timer: Timer
 }
 
+/** Reads a whole file from `content`, and stores it as a backup. */
 type Receive = (name: string, content: AsyncIterable<Uint8Array>, isTemporary: boolean) => Promise<Received>
 
 export class PartUploads {
@@ -36,7 +49,10 @@ export class PartUploads {
     this.#receive = receive
   }
 
-  /** Resolves when the next part can be sent; after the last part, when the backup is stored. */
+  /**
+   * Adds a part to its upload. Resolves when the next part can be sent or, for the last part, when the backup is
+   * stored.
+   */
   async add({ name, at, bytes, isLast, isTemporary = false }: Part): Promise<{ readonly name: string }> {
     const upload = at === 0 ? this.#begin(name, isTemporary) : this.#continue(name, at)
     upload.at += bytes.length
@@ -47,6 +63,7 @@ export class PartUploads {
     }
     upload.timer = this.#clock.after(SILENCE_MS, () => this.#cancel(name))
     if (!upload.content.write(bytes)) {
+      // If the reader fails, the stream never drains, so wait for its result too.
       const drained = new Promise((resolve) => void upload.content.once('drain', resolve))
       await Promise.race([drained, upload.received])
     }
@@ -65,15 +82,18 @@ export class PartUploads {
         `${MAX_UPLOADS} backups are being uploaded to this node; wait for one`,
       )
     const content = new PassThrough({ highWaterMark: 1 })
-    // `#cancel` may come before the reader listens. The reader gets the error when it begins.
+    // `#cancel` may destroy the stream before the reader listens for errors. Without a listener, that error would crash
+    // the process. The reader still gets the error when it begins to read.
     content.on('error', () => undefined)
     const received = this.#receive(name, content, isTemporary).finally(() => {
       const upload = this.#uploads.get(name)
+      // This upload may have been cancelled, and a new one may have taken its name.
       if (upload?.content !== content) return
       this.#clock.cancel(upload.timer)
       this.#uploads.delete(name)
     })
-    // The call with the next part reports this error.
+    // A call of `add` that is waiting reports a failure. Between two parts no call waits, so avoid an unhandled
+    // rejection.
     received.catch(() => undefined)
     const upload: OpenUpload = { content, received, at: 0, timer: undefined }
     this.#uploads.set(name, upload)

@@ -1,4 +1,15 @@
-/** Selects the old backups that may be deleted, and deletes them. */
+/**
+ * Selects the old backups that may be deleted, and deletes them from the backup destination (the "place").
+ *
+ * Two rules say what to keep: the newest `keepCount` backups, and those that are younger than `keepDays`. A backup
+ * stays if either rule keeps it. But the newest backups may be damaged, and deleting the older ones could then leave
+ * nothing to restore. So a backup counts towards `keepCount` only if it is verified, which means that the whole file
+ * was read and found intact. For example, if `keepCount` is 2 and the newest of five backups is damaged, the newest
+ * three stay. A successful verification is remembered for a week (`VERIFIED_MS`).
+ *
+ * The rules do not count "recent" backups, which the option `afterChangeMs` makes after keys have changed. The node
+ * that makes those normally deletes them too.
+ */
 import { type Clock, ConcordError } from '../../engine/plugin.ts'
 import { type Catalogue, type Listed, nameOf, recentNameOf } from './catalogue.ts'
 import type { BackupReport } from './methods.ts'
@@ -6,12 +17,12 @@ import type { BackupPlace, KeptFile } from './targets/place.ts'
 import { isTimeout } from './targets/timeouts.ts'
 import { VERIFIED_MS } from './verdicts.ts'
 
-/** A valid backup, as far as its header and trailer show. */
+/** A backup that looks valid from its first and last lines. The rest of the file may not have been read. */
 export interface DatedBackup {
   readonly name: string
   /** In ms since 1970 UTC. */
   readonly createdMs: number
-  /** Of the store in the backup. */
+  /** The revision that the store had when the backup was made. */
   readonly revision: number
 }
 
@@ -23,14 +34,16 @@ export interface Retention {
 }
 
 const DAY_MS = 86_400_000
+/** A scheduled run may verify at least this many backups. */
 const MIN_READS = 4
+/** A scheduled run may verify one more backup for every this many backups that wait to be deleted. */
 const OVERDUE_PER_READ = 10
-/** A run ends when its failed deletions have taken this long together. */
+/** `removeOld` gives up when its failed deletions have taken this long in total. */
 const FAILING_MS = 30_000
 
 /**
- * The orders in which `keepCount` counts, that of the times and that of the revisions: after an error of a wall clock, the
- * times of some backups are wrong.
+ * Sorts the backups twice, the newest first: by time, and by revision. `keepCount` keeps the newest in both orders,
+ * because some backups have a wrong time if a wall clock was wrong.
  */
 const ordersOf = <T extends DatedBackup>(backups: readonly T[]): T[][] => [
   backups.toSorted((a, b) => b.createdMs - a.createdMs),
@@ -51,8 +64,9 @@ export function expendable(backups: readonly DatedBackup[], rules: Retention, no
 }
 
 /**
- * Whether retention applies to the backup: this cluster created it under this name, and it is neither known to be damaged
- * nor in an archive. A copy under another name was put there to be kept, and so was a recent backup that was uploaded again.
+ * Whether the rules apply to the backup. They do if this cluster created it, it still has its original name, and it is
+ * neither known to be damaged nor in a bucket's archive. A copy under another name is exempt, because someone put it
+ * there to keep it. The same goes for a recent backup that someone has uploaded again.
  */
 export const isManagedBy = (cluster: string, { file, info, header, isUploaded }: Listed): boolean =>
   info.cluster === cluster &&
@@ -64,13 +78,14 @@ export const isManagedBy = (cluster: string, { file, info, header, isUploaded }:
 export interface Selection {
   /** Names of the backups to delete. */
   readonly names: readonly string[]
-  /** Of the backups that were read whole for this selection. */
+  /** The results of the verifications that were made for this selection. */
   readonly reports: readonly BackupReport[]
 }
 
 /**
- * How many backups a scheduled run may read whole: enough to verify the kept ones twice before a verdict expires. Runs may be
- * rarer than scheduled, and verdicts may be lost, so the number also grows with the backups that wait for their deletion.
+ * How many backups one scheduled run may verify. The limit spreads the downloads over the runs. It is high enough to
+ * verify each kept backup twice within `VERIFIED_MS`. That may still be too few, because runs can be missed and results
+ * can be lost. So the limit also grows with `overdue`, the number of backups that wait to be deleted.
  */
 const readsPerRun = (keepCount: number, intervalMs: number, overdue: number): number =>
   MIN_READS + Math.floor((2 * keepCount * intervalMs) / VERIFIED_MS + overdue / OVERDUE_PER_READ)
@@ -78,18 +93,21 @@ const readsPerRun = (keepCount: number, intervalMs: number, overdue: number): nu
 interface Run {
   readonly nowMs: number
   readonly signal: AbortSignal
-  /** The time until the next scheduled run, which continues the work of this one. Default: this one reads all it needs. */
+  /**
+   * The time between scheduled runs. If it is given, this run verifies a limited number of backups, and leaves the rest
+   * to later runs. By default, this run verifies as many as it needs.
+   */
   readonly intervalMs?: number | undefined
 }
 
 /**
- * Applies the rules, and counts only backups that are verified. Reads nothing if there is nothing to delete. Otherwise
- * reads each backup that `keepCount` keeps and that has no recent verification, and always at least one. One that a
- * scheduled run has no read left for is neither counted nor deleted.
+ * Selects the backups to delete, and counts only verified backups towards `keepCount`.
  *
- * Recent backups are not counted. Those that their writer has left are deleted together with a later backup.
+ * If the rules leave nothing to delete, no file is read. Otherwise this verifies the backups that `keepCount` keeps,
+ * unless they were verified within `VERIFIED_MS`. At least one backup is read in any case. If a scheduled run has used
+ * up its reads, a backup that it would have to verify is neither counted nor deleted.
  *
- * @throws the error of a read: no backup is deleted while the place fails.
+ * @throws the error of a read, so that no backup is deleted while the place fails.
  */
 export async function selectOld(
   catalogue: Pick<Catalogue, 'verify' | 'isVerified'>,
@@ -112,6 +130,7 @@ export async function selectOld(
   const maxReads = readsPerRun(keepCount, intervalMs, names.size)
   const reports: BackupReport[] = []
   const isIntact = async (file: KeptFile): Promise<boolean> => {
+    // Rely on earlier verifications only after this run has itself found one backup intact.
     if (reports.some(({ isValid }) => isValid) && catalogue.isVerified(file)) return true
     if (reports.length >= maxReads) return false
     signal.throwIfAborted()
@@ -124,6 +143,8 @@ export async function selectOld(
       throw error
     }
   }
+  // In each order, walk from the newest backup on until `keepCount` intact ones are found. Every backup on the way is
+  // taken off the list of names to delete, whether it is intact or not.
   const unusable = new Set<DatedBackup>()
   for (const order of ordersOf(candidates)) {
     let counted = 0
@@ -134,6 +155,7 @@ export async function selectOld(
       else unusable.add(one)
     }
   }
+  // Also delete the recent backups that were left behind: those that are older than a backup that is being deleted.
   const deleted = candidates.filter(({ name }) => names.has(name))
   for (const { name, createdMs, revision } of all.filter(({ isRecent }) => isRecent))
     if (deleted.some((one) => one.createdMs > createdMs && one.revision >= revision)) names.add(name)
@@ -147,10 +169,12 @@ interface Removal {
 }
 
 /**
- * Deletes the oldest backup first, and goes on after a refusal, as by Object Lock. Ends early if the place does not answer.
+ * Deletes the named backups, the oldest first. If a deletion is refused, for example by S3 Object Lock, it goes on with
+ * the next backup. It stops early after a timeout, or when the failures have taken `FAILING_MS`.
  *
  * @param names the newest first.
- * @param failed the names that earlier runs could not delete, which this one updates. They come last, and take turns.
+ * @param failed the names that earlier calls could not delete. This call updates the set. These names are tried last,
+ *   so that they do not hold up the others. A name that fails again moves to the end, so that each gets its turn.
  */
 export async function removeOld(
   place: BackupPlace,

@@ -1,30 +1,46 @@
 /**
- * Scheduled backups. Every node waits for the same times. The first one to get the lock creates the backup; if it
- * fails, another node tries, and later the same one again. So each scheduled time has one backup, whichever nodes are
- * running.
+ * Makes the backups of the option `schedule`, a cron expression. Each scheduled time should get one backup, whichever
+ * nodes are running.
+ *
+ * So every node waits for the same times, and then tries to take the cluster-wide backup lock. The node that gets the
+ * lock makes the backup, and stores the scheduled time under the key `DONE`. The other nodes try again every few
+ * seconds, until they see that time in `DONE`. If the backup fails, the lock becomes free and another node tries. The
+ * node that failed also tries again later.
+ *
+ * A scheduled time is "skipped" if it gets no backup of its own. For example, if an hourly backup begins at 1:00 and
+ * takes until 2:30, then 2:00 is skipped. Skipped times are logged, and counted for the node's status.
+ *
+ * `DONE` and `COUNTED` are keys in `ctx.space`, the plugin's private part of the store, which all nodes share.
  */
 import { ConcordError, type Context, Timetable, untraced } from '../../engine/plugin.ts'
 import { type BackupConfig, invalidOption } from './options.ts'
 import type { Backups } from './service.ts'
 import { withBackupLock } from './lock.ts'
 
-/** The last scheduled time that has been handled, in ms since 1970 UTC. */
+/** The key that holds the last scheduled time that has been handled, in ms since 1970 UTC. */
 const DONE = 'done'
-/** Has a `Counted`, so that only one member counts a skipped time. */
+/** The key that holds a `Counted`. It keeps several nodes from counting the same skipped time. */
 const COUNTED = 'counted'
-/** Interval between checks of a run on another node. */
+/** How long a node waits before it tries again while the backup lock is taken. */
 const POLL_MS = 5000
 /** After the first failure a node waits for this long before it tries again, then for twice as long each time. */
 const RETRY_MS = 60_000
-/** Number of attempts after the first one: the last is half an hour later. */
+/** Maximum number of attempts after the first one. Their waits add up to about half an hour. */
 const MAX_RETRIES = 5
-/** A handled time that is further in the future was stored by a node whose wall clock was wrong, and does not count. */
+/**
+ * A stored time is ignored if it lies more than this far in the future. A node with a wrong wall clock has stored it.
+ */
 const AHEAD_MS = 3_600_000
-/** Maximum number of scheduled times that are counted at once: after a long sleep of the machine there may be very many. */
+/**
+ * Maximum number of skipped times that are counted at once. After a long sleep of the machine, there may be very many.
+ */
 const MAX_SKIPPED = 1000
 
 interface Counted {
-  /** With its time zone. The times of a new schedule were not due before it was configured. */
+  /**
+   * The cron expression and its time zone. They reveal a change of the schedule. The past times of a new schedule were
+   * never due, so they must not be counted as skipped.
+   */
   readonly schedule: string
   /** The skipped times until then have been counted; in ms since 1970 UTC. */
   readonly untilMs: number
@@ -39,7 +55,7 @@ export class Schedule {
   #isOver = false
   /** Number of attempts for the current scheduled time that have failed on this node. */
   #failures = 0
-  /** Like `Counted.untilMs`, in case that could not be stored. */
+  /** This node's own copy of `Counted.untilMs`, in case the write to the store has failed. */
   #countedMs = 0
   /** Number of scheduled times without a backup that this node has counted; no other node counts the same. */
   skipped = 0
@@ -59,14 +75,18 @@ export class Schedule {
     return new Schedule(ctx, backups, timetable, `${schedule} ${timeZone}`)
   }
 
-  /** Makes up for the last scheduled time if no node was running then. */
+  /**
+   * Starts the schedule. If the last scheduled time has passed without a backup, for example because no node was
+   * running, that backup is made after `RETRY_MS`. It is left out if the next scheduled time comes sooner.
+   */
   async begin(): Promise<void> {
     const { clock } = this.#ctx
     const missed = await this.#missed().catch(() => 'unknown' as const)
     if (this.#isOver) return
     const isNextSooner = (this.nextMs ?? Infinity) <= clock.wallMs() + RETRY_MS
     if (missed === undefined || isNextSooner) this.#waitAfter(clock.wallMs())
-    // Without a leader no backup is possible either.
+    // `DONE` could not be read, for example for lack of a leader. No backup is possible then either, so ask again
+    // later.
     else if (missed === 'unknown') this.#timer = clock.after(RETRY_MS, () => void this.begin())
     else this.#timer = clock.after(RETRY_MS, () => this.#run(missed))
   }
@@ -76,7 +96,7 @@ export class Schedule {
     this.#ctx.clock.cancel(this.#timer)
   }
 
-  /** In ms since 1970 UTC; undefined: there is no further time. */
+  /** The next scheduled time, in ms since 1970 UTC; undefined if there is none. */
   get nextMs(): number | undefined {
     return this.#next(this.#ctx.clock.wallMs())
   }
@@ -85,19 +105,26 @@ export class Schedule {
     return this.#timetable.next(afterMs)
   }
 
-  /** The last scheduled time that has passed without a backup; undefined also if there has never been one. */
+  /**
+   * The last scheduled time that has passed since the one in `DONE`. Undefined if there is none, or if no scheduled
+   * backup has been made yet.
+   */
   async #missed(): Promise<number | undefined> {
     const done = await this.#ctx.space.get<number>(DONE)
     if (done === undefined) return undefined
     return this.#timetable.last(done, this.#ctx.clock.wallMs())
   }
 
-  /** The last scheduled time until now, from `fromMs` on. */
+  /** The latest scheduled time between `fromMs` and now, or `fromMs` itself if there is none. */
   #lastFrom(fromMs: number): number {
     return this.#timetable.last(fromMs, this.#ctx.clock.wallMs()) ?? fromMs
   }
 
-  /** Waits for the first scheduled time after `fromMs`; for an earlier one if the wall clock is set back meanwhile. */
+  /**
+   * Waits for the first scheduled time after `fromMs`, and then runs the backup. It sleeps in limited steps, and reads
+   * the wall clock after each step. If the clock was set back to before `fromMs`, it plans again from the clock's new
+   * time.
+   */
   #waitAfter(fromMs: number): void {
     const plannedMs = this.#next(fromMs)
     if (plannedMs === undefined || this.#isOver) return
@@ -108,6 +135,11 @@ export class Schedule {
     this.#timer = clock.after(waitMs, then)
   }
 
+  /**
+   * Makes one attempt at the backup for `plannedMs`, and then sets the timer. After `busy` (the lock is taken) or
+   * `failed`, it tries again. After `over` (the backup exists, or no attempts are left), it waits for the next
+   * scheduled time.
+   */
   #run(plannedMs: number): void {
     void untraced(() => this.#attempt(plannedMs))
       .catch((error: unknown) => this.#failed(error))
@@ -116,7 +148,7 @@ export class Schedule {
         const fromMs = Math.max(plannedMs, this.#ctx.clock.wallMs())
         const nextMs = this.#next(fromMs)
         const againMs = next === 'busy' ? POLL_MS : RETRY_MS * 2 ** (this.#failures - 1)
-        // The backup of the next scheduled time is as good as another attempt.
+        // Do not retry if the next scheduled time comes first, because its backup is as good as another attempt.
         const isPast =
           next === 'failed' && nextMs !== undefined && this.#ctx.clock.wallMs() + againMs >= nextMs
         if (next !== 'over' && !isPast) {
@@ -146,9 +178,11 @@ export class Schedule {
       await withBackupLock(this.#ctx, signal, async (locked) => {
         // Another node may have finished a run in the meantime.
         if (await isDone()) return
+        // Further scheduled times may have passed while this node waited. The backup is made for the latest of them.
         const dueMs = this.#lastFrom(plannedMs)
         await this.#countBefore(dueMs, plannedMs)
         await this.#backups.createLocked({ signal: locked })
+        // The times that have passed during the backup are skipped, and count as handled.
         const lastMs = this.#lastFrom(dueMs)
         await space.put(DONE, lastMs)
         this.#count(dueMs, lastMs, 'the backup took longer than the time until the next one')
@@ -157,6 +191,7 @@ export class Schedule {
       if (ConcordError.is(error) && error.code === 'CONFLICT') return (await isDone()) ? 'over' : 'busy'
       throw error
     }
+    // Delete old backups in the background. The time between two runs decides how many backups this run may verify.
     const intervalMs = (this.nextMs ?? Infinity) - this.#lastFrom(plannedMs)
     void this.#backups.applyRetention(intervalMs).catch((error: unknown) => {
       if (signal.aborted) return
@@ -165,7 +200,10 @@ export class Schedule {
     return 'over'
   }
 
-  /** Counts the earlier times that have no backup. Only with the lock: until then, another node may be serving one. */
+  /**
+   * Counts the skipped times before `dueMs` that no node has counted yet. The caller must hold the backup lock, because
+   * otherwise another node might still be making the backup for one of these times.
+   */
   async #countBefore(dueMs: number, plannedMs: number): Promise<void> {
     const { space, clock } = this.#ctx
     const [done, counted] = await Promise.all([space.get<number>(DONE), space.get<Counted>(COUNTED)])
@@ -174,15 +212,18 @@ export class Schedule {
     const known = (isChanged ? [] : [done, counted?.untilMs]).filter(
       (atMs): atMs is number => atMs !== undefined && atMs <= clock.wallMs() + AHEAD_MS,
     )
+    // Count from the latest time that is already handled or counted. If the store has no usable time, go back no
+    // further than `plannedMs`. The 1 ms is subtracted because `#count` leaves out the start of its range.
     const ownMs = this.#countedMs < dueMs ? this.#countedMs : 0
     const fromMs = Math.max(ownMs, ...(known.length > 0 ? known : [plannedMs - 1]))
     const untilMs = (this.#countedMs = dueMs - 1)
     const skipped = this.#count(fromMs, untilMs, 'scheduled times have passed without a backup')
     if (skipped === 0 && counted !== undefined && known.length > 0) return
-    // The backup matters more than its bookkeeping.
+    // Ignore a failure of this write, so that it does not prevent the backup.
     await space.put(COUNTED, { schedule, untilMs } satisfies Counted).catch(() => undefined)
   }
 
+  /** Counts the scheduled times after `afterMs`, up to and including `untilMs`, as skipped. Returns their number. */
   #count(afterMs: number, untilMs: number, why: string): number {
     const skipped = this.#timetable.between(afterMs, untilMs, MAX_SKIPPED).length
     this.skipped += skipped

@@ -1,12 +1,25 @@
-/** Checks the choice with which an operator ends a fork. */
+/**
+ * Checks the choice with which an operator ends a fork, and describes which writes the choice would lose.
+ *
+ * If a cluster is lost, a new cluster is created ("founded") with the same cluster name and a new id. The new cluster
+ * restores a backup of the old one, and so "continues" it. If the old cluster has in fact kept running, each of the two
+ * may get writes that the other lacks. That is a fork, and Concord cannot know which side should survive. So an
+ * operator runs `backup choose ID`. The result is a `Choice`: the id of the chosen cluster, and the ids of the clusters
+ * that are given up.
+ *
+ * The functions here only compute. They work on `Evidence`, which describes the files at the backup destination: the
+ * backups, the earlier choices, and the records, which are small files that each say that a cluster was founded.
+ */
 import { invalidArgument } from '../../../engine/plugin.ts'
 import { type Choice, type Evidence, type Reached, historyOf } from './decide.ts'
 
 /**
- * The choice that gives up all other clusters of the same name.
+ * Builds the choice that keeps the cluster `chosen`, and gives up the other clusters of the same name.
  *
- * @param over one of them. Needed if the chosen cluster has no backup, or another has written on from its newest: that may have
- *   happened since the operator was told its id.
+ * @param over the id of one of the clusters to give up (`--over`). It is needed in two cases. If the chosen cluster has
+ *   no backup, the cluster name is taken from a backup of `over`. And if another cluster has restored the newest backup
+ *   of the chosen one and has written since, `over` confirms that these writes may be lost. They may have been made
+ *   after the operator was told which id to choose.
  * @returns the choice, or else the argument that is refused and what was expected instead.
  */
 export function choiceOf(
@@ -21,8 +34,11 @@ export function choiceOf(
     const expected = `the id of a cluster with backups: ${idsOf(named).join(', ') || 'there is none'}`
     return { field: over === undefined ? 'cluster' : 'over', expected }
   }
+  // `own` has the backups of this cluster name, the highest revision first. `counted` has those that no operator has
+  // given up. `choice` is the earlier choice that is in force, if any.
   const { own, counted, lineage, records, choice } = historyOf(evidence, found.clusterName ?? undefined)
   const others = own.filter(({ cluster }) => cluster !== chosen)
+  // Look for a backup of another cluster that has new writes, and that comes after every backup of the chosen cluster.
   const next = counted.find(
     (other) =>
       other.cluster !== chosen &&
@@ -34,11 +50,13 @@ export function choiceOf(
       field: 'cluster',
       expected: `${next.cluster}, which has continued it; to give that one up, add --over ${next.cluster}`,
     }
-  // A cluster that was founded after `next` continues it, so its first backup would undo the choice.
+  // Also give up the clusters that were founded after `next`, even if they have no backup yet. Such a cluster continues
+  // `next`, so its first backup would undo the choice.
   const founded = records.filter(
     (one) => one.cluster !== chosen && one.revision >= (next?.revision ?? Infinity),
   )
-  // A repetition keeps the clusters of which no file is left: they may still run.
+  // If the same cluster is chosen again, the clusters that were given up before stay on the list. They may still be
+  // running, even if none of their files is left.
   const earlier = choice?.chosen === chosen ? choice.givenUp : []
   return { chosen, givenUp: [...new Set([...idsOf([...others, ...founded]), ...earlier])] }
 }
@@ -53,7 +71,7 @@ export interface ChoiceRequest {
 }
 
 /**
- * What the choice would give up: a sentence for each cluster.
+ * Describes the writes that the choice would lose, with one line of text for each cluster that is given up.
  *
  * @throws `INVALID_ARGUMENT` - the choice is refused. `details.reason` is `unknownCluster` if `exists` would allow it.
  */
@@ -73,6 +91,7 @@ export function lossesOf(evidence: Evidence, { chosen, over, exists, clusterName
       `the id of a cluster named "${clusterName}", not "${name}"`,
     )
   const { own, lineage, choice: earlier } = historyOf(evidence, name)
+  // The known ids are those of the clusters that have backups, and of the clusters that these continue.
   const known = new Set(own.flatMap(({ cluster }) => lineage.lineOf(cluster)))
   if (exists !== true && !known.has(chosen))
     refuse(
@@ -95,6 +114,7 @@ export function lossesOf(evidence: Evidence, { chosen, over, exists, clusterName
   })
 }
 
+/** The cluster name of the cluster with this id, as one of its backups states it. */
 const nameOf = ({ backups }: Evidence, id: string): string | undefined =>
   backups.find(({ cluster, clusterName }) => cluster === id && typeof clusterName === 'string')
     ?.clusterName ?? undefined

@@ -1,48 +1,69 @@
 /**
- * Which state has the writes of which other. A cluster that restores a backup at founding branches off there:
+ * Works out whether one state of the data has all the writes of another, even if they belong to different clusters.
+ * Concord needs this to pick the backup to restore, and to notice when that would lose writes.
  *
- *   A ── a1 ── a2 ── a3      A wrote on after a2, so a3 and b1 are a fork: neither has the writes of the other
- *              └── B ── b1   unless B has written nothing: then b1 holds what a2 holds, and a3 has all of it
+ * When a cluster is lost, a new cluster with a new id is created ("founded"), and restores a backup. The new cluster
+ * then "continues" the old one, and the restored backup is its "branch". A cluster together with the former clusters
+ * that it continues is its "line". Here, cluster A made the backups a1 to a3, and cluster B restored a2 and made b1:
  *
- * If A was killed while it uploaded a3, that file may appear after B has restored a2. Such a late upload is no fork: B has gone
- * on without it, as without the writes that no backup had.
+ *   A ── a1 ── a2 ── a3
+ *              └── B ── b1
+ *
+ * B's line is [B, A], and its branch is a2. If both clusters wrote after a2, then a3 and b1 are a fork: each has writes
+ * that the other lacks. There is no fork if B has written nothing, because b1 then holds the same data as a2.
+ *
+ * A "late upload" is no fork either. If A was killed while it uploaded a3, that file may appear after B has restored
+ * a2. B has then gone on without a3, just as it has gone on without the writes that were in no backup.
+ *
+ * A `Point` identifies one state, such as a backup, by its cluster, revision and times. The header of a backup also
+ * lists the cluster's line (`formerClusters`) and the branches of that line (`ancestry`).
  */
 import type { Ancestry, Header, Point } from '../format/header.ts'
 
-/** Bounds the lists of an `Ancestry`. */
+/** Maximum length of the lists of former clusters, branches and damaged backups. The oldest entries drop out. */
 export const MAX_LISTED = 100
-/** Maximum time from the start of a late upload to the restore. An older backup was missing for another reason. */
+/**
+ * A backup counts as a late upload only if it was started at most this long before the restore. An older backup must
+ * have been missing for another reason.
+ */
 const LATE_UPLOAD_MS = 300_000
 /**
- * Maximum number of late uploads: a cluster uploads one scheduled and one recent backup at a time. More show that it kept
- * running, or that files were hidden.
+ * Maximum number of late uploads of one cluster. A cluster uploads at most two backups at a time: a scheduled one, and
+ * one after a change. If more appear, the cluster has kept running, or files were hidden.
  */
 const MAX_LATE_UPLOADS = 2
 
-/** A cluster, as one of its backups or disks describes it. */
+/** Where a cluster comes from, according to one of its backups or to the disk of one of its nodes. */
 export interface Descent extends Pick<Header, 'formerClusters' | 'ancestry'> {
   readonly cluster: string
-  /** A time at which it had its first state, in ms since 1970 UTC; Infinity if none is known. */
+  /** A time by which the cluster had received its first data, in ms since 1970 UTC; Infinity if none is known. */
   readonly createdMs: number
 }
 
-/** Without the other fields of a header. */
+/** Copies only the fields of a `Point`, for example from the whole header of a backup. */
 export function pointOf({ cluster, createdMs, revision, clusterTime, isUnchanged, endTerm }: Point): Point {
   return { cluster, createdMs, revision, clusterTime, isUnchanged, endTerm }
 }
 
-/** Within one cluster. Its clock decides first: one that was continued from an older disk uses revisions again. */
+/**
+ * Compares two points of the same cluster. Points with the same revision count as equal. Otherwise the cluster's clock
+ * decides before the revision does, because a cluster that went on from an outdated disk uses revisions a second time.
+ */
 const isAtOrBefore = (point: Point, other: Point): boolean =>
   point.revision === other.revision ||
   point.clusterTime < other.clusterTime ||
   (point.clusterTime === other.clusterTime && point.revision < other.revision)
 
 export class Lineage {
+  /** What all the descents together say about each cluster, by its id. */
   readonly #clusters = new Map<string, Descent>()
   readonly #unasked: Set<string>
   readonly #descents: readonly Descent[]
 
-  /** @param unasked the clusters whose record says that they started empty because they found no backup. */
+  /**
+   * @param unasked the clusters that are known to have started empty because they found no backup, and not because an
+   *   operator asked for it.
+   */
   constructor(descents: readonly Descent[], unasked: readonly string[] = []) {
     this.#descents = descents
     this.#unasked = new Set(unasked)
@@ -53,7 +74,8 @@ export class Lineage {
         cluster: one.cluster,
         createdMs: Math.min(known.createdMs, one.createdMs),
         formerClusters: known.formerClusters ?? one.formerClusters,
-        // A disk that has not yet applied its restore knows less than the backups of its cluster.
+        // Prefer an ancestry that has the time of the restore. A node that has not yet applied the restore from its log
+        // knows less than the backups of its cluster do.
         ancestry:
           known.ancestry?.restoredMs === undefined ? (one.ancestry ?? known.ancestry) : known.ancestry,
       })
@@ -65,26 +87,33 @@ export class Lineage {
     return [cluster, ...(this.#clusters.get(cluster)?.formerClusters ?? [])]
   }
 
-  /** Whether the history of `state` has passed through `point`. */
+  /**
+   * Whether the history of `state` has passed through `point`. In the example above, b1 is after a1 and a2, but not
+   * after a3.
+   */
   isAfter(state: Point, point: Point): boolean {
     if (state.cluster === point.cluster) return isAtOrBefore(point, state)
     const later = this.#successors(state.cluster, point.cluster)
     const branch = this.branchFrom(point.cluster, state.cluster)
     if (branch !== undefined) return isAtOrBefore(point, branch)
-    // COMPAT(data, e3792eb9): a cluster of that build has not recorded its branch, which lies before its first state.
+    // COMPAT(data, e3792eb9): a cluster that was founded by that build has not recorded which backup it restored. That
+    // backup is older than the cluster's first data, so compare the times instead.
     return (
       later.length > 0 &&
       later.every(({ ancestry, createdMs }) => point.createdMs <= (ancestry?.restoredMs ?? createdMs))
     )
   }
 
-  /** The backup at which the history of `cluster` has left that of `former`; undefined if none is recorded. */
+  /** The backup of `former` that was restored in the line of `cluster`; undefined if none is recorded. */
   branchFrom(former: string, cluster: string): Point | undefined {
     const branches = this.#successors(cluster, former).flatMap(({ ancestry }) => ancestry?.branches ?? [])
     return branches.find((branch) => branch.cluster === former)
   }
 
-  /** The known clusters from `cluster` back to `former`, without that one; none unless it continues `former`. */
+  /**
+   * The known clusters in the line of `cluster` that came after `former`. For the line [C, B, A] and the former cluster
+   * A, these are C and B. The result is empty if `former` is not in the line.
+   */
   #successors(cluster: string, former: string): Descent[] {
     const line = this.lineOf(cluster)
     return line.slice(0, Math.max(0, line.indexOf(former))).flatMap((id) => this.#clusters.get(id) ?? [])
@@ -95,7 +124,10 @@ export class Lineage {
     return this.#holdsForSameWrites(point, (same) => this.isAfter(state, same))
   }
 
-  /** Whether `test` holds for the point, or for a backup of which it is an unchanged copy. */
+  /**
+   * Whether `test` holds for the point, or for an earlier backup with the same data. A point with `isUnchanged` has the
+   * same data as the backup that its cluster restored. That backup may in turn be unchanged, and so on.
+   */
   #holdsForSameWrites(point: Point, test: (same: Point) => boolean): boolean {
     const branches = this.#clusters.get(point.cluster)?.ancestry?.branches ?? []
     for (const same of [point, ...branches]) {
@@ -105,22 +137,28 @@ export class Lineage {
     return false
   }
 
-  /** Whether `state` has the writes of a backup, or its history has knowingly gone on without them. */
+  /**
+   * Whether a cluster may go on from `state` although `backup` exists. That is so if `state` has the writes of the
+   * backup, or if its history has knowingly gone on without them.
+   */
   supersedes(state: Point, backup: Point): boolean {
     if (this.contains(state, backup) || this.hasPassedOver(state.cluster, backup)) return true
     if (this.isDistantPast(state.cluster, backup)) return true
-    // Only an operator's request gives up the histories that exist: `atFounding: 'empty'`, or `recover`.
+    // A history that began after the backup was made supersedes it only if an operator asked for that new beginning,
+    // with `atFounding: 'empty'` or `recover`. A cluster that merely found no backup gives nothing up.
     return this.#isBeforeLine(state.cluster, backup) && !this.#isUnasked(state.cluster)
   }
 
   /**
-   * Whether the backup is of the same history, and older than all that its lists still name. A founder waits at a fork, so each
-   * founding since then has either had its writes, or an operator's choice.
+   * Whether the backup belongs to the history of `cluster`, but is so old that its cluster has dropped out of the line
+   * (see `MAX_LISTED`). Such a backup needs no further check, because a new cluster waits if it sees a fork. So each
+   * founding since then has either kept the backup's writes, or has followed an operator's choice.
    */
   isDistantPast(cluster: string, backup: Point): boolean {
     return this.#isBeforeLine(cluster, backup) && this.#rootOf(cluster) === this.#rootOf(backup.cluster)
   }
 
+  /** Whether the two lines have no cluster in common, and the backup was made before the line of `cluster` began. */
   #isBeforeLine(cluster: string, backup: Point): boolean {
     const line = new Set(this.lineOf(cluster))
     return (
@@ -128,11 +166,15 @@ export class Lineage {
     )
   }
 
+  /** Whether a cluster in the line started empty because it found no backup. */
   #isUnasked(cluster: string): boolean {
     return this.lineOf(cluster).some((id) => this.#unasked.has(id))
   }
 
-  /** The first cluster of the history. COMPAT(data, 37fcb066): that build records none, so follow the lists as far as they go. */
+  /**
+   * The id of the first cluster of the history. COMPAT(data, 37fcb066): the backups of that build do not record this
+   * id, so follow the lists of former clusters as far back as they go.
+   */
   #rootOf(cluster: string): string {
     const line = new Set([cluster])
     for (const id of line) {
@@ -146,6 +188,7 @@ export class Lineage {
   /** Whether the history of `cluster` has gone on without a backup that was damaged, or still being uploaded. */
   hasPassedOver(cluster: string, backup: Point): boolean {
     return (
+      // `passedOver` identifies the damaged backups by their `createdMs`.
       this.lineOf(cluster).some((id) =>
         this.#clusters.get(id)?.ancestry?.passedOver.includes(backup.createdMs),
       ) || this.#holdsForSameWrites(backup, (same) => this.#isLateUpload(cluster, same))
@@ -153,30 +196,41 @@ export class Lineage {
   }
 
   #isLateUpload(cluster: string, backup: Point): boolean {
-    // An orderly stop promises to lose nothing, so only an operator gives up its backup.
+    // `endTerm` shows that this is the last backup of an orderly stop. Such a stop promises to lose nothing, so only an
+    // operator may give up the backup.
     if (backup.endTerm !== undefined) return false
     const branch = this.#branchesOf(cluster).find((one) => one.cluster === backup.cluster)
     if (branch?.restoredMs === undefined) return false
     const ageMs = branch.restoredMs - backup.createdMs
     if (ageMs < 0 || ageMs > LATE_UPLOAD_MS) return false
+    // Count the old cluster's backups that are newer than the restored one. A disk has the time Infinity, and is left
+    // out.
     const later = this.#descents.filter(
       (one) => one.cluster === backup.cluster && one.createdMs > branch.createdMs && one.createdMs < Infinity,
     )
     return later.length <= MAX_LATE_UPLOADS
   }
 
-  /** The branches of a cluster, with the time of its own restore in the latest. */
+  /**
+   * The branches of a cluster's line, the latest first, each with the time of its restore if that is known. For the
+   * latest branch, the ancestry keeps this time in a field of its own, so it is filled in here.
+   */
   #branchesOf(cluster: string): Ancestry['branches'] {
     const { branches = [], restoredMs } = this.#clusters.get(cluster)?.ancestry ?? {}
     return branches.map((branch, at) => (at === 0 ? { ...branch, restoredMs } : branch))
   }
 
-  /** For a new cluster that restores `backup`. @param damagedMs `createdMs` of the backups that it passes over. */
+  /**
+   * Builds the ancestry of a new cluster that restores `backup`.
+   *
+   * @param damagedMs `createdMs` of the damaged backups that the new cluster passes over.
+   */
   ancestryAfter(backup: Point, damagedMs: readonly number[]): Ancestry {
     const { cluster } = backup
     const { passedOver = [] } = this.#clusters.get(cluster)?.ancestry ?? {}
     const kept = [pointOf(backup), ...this.#branchesOf(cluster)].slice(0, MAX_LISTED)
-    // The clusters that drop out of the lists lie before `beganMs`: see `isDistantPast`.
+    // If the line is too long, its oldest cluster drops out. `beganMs` then moves up to the oldest branch that is kept,
+    // so that `isDistantPast` recognizes the backups of the dropped clusters by their time.
     const isCut = this.lineOf(cluster).length > MAX_LISTED
     return {
       beganMs: isCut ? kept.at(-1)!.createdMs : this.#beganMs(cluster),
@@ -187,6 +241,9 @@ export class Lineage {
     }
   }
 
+  /**
+   * When the line began, in ms since 1970 UTC. If that is not recorded, the earliest time that is known of the line.
+   */
   #beganMs(cluster: string): number {
     const known = this.lineOf(cluster).flatMap((id) => this.#clusters.get(id) ?? [])
     return known[0]?.ancestry?.beganMs ?? Math.min(...known.map(({ createdMs }) => createdMs))
