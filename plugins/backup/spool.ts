@@ -1,7 +1,13 @@
 /**
- * Temporary files on the node's own disk, between the cluster and the storage place. A snapshot of the state is
- * thereby read as fast as the local disk allows, however slow the place is; and a restore reads a complete file
- * before it changes anything.
+ * Keeps a backup in a temporary file on the node's own disk while it travels between the cluster and the storage place
+ * (the directory, bucket or custom storage that holds the backups). This helps in both directions:
+ *
+ * - A backup can read its snapshot of the data as fast as the local disk allows, however slow the place is.
+ * - A restore has the complete file before it changes anything.
+ *
+ * Each temporary file gets a directory of its own, such as `DATA_DIR/backup/backup-a1B2c3/content`. If the process is
+ * killed, the next start deletes these files. A node without a data directory uses the system's temporary directory
+ * instead. Other processes may have their files there too, so the node deletes its own when the process exits.
  */
 import { createWriteStream, rmSync } from 'node:fs'
 import fs, { mkdtemp, readdir, rename, rm, stat } from 'node:fs/promises'
@@ -13,10 +19,11 @@ import { isDesktopFile } from '../../engine/helpers/desktop-files.ts'
 import { ConcordError, makeDirectory } from '../../engine/plugin.ts'
 
 const PREFIX = 'backup-'
-/** What `mkdtemp` makes of the prefix. */
+/** Matches the names of our directories: `mkdtemp` appends six random characters to `PREFIX`. */
 const DIRECTORY = /^backup-[a-zA-Z0-9]{6}$/
 const FILE = 'content'
 
+/** A temporary file that `Spool.keep` has handed out. Its owner must call `remove`. */
 export interface SpooledFile {
   readonly path: string
   readonly sizeBytes: number
@@ -26,19 +33,20 @@ export interface SpooledFile {
 export class Spool {
   readonly dir: string
   readonly #verify: (() => Promise<void>) | undefined
-  /** New files wait for it: it would take them for leftovers. */
+  /** Resolves when `removeLeftovers` has ended. `with` waits for it, or the cleanup could delete the new file too. */
   #removing: Promise<void> = Promise.resolve()
 
   /**
-   * @param dataDir undefined: use the system's directory for temporary files.
-   * @param verify see `NodeOfPlugins.verifyDataDir`.
+   * @param dataDir the node's data directory. If it is undefined, the system's temporary directory is used.
+   * @param verify rejects if `dataDir` has been deleted, moved or replaced, so that its path may lead to the files of
+   * another node. `with` calls it before it creates a file.
    */
   constructor(dataDir: string | undefined, verify?: () => Promise<void>) {
     this.#verify = verify
     this.dir = dataDir === undefined ? tmpdir() : join(dataDir, 'backup')
   }
 
-  /** Deletes the files of a killed process; only in a directory that belongs to the node. */
+  /** Deletes the temporary files that a killed process has left. Does nothing in the system's temporary directory. */
   removeLeftovers(): Promise<void> {
     const removing = this.#removeFiles()
     this.#removing = removing.catch(() => undefined)
@@ -50,7 +58,8 @@ export class Spool {
     const names = await readdir(this.dir).catch(() => [])
     for (const name of names.filter((one) => DIRECTORY.test(one))) {
       const dir = join(this.dir, name)
-      // `plugins.backup.dir` may be the same directory, with files of the user in it.
+      // Delete the directory only if it holds our file and nothing else, apart from files such as `.DS_Store`. The user
+      // may have chosen `this.dir` for the backups too (`plugins.backup.dir`), and keep other files there.
       const files = (await readdir(dir).catch(() => [])).filter((file) => !isDesktopFile(file))
       if (files.join('/') === FILE) await retryWhileBusy(() => rm(dir, { recursive: true, force: true }))
     }
@@ -77,7 +86,9 @@ export class Spool {
     }
   }
 
-  /** Moves the file of a running `with`, so that it outlasts that call. */
+  /**
+   * Keeps a file that `with` would delete, by moving it to a new directory. Call it from the `use` function of `with`.
+   */
   async keep(file: string): Promise<SpooledFile> {
     const { size } = await stat(file)
     const dir = await this.#newDirectory()
@@ -95,7 +106,10 @@ export class Spool {
   }
 }
 
-/** In the system's temporary directory, where no later start removes what an exit or a simulated crash leaves. */
+/**
+ * The directories that this process has in the system's temporary directory. `removeLeftovers` does not clean up there,
+ * so an `exit` listener deletes those that remain. The listener is installed while the set is not empty.
+ */
 const temporaries = new Set<string>()
 
 async function removeDirectory(dir: string): Promise<void> {
@@ -111,6 +125,7 @@ function removeTemporaries(): void {
   }
 }
 
+/** Turns "disk full" and "disk quota exceeded" into a `STORAGE_FULL` error. Returns any other error unchanged. */
 function fullOr(error: NodeJS.ErrnoException, dir: string): Error {
   if (error.code !== 'ENOSPC' && error.code !== 'EDQUOT') return error
   const text = `no space for the backup in ${dir}, where it is stored until it is complete`

@@ -1,4 +1,15 @@
-/** What the verifications of backups have found. The members share the latest verdicts, so that they outlive an instance. */
+/**
+ * Remembers which backup files were found intact, and which damaged. To verify a backup, a node has to read the whole
+ * file, which is expensive. The result is called a verdict. The cleanup of old backups uses the verdicts, so that it
+ * need not read every file each time.
+ *
+ * A node keeps its verdicts in memory, where they are lost when it stops. So it also shares them: `share` merges them
+ * into one key of `space`, the plugin's private part of the replicated store, and `load` reads that key. If two
+ * verdicts concern the same file, the later one wins.
+ *
+ * The verdict "intact" expires after seven days. The verdict "damaged" does not expire, but a later verification can
+ * replace it.
+ */
 import { createHash } from 'node:crypto'
 import type { Clock, PluginSpace } from '../../engine/plugin.ts'
 import type { KeptFile } from './targets/place.ts'
@@ -6,21 +17,31 @@ import type { KeptFile } from './targets/place.ts'
 const KEY = 'verdicts'
 /** A file can decay without a change of its size or time, so a successful verification counts only for this long. */
 export const VERIFIED_MS = 7 * 86_400_000
-/** About 30 kB. The backup lock needs room in the same reserve of the memory quota. */
+/**
+ * The most verdicts that are shared, which take about 30 kB. They must stay small, because they count against the same
+ * memory allowance as the lock that a node takes to make a backup.
+ */
 const MAX_SHARED = 1000
-/** A cleanup needs no leader, and must not wait long for one. */
+/**
+ * The options of the store calls in `share`. They need a leader, but the cleanup that shares its verdicts does not. The
+ * short timeout keeps the cleanup from waiting long while the cluster has no leader.
+ */
 const SHARING = { timeoutMs: 2000 }
 const SHARING_ATTEMPTS = 3
 
-/** `atMs` is a wall time. */
+/**
+ * `id` identifies the file (see `#idOf`). `atMs` is the time of the verification, in ms since 1970. `problem` says what
+ * is wrong with the file, and is null if the file is intact.
+ */
 type Verdict = [id: string, atMs: number, problem: string | null]
 
 export class Verdicts {
   readonly #place: string
   readonly #clock: Clock
   readonly #byId = new Map<string, Verdict>()
-  /** Numbers of this node's verifications: all, and those that it has shared. */
+  /** How many verdicts this node has recorded since its start. */
   #recorded = 0
+  /** The value of `#recorded` that the last successful `share` covered. */
   #shared = 0
 
   /** @param place the name of the storage place. */
@@ -29,35 +50,44 @@ export class Verdicts {
     this.#clock = clock
   }
 
+  /** Returns what is wrong with the file. Returns null if the file was found intact, or has no verdict. */
   problemOf(file: KeptFile): string | null {
     return this.#byId.get(this.#idOf(file))?.[2] ?? null
   }
 
+  /** Whether the file was found intact within the last `VERIFIED_MS`. */
   isVerified(file: KeptFile): boolean {
     const verdict = this.#byId.get(this.#idOf(file))
     return verdict?.[2] === null && this.#counts(verdict)
   }
 
+  /** Records the result of a verification that this node has just made. */
   record(file: KeptFile, problem: string | null): void {
     const id = this.#idOf(file)
     const [, formerMs = 0, former = problem] = this.#byId.get(id) ?? []
-    // It must replace a contrary verdict also if that came from a clock that is ahead.
+    // If the result has changed, date the new verdict at least 1 ms after the former one. The former verdict may come
+    // from a node whose clock is ahead, and would otherwise win again at the next merge.
     this.#byId.set(id, [id, Math.max(this.#clock.wallMs(), former === problem ? 0 : formerMs + 1), problem])
     this.#recorded++
   }
 
+  /** Forgets the verdicts of all files but these. */
   keepOnly(files: readonly KeptFile[]): void {
     const ids = new Set(files.map((file) => this.#idOf(file)))
     for (const id of this.#byId.keys()) if (!ids.has(id)) this.#byId.delete(id)
   }
 
-  /** Adopts the shared verdicts that this node has applied. */
+  /** Merges the shared verdicts into this node's. It reads the node's local copy of the store, which may lag behind. */
   load(space: PluginSpace): void {
     this.#adopt(space.local.get<Verdict[]>(KEY))
   }
 
   /**
-   * Merges these verdicts with the shared ones, of which the latest `count` stay. Does nothing if none is new.
+   * Merges the shared verdicts into this node's, and writes the newest `count` of them back, but at most `MAX_SHARED`.
+   * Does nothing if this node has recorded no verdict since it last shared.
+   *
+   * The write succeeds only if no other node has changed the key since it was read. After `SHARING_ATTEMPTS` attempts,
+   * what is still unshared is left for the next call.
    *
    * @throws the errors of the store.
    */
@@ -83,11 +113,15 @@ export class Verdicts {
     }
   }
 
+  /** Whether a verdict is still valid. "Intact" is also invalid if it is dated `VERIFIED_MS` or more in the future. */
   #counts([, atMs, problem]: Verdict): boolean {
     return problem !== null || Math.abs(this.#clock.wallMs() - atMs) < VERIFIED_MS
   }
 
-  /** Changes when the file is replaced, or copied to another place. */
+  /**
+   * Returns a short hash of the file's location, time, size and name. So a file that is replaced, or copied to another
+   * storage place, does not inherit the old verdict.
+   */
   #idOf({ modifiedMs, sizeBytes, name }: KeptFile): string {
     const file = `${this.#place}/${modifiedMs}/${sizeBytes}/${name}`
     return createHash('sha256').update(file).digest('base64url').slice(0, 10)

@@ -1,14 +1,29 @@
 /**
- * When each tag of a cache was last invalidated, for callers that check their own values: those outside of the cache, and those
- * that are served as stale. Neither eviction nor a clear changes it.
+ * Remembers when each tag of a cache was last invalidated. A tag is a label on cached items, and invalidating it
+ * normally just removes those items. But the adapter for Next.js also has values outside the cache, such as pages from
+ * the build, and values that it may go on serving as stale. It asks this history whether they are outdated. Neither
+ * evicting items nor clearing the cache changes the history.
  *
- * The slice remembers only recent invalidations, without their time, so nodes copy them into the records below. These are plain
- * writes, not commands, so that a cluster with a history can be rolled back. An invalidation that the slice forgets before it is
- * copied, or that a full bucket drops, raises a floor: every tag counts as invalidated then.
+ * The cache's state machine (its "slice") already records each invalidation, with a rising serial number and the
+ * revision, which is the store's counter of writes. But the slice records no time, and forgets old invalidations to
+ * save room. So nodes copy the invalidations of tags into a hash table in the background, and add the time at which
+ * they saw them. They use plain writes instead of new commands of the slice, so that a cluster with a history can be
+ * rolled back to a release that lacks this feature.
  *
- *   history      `Head`
- *   missed       a revalidation has arrived while the slice was not active
- *   h/NUMBER     a `Bucket` of the hash table of all tags
+ * An invalidation can still get lost: the slice may forget it before it is copied, or a full bucket of the table may
+ * drop it. A "floor" stands in for the lost ones. It is a revision and a time at which any tag that may be affected
+ * counts as invalidated. If a bucket drops an invalidation of revision 70, each tag of that bucket without an entry
+ * counts as invalidated at 70. That may cause a needless reload, but does not hide an invalidation.
+ *
+ * A cache gets a history when the reserved tag `HISTORY_TAG` is first invalidated in it. The history uses these keys
+ * among the plugin's private keys (`ctx.space`, of which `space.local` is this node's copy):
+ *
+ *   history      The `Head`: how far the copying has got, and the floor of each cache.
+ *   missed       Present if an invalidation with `HISTORY_TAG` arrived while the slice was not applying commands.
+ *   h/NUMBER     A `Bucket` of the hash table, which all caches share. It has its own floor, and an `Entry` for each
+ *                tag: `[revision, wallMs, softSeconds, hash]`.
+ *
+ * `softSeconds` is above 0 for a "soft" invalidation, after which values may be served as stale for that long.
  */
 import { WAS_RESTORED } from '../../engine/private-interfaces/restored-state.ts'
 import {
@@ -46,6 +61,10 @@ import {
 } from './tag-buckets.ts'
 
 interface Head {
+  /**
+   * The slice's epoch at the last copy. An epoch is a number that the slice changes to declare all earlier reads
+   * outdated. If it has changed, the history may have missed invalidations.
+   */
   readonly epoch: number
   /** The invalidations up to this serial number and revision have been copied. */
   readonly serial: number
@@ -56,7 +75,7 @@ interface Head {
 
 export const MISSED_KEY = 'missed'
 const HEAD_KEY = 'history'
-/** Maximum number of caches with a history. A further cache ends the oldest history. */
+/** The most caches that can have a history. If one more gets a history, the cache with the oldest history loses it. */
 const MAX_CACHES = 64
 /** The pause between two copies, which lets the invalidations of a burst share their writes. */
 const PAUSE_MS = 20
@@ -64,9 +83,14 @@ const PAUSE_MS = 20
 export class TagHistory {
   readonly #ctx: CacheContext
   readonly #local: CacheContext['space']['local']
-  /** The result of the last scan, which saves repeating it: no tag was invalidated between the head with `headRevision` and `serial`. */
+  /**
+   * Saves `#copy` from scanning the same invalidations again. The slice also records invalidations of single keys, for
+   * which the head is not moved. This notes that no tag was invalidated from the head's serial number up to `serial`.
+   * It holds only while the head's key still has the revision `headRevision`.
+   */
   #scanned = { headRevision: 0, serial: 0 }
   #isCopying = false
+  /** Whether there may be something to copy that no running `#copy` covers. */
   #isDue = false
 
   constructor(ctx: CacheContext) {
@@ -75,9 +99,12 @@ export class TagHistory {
   }
 
   /**
-   * Returns when these tags of a cache were last invalidated.
+   * Returns the last invalidation of each of these tags that is known to have one, and a floor that covers the lost
+   * invalidations.
    *
-   * @param tags the ids of the tags.
+   * @param state the slice's `State` record, with its epoch, its latest serial number and its `tagFloor`.
+   * @param name the name of the cache.
+   * @param tags the ids of the tags. An id is the tag itself, shortened if it is very long.
    */
   read(state: State, name: string, tags: readonly string[]): KnownInvalidations {
     const nowMs = this.#nowMs()
@@ -89,10 +116,13 @@ export class TagHistory {
       const bucket = this.#local.get<Bucket>(bucketKey(tagHash)) ?? EMPTY_BUCKET
       const [copied] = entriesIn(bucket, tagHash)
       const revision = this.#local.get<Invalidation>(key)?.[INVALIDATION.revision] ?? 0
+      // The slice has a newer invalidation than the table, so it has not been copied yet. Date it to now.
       if (revision > (copied ?? bucket.floor)[ENTRY.revision]) return this.#entryOf(key, softSeconds)
+      // The bucket may have dropped this tag's entry, so the bucket's floor applies.
       if (copied === undefined) floor = later(floor, bucket.floor)
       return copied
     })
+    // An invalidation of the reserved tag `EVERY_TAG` counts for all tags, just as a floor does.
     floor = later(floor, every ?? NEVER)
     return {
       floor: { revision: floor[ENTRY.revision], wallMs: floor[ENTRY.wallMs], isSoft: false },
@@ -106,14 +136,19 @@ export class TagHistory {
     }
   }
 
-  /** Copies new invalidations in the background. @param tags those that this node has just invalidated. */
+  /**
+   * Starts copying new invalidations in the background. Does nothing until some cache has asked for a history. It is
+   * called after an invalidation, and also each second on the leader (with PostgreSQL, on every node).
+   *
+   * @param tags the tags that this node has just invalidated.
+   */
   update(tags: readonly string[] = []): void {
     if (!this.#isDue && this.#local.revision(HEAD_KEY) === 0 && !tags.includes(HISTORY_TAG)) return
     this.#isDue = true
     if (!this.#isCopying) void untraced(() => this.#copyWhileDue())
   }
 
-  /** Copies invalidations until no more are due. Never rejects. */
+  /** Copies invalidations until no more are due. Never rejects: after an error, the next `update` tries again. */
   async #copyWhileDue(): Promise<void> {
     const { clock, signal, log } = this.#ctx
     this.#isCopying = true
@@ -130,8 +165,9 @@ export class TagHistory {
   }
 
   /**
-   * Copies the new invalidations: reads them at one moment, writes the buckets, and then moves the head. Resolves with whether
-   * there was anything to write.
+   * Copies the new invalidations, and resolves with whether there was anything to write. It reads them without an
+   * `await` in between, so they belong to one moment. It writes the buckets first and the head last, so that an
+   * interrupted copy is simply repeated.
    */
   async #copy(): Promise<boolean> {
     const local = this.#local
@@ -139,16 +175,21 @@ export class TagHistory {
     if (state === undefined) return false
     const [head, headRevision] = [local.get<Head>(HEAD_KEY), local.revision(HEAD_KEY)]
     const isCurrent = head?.epoch === state[STATE.epoch]
+    // Continue after the last invalidation that was copied or scanned. In a new epoch, begin again from the start.
     const { serial } = !isCurrent
       ? { serial: 0 }
       : this.#scanned.headRevision === headRevision
         ? this.#scanned
         : head
     let invalidated = this.#tagsAfter(serial)
+    // There is nothing to write if no tag was invalidated, and the slice has forgotten none that was not copied.
+    // `tagFloor` is the revision up to which the slice has forgotten the invalidations of tags.
     if (invalidated.length === 0 && isCurrent && state[STATE.tagFloor] <= head.revision) {
       this.#scanned = { headRevision, serial: state[STATE.serial] }
       return false
     }
+    // Find the caches that ask for a history for the first time. Earlier copies skipped their invalidations, so go
+    // through everything that the slice still remembers.
     const added = invalidated.flatMap(({ name, tag }) =>
       tag === HISTORY_TAG && !head?.floors.has(name) ? name : [],
     )
@@ -161,15 +202,17 @@ export class TagHistory {
       floors: new Map(names.map((name) => [name, this.#floorOf(state, head, name)])),
     }
     const softSeconds = new Map<Revision, number>()
+    // Copy only the tags of caches with a history. Leave out `HISTORY_TAG` and the markers of soft invalidations.
     const entries = invalidated
       .filter(({ name, tag }) => next.floors.has(name) && tag !== HISTORY_TAG && softSecondsIn(tag) === 0)
       .map(({ key }) => this.#entryOf(key, softSeconds))
     const isDone = (await this.#addEntries(entries)) && (await this.#replace(HEAD_KEY, headRevision, next))
-    // Another node has written first.
+    // If another node has changed a bucket or the head first, our write was refused, so copy again.
     this.#isDue ||= !isDone
     return true
   }
 
+  /** Writes entries into their buckets. Resolves with false if another node has changed one of those buckets first. */
   async #addEntries(added: readonly Entry[]): Promise<boolean> {
     const local = this.#local
     const { quotaBytes } = local.memory().store
@@ -181,6 +224,7 @@ export class TagHistory {
     return (await Promise.all(writes)).every(Boolean)
   }
 
+  /** Writes a record only if its key still has this revision. Resolves with whether it did. */
   async #replace(key: string, revision: Revision, record: Head | Bucket): Promise<boolean> {
     const { space, signal } = this.#ctx
     const put = { op: 'put', key, value: record as Value } as const
@@ -188,8 +232,13 @@ export class TagHistory {
   }
 
   /**
-   * Returns the floor of a cache, which covers the invalidations that its history has missed. An epoch serves as a time, because
-   * its number is the time at which it began.
+   * Returns the floor of a cache, as `[revision, wallMs]`. It is the floor in the head, raised in two cases:
+   *
+   * - The past is unknown. For a cache with a history, that is so if the epoch has changed. For a cache without one, it
+   *   is so if a backup was restored, which empties the plugin's keys, or if an invalidation was missed. The floor then
+   *   rises to the start of the epoch. An epoch's number serves as that time, because it is taken from the clock.
+   * - The slice has forgotten invalidations that were not copied. The floor then rises to `tagFloor`, the revision up
+   *   to which it has forgotten them. Their time is unknown, so the current time is used.
    */
   #floorOf(state: State, head: Head | undefined, name: string): Moment {
     const { [STATE.epoch]: epoch, [STATE.tagFloor]: tagFloor } = state
@@ -205,9 +254,13 @@ export class TagHistory {
   }
 
   /**
-   * Builds the entry of an invalidation that the slice remembers.
+   * Builds the entry for the invalidation that the slice has recorded under `key`, with the current time.
    *
-   * @param known the `softSeconds` of the commands examined so far, by revision.
+   * A soft invalidation is sent with a marker as its last tag, such as `_concord/soft/60/ID` for 60 seconds. The tags
+   * of one command share a revision, and have consecutive serial numbers. So this method walks on to the last
+   * invalidation of the same revision, and reads the seconds from it. They are 0 if it is not a marker.
+   *
+   * @param known the seconds found so far, by revision, so that each command is walked only once.
    */
   #entryOf(key: string, known: Map<Revision, number>): Entry {
     const [revision, serial] = this.#local.get<Invalidation>(key)!
@@ -222,6 +275,7 @@ export class TagHistory {
     return [revision, this.#nowMs(), known.get(revision)!, hashOf(key)]
   }
 
+  /** Returns the invalidations of tags after this serial number, each with its record's key, its cache and its tag. */
   #tagsAfter(serial: number): Readonly<Record<'key' | 'name' | 'tag', string>>[] {
     return Array.from(this.#invalidationsAfter(serial)).flatMap(({ value: key }) => {
       const found = tagIn(key)
@@ -229,6 +283,7 @@ export class TagHistory {
     })
   }
 
+  /** Scans the slice's invalidations after this serial number, oldest first. Each `value` is the key of a record. */
   #invalidationsAfter(serial: number): Iterable<{ readonly value: string }> {
     const prefix = PREFIX.invalidationByAge
     return this.#local.scan<string>({ prefix, after: prefix + sortable(serial) })

@@ -1,9 +1,11 @@
 /**
- * The four algorithms: their levels, the maximum size that each may compress on the event loop, and their functions
- * in `node:zlib`.
+ * Compresses a value with zlib, gzip, brotli or zstd. `node:zlib` has different functions, levels and options for each
+ * of them, and the table `ALGORITHMS` hides these differences.
  *
- * Starting a job in a thread takes 60 to 100 microseconds of the event loop. Values that can be compressed within
- * that time are therefore compressed on the event loop.
+ * A value can be compressed on the event loop (`compressSync`) or in the thread pool (`compressInThread`). The pool is
+ * not free: starting a job there takes 60 to 100 microseconds of the event loop. So a value that can be compressed
+ * within that time is better compressed on the event loop. `isQuick` tells the callers whether a value is that small.
+ * For example, zstd at its default level is quick for up to 16 KiB.
  */
 import * as zlib from 'node:zlib'
 import type { Compression } from '../../engine/plugin.ts'
@@ -13,8 +15,11 @@ type Done = (error: Error | null, result: Buffer) => void
 interface Algorithm {
   /** Lowest, highest and default level. */
   readonly levels: readonly [min: number, max: number, defaultLevel: number]
-  /** Values up to this size take at most about 100 microseconds. */
+  /**
+   * The largest size, in bytes, that this level compresses within about 100 microseconds. 0 if the level is too slow.
+   */
   readonly quickBytes: (level: number) => number
+  /** Returns the options for `node:zlib` to compress a value of `bytes` bytes at this level. */
   readonly options: (level: number, bytes: number) => zlib.ZlibOptions | zlib.BrotliOptions | zlib.ZstdOptions
   readonly sync: (data: Uint8Array, options: object) => Buffer
   readonly async: (data: Uint8Array, options: object, done: Done) => void
@@ -50,7 +55,8 @@ export const ALGORITHMS: Readonly<Record<Compression, Algorithm>> = {
   zstd: {
     levels: [1, 22, 3],
     quickBytes: (level) => (level <= 6 ? 16 * KIB : level <= 12 ? 4 * KIB : 0),
-    // With the size, high levels use no larger window than the value needs; readers accept no larger one.
+    // Tell zstd the size of the value. High levels would otherwise choose a far larger window (the memory for looking
+    // back at earlier bytes) than the value needs, and Concord refuses to decompress with a window above 16 MiB.
     options: (level, bytes) => ({
       params: { [constants.ZSTD_c_compressionLevel]: level },
       pledgedSrcSize: bytes,
@@ -69,10 +75,11 @@ export interface Method {
   readonly level: number
 }
 
+/** Whether this many bytes can be compressed so fast that a job in the thread pool would save nothing. */
 export const isQuick = ({ algorithm, level }: Method, bytes: number): boolean =>
   bytes <= ALGORITHMS[algorithm].quickBytes(level)
 
-/** Undefined if the result would not be smaller. */
+/** Compresses `data` on the event loop. Returns undefined if the result would not be smaller than `data`. */
 export function compressSync({ algorithm, level }: Method, data: Uint8Array): Buffer | undefined {
   const { sync, options } = ALGORITHMS[algorithm]
   try {
@@ -99,8 +106,12 @@ export function compressInThread(
 }
 
 /**
- * The whole result fits in one chunk, so that it is a single job; and compression stops early when the result would
- * become larger than the input.
+ * Returns the options that bound the output for this input.
+ *
+ * - `chunkSize` makes the output buffer as large as the input, so that one job in the thread pool is enough. With a
+ *   smaller buffer, Node.js would start another job each time it is full. 64 is the least that Node.js allows.
+ * - `maxOutputLength` makes the compression fail early, with `ERR_BUFFER_TOO_LARGE`, once the result is as large as the
+ *   input.
  */
 const outputLimits = ({ length }: Uint8Array): { chunkSize: number; maxOutputLength: number } => ({
   chunkSize: Math.max(length, 64),

@@ -1,4 +1,14 @@
-/** Time limits for calls of a storage place, so that a place that does not respond cannot block backups. */
+/**
+ * Keeps a storage place that does not respond from blocking the backups forever. A place is where the backups are
+ * stored: a directory, an S3 bucket, or the user's own implementation of `BackupPlace`.
+ *
+ * `PlaceTimeouts` runs work under a time limit, and also aborts it when the node closes. The code for S3 uses it for
+ * each request. With a directory or the user's place, we cannot see single requests, so `withTimeouts` limits each call
+ * as a whole.
+ *
+ * Large files need more time than small ones. So `withTimeouts` gives a write 15 minutes plus 30 seconds per MiB, which
+ * is 65 minutes for 100 MiB. A read has no overall limit, but each MiB must arrive within 15 minutes.
+ */
 import { stat } from 'node:fs/promises'
 import { Readable } from 'node:stream'
 import { ConcordError, type Context } from '../../../engine/plugin.ts'
@@ -7,26 +17,32 @@ import type { BackupPlace } from './place.ts'
 export const MIB = 1024 * 1024
 /** The longest delay of a timer. */
 const MAX_MS = 2 ** 31 - 1
-/** Limit of a call of a directory or of a custom place, which may make many requests. */
+/** The limit of one call in `withTimeouts`. It is generous, because one call may make many requests. */
 const CALL_MS = 900_000
-/** Additional time for each MiB of a write to such a place. */
+/** The time that a write gets for each MiB of its file, in addition to `CALL_MS`. */
 const WRITE_MS_PER_MIB = 30_000
 
-/** `signal` aborts when the node closes, and ends all calls. */
+/** The node's clock, and a signal that aborts when the node closes. That signal ends all running calls. */
 export type Lifetime = Pick<Context, 'clock' | 'signal'>
 
 /** Whether a call of a place has ended at its time limit. */
 export const isTimeout = (error: unknown): boolean =>
   ConcordError.is(error) && error.details?.['limitMs'] !== undefined
 
-/** Unlike `withDeadline`, aborts the work itself: at its time limit, and when the node closes. */
+/**
+ * Runs the calls of one place under time limits. It does not merely stop waiting for a call, but also aborts the signal
+ * that it gave to the call: at the time limit, and when the node closes.
+ */
 export class PlaceTimeouts {
   readonly #lifetime: Lifetime
   readonly #place: string
   readonly #hint: string
   readonly #running = new Set<AbortController>()
 
-  /** @param hint the end of the message of a timeout. */
+  /**
+   * @param place the name of the place, with which the message of a timeout begins.
+   * @param hint text to append to that message.
+   */
   constructor(lifetime: Lifetime, place: string, hint = '') {
     this.#lifetime = lifetime
     this.#place = place
@@ -38,8 +54,10 @@ export class PlaceTimeouts {
   }
 
   /**
-   * Rejects at the deadline or when `signal` aborts, even if `work` ignores its own signal, which aborts then.
+   * Runs `work`, and resolves with its result. When `limitMs` has passed, `signal` aborts or the node closes, it aborts
+   * the signal that `work` was given. It then rejects at once, even if `work` ignores that signal.
    *
+   * @param what names the work in the message of a timeout, such as "listing the files".
    * @throws `STORAGE_FAILED` - `work` has not finished within `limitMs`.
    */
   run<T>(
@@ -52,8 +70,9 @@ export class PlaceTimeouts {
   }
 
   /**
-   * The chunks of `source`, of which each MiB must arrive within `limitMs`. The time that the consumer takes between
-   * two chunks does not count.
+   * Passes on the chunks of `source`, and throws `STORAGE_FAILED` if it has to wait longer than `limitMs` for one MiB.
+   * The waits for the chunks are added up, and the sum starts again after each MiB. The time that the consumer takes
+   * between two chunks does not count.
    */
   async *stream(
     name: string,
@@ -62,7 +81,8 @@ export class PlaceTimeouts {
   ): AsyncGenerator<Uint8Array, void, undefined> {
     const { clock } = this.#lifetime
     const problem = `reading ${name} stalled: less than 1 MiB arrived within ${limitMs} ms`
-    // A stream that is never iterated, because the node has closed, would end the process with its error.
+    // If the node has already closed, the loop throws before it reads anything, so nothing would listen for the
+    // stream's errors. An `error` event without a listener would end the process.
     if (source instanceof Readable) source.on('error', () => undefined)
     const chunks = source[Symbol.asyncIterator]()
     let [waitedMs, bytes, isPending] = [0, 0, false]
@@ -79,13 +99,15 @@ export class PlaceTimeouts {
         yield value
       }
     } finally {
-      // An iterator returns only after its pending `next`, which may never settle.
+      // Close the source. If a `next` is still pending, do not wait: an iterator finishes `return` only after that
+      // `next`, which may never settle. A Node.js stream can be destroyed instead.
       const returned = Promise.resolve(chunks.return?.()).catch(() => undefined)
       if (!isPending) await returned
       else if (source instanceof Readable) source.destroy()
     }
   }
 
+  /** Does what `run` describes. `problem` is the text for the error of a timeout. */
   async #race<T>(
     limitMs: number,
     problem: string,
@@ -103,7 +125,8 @@ export class PlaceTimeouts {
       const options = { outcome: 'not-applied', retryable: true, details: { limitMs } } as const
       call.abort(new ConcordError('STORAGE_FAILED', `${this.#place}: ${problem}${this.#hint}`, options))
     }
-    // A caller may await the work, and a custom place need not keep the process alive by itself.
+    // Let the timer keep the process alive. A caller may be awaiting the work, and the user's place may have nothing
+    // open that would stop Node.js from exiting meanwhile.
     const timer = clock.after(Math.min(Math.max(limitMs, 0), MAX_MS), expire, { keepAlive: true })
     signal?.addEventListener('abort', cancel)
     this.#running.add(call)
@@ -117,7 +140,7 @@ export class PlaceTimeouts {
   }
 }
 
-/** For places whose single requests are not visible: limits each call as a whole. */
+/** Wraps a place so that each of its calls has a time limit. */
 export function withTimeouts(place: BackupPlace, lifetime: Lifetime): BackupPlace {
   const timeouts = new PlaceTimeouts(lifetime, place.name)
   return {

@@ -1,4 +1,12 @@
-/** The difference between two values, line by line, in bounded time and size. */
+/**
+ * Computes the difference between two values of a key, which the web console shows in the key's history and in its
+ * editor. A value can be large, so both the work and the size of the result are limited. There are three steps:
+ *
+ * 1. `diffOf` turns each value into lines of text.
+ * 2. `shortestEdit` finds the fewest edits that turn the old lines into the new ones. An edit removes or adds one line.
+ *    If that takes too many edits, `replacement` gives a cruder answer.
+ * 3. `shortened` leaves out most unchanged lines, and cuts long changes short.
+ */
 import { formatOf, textOf } from './text.ts'
 
 export interface DiffLine {
@@ -7,16 +15,21 @@ export interface DiffLine {
   readonly text: string
 }
 
+/** How many unchanged lines are shown before and after a change. */
 const CONTEXT_LINES = 3
-/** Longer lines are split, so that a change in a large value without line breaks is shown without the rest. */
+/**
+ * Splits a line into pieces of up to 500 characters, which are then compared like lines. For a large value without line
+ * breaks, unchanged pieces can so be left out.
+ */
 const PIECES = /[^]{1,500}/gu
 const MAX_EDITS = 1000
-/** Of consecutive removed or added lines, and of the whole result. */
+/** The limits on the lines that are shown: for one run of removed or added lines, and for the whole result. */
 const MAX_LINES = { run: 100, all: 600 } as const
 
-/** Undefined stands for an absent key. The result is empty if the values are equal. */
+/** Returns the lines to show, or none if the values are equal. Pass undefined for a key that does not exist. */
 export function diffOf(before: unknown, after: unknown): DiffLine[] {
-  // Values of different formats are compared as JSON, in which "1" differs from 1, and CRLF from LF.
+  // A value is shown as plain text with LF line breaks, as plain text with CRLF, or as JSON. If the two values need
+  // different formats, compare both as JSON. As plain text, "1" would look like 1, and CRLF like LF.
   const formats = new Set([before, after].filter((value) => value !== undefined).map(formatOf))
   const format = formats.size === 1 ? [...formats][0]! : 'json'
   const linesOf = (value: unknown): string[] =>
@@ -25,12 +38,16 @@ export function diffOf(before: unknown, after: unknown): DiffLine[] {
   return shortened(shortestEdit(old, now) ?? replacement(old, now))
 }
 
+/** Consecutive lines of the same kind. */
 interface Run {
   readonly kind: DiffLine['kind']
   readonly lines: string[]
 }
 
-/** A path through the edit graph: its last edit, and the equal lines of the old text from `from` to `to` after it. */
+/**
+ * A way to turn the beginning of the old text into the beginning of the new one, as a linked list of steps. Each step
+ * makes one `edit`, and then passes the unchanged lines `old.slice(from, to)`. The first step has no edit.
+ */
 interface Path {
   readonly previous: Path | undefined
   readonly edit: DiffLine | undefined
@@ -38,11 +55,22 @@ interface Path {
   readonly to: number
 }
 
-/** Myers' algorithm. Undefined if it takes more than `MAX_EDITS` edits. */
+/**
+ * Finds the fewest edits with Myers' algorithm. Returns undefined if more than `MAX_EDITS` are needed.
+ *
+ * It tries the paths with 0 edits, then those with 1, and so on, until one reaches the end of both texts. A path's
+ * `diagonal` is its removals minus its additions. So a path that has consumed `to` old lines has produced
+ * `to - diagonal` new lines. For each diagonal, only the path that has got furthest is kept.
+ *
+ * For example, from [a, b, c] to [a, c], the path with 0 edits passes `a` and stops. Removing `b` takes it to diagonal
+ * 1, where it passes `c` and reaches both ends.
+ */
 function shortestEdit(old: readonly string[], now: readonly string[]): Run[] | undefined {
   const furthest = new Map<number, Path>()
   for (let edits = 0; edits <= MAX_EDITS; edits++) {
     for (let diagonal = -edits; diagonal <= edits; diagonal += 2) {
+      // This diagonal is reached by a removal after the path `left`, or by an addition after the path `above`. Choose
+      // the one that gets further in the old text.
       const [left, above] = [furthest.get(diagonal - 1), furthest.get(diagonal + 1)]
       const isRemoval = left !== undefined && (above === undefined || left.to >= above.to)
       const previous = isRemoval ? left : above
@@ -59,6 +87,7 @@ function shortestEdit(old: readonly string[], now: readonly string[]): Run[] | u
   return undefined
 }
 
+/** Follows a path back from its last step, and returns its lines as runs, in the order of the text. */
 function runsOf(last: Path, old: readonly string[]): Run[] {
   const runs: Run[] = []
   for (let path: Path | undefined = last; path !== undefined; path = path.previous) {
@@ -71,6 +100,9 @@ function runsOf(last: Path, old: readonly string[]): Run[] {
   return runs
 }
 
+/**
+ * Keeps the lines with which both texts begin. Shows all other old lines as removed, and all other new ones as added.
+ */
 function replacement(old: readonly string[], now: readonly string[]): Run[] {
   let same = 0
   while (same < old.length && old[same] === now[same]) same++
@@ -81,14 +113,18 @@ function replacement(old: readonly string[], now: readonly string[]): Run[] {
   ]
 }
 
+/** Turns the runs into the lines to show, with a `gap` wherever lines are left out. */
 function shortened(runs: readonly Run[]): DiffLine[] {
   if (runs.every(({ kind }) => kind === 'same')) return []
   const all = runs.flatMap(({ kind, lines }, at): DiffLine[] => {
+    // Show `head` lines from the start of the run, and `tail` lines from its end. An unchanged run shows only the lines
+    // next to a change, so it has no head if it is the first run, and no tail if it is the last.
     const head = kind !== 'same' ? MAX_LINES.run : at === 0 ? 0 : CONTEXT_LINES
     const tail = kind !== 'same' || at === runs.length - 1 ? 0 : CONTEXT_LINES
     const hidden = lines.length - head - tail
     const shown = (from: number, to?: number): DiffLine[] =>
       lines.slice(from, to).map((text) => ({ kind, text }))
+    // A gap takes a line itself, so hiding a single line would save nothing.
     if (hidden < 2) return shown(0)
     const text = `${hidden} ${kind === 'same' ? 'unchanged' : `more ${kind}`} lines`
     return [...shown(0, head), { kind: 'gap', text }, ...shown(head + hidden)]
