@@ -3,11 +3,13 @@ import assert from 'node:assert/strict'
 import { type FileHandle, open, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
+import { definePlugin } from '../../../engine/plugin.ts'
 import { connect } from '../../../runtime/index.ts'
-import { commands } from '../../support/cli/command.ts'
+import { commands, launch } from '../../support/cli/command.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { apiOf } from '../../support/http-api.ts'
 import { atEnd } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { all, audited } from './log.ts'
 
 /** Runs `during` in each read that returns entries of an audit log. */
@@ -75,4 +77,27 @@ test('a search that finds nothing stops reading when its call is aborted, or the
   await assert.rejects(db.audit.query({ key: 'none' }).toArray(), { code: 'STOPPED' })
   await db.closed
   await assertStopped()
+})
+
+test('ending the command audit tail ends its search on the node', async (t) => {
+  let hasEnded = false
+  const listener = definePlugin({
+    name: 'listener',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup: ({ telemetry }) =>
+      void telemetry.on('call.finished', ({ operation }) => {
+        hasEnded ||= operation === 'audit.query'
+      }),
+  })
+  const plugins = { http: { port: 0 }, listener: true } as object
+  const { db, dir } = await audited(t, {}, { plugins, use: [listener] })
+  const held = Promise.withResolvers<void>()
+  atEnd(t, async () => held.resolve())
+  await whileReading(t, () => {
+    tail.child.kill('SIGKILL')
+    return held.promise
+  })
+  const tail = launch(t, ['audit', 'tail', '--key', 'none', '--endpoint', apiOf(db).url], { cwd: dir })
+  await until('the search has ended', () => hasEnded)
 })
