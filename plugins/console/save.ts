@@ -1,4 +1,15 @@
-/** Saves an edit. It keeps what the page cannot know or express: the time that the key has left, and which bytes are a `Buffer`. */
+/**
+ * Saves a value that a user has edited in the console, Concord's web page for operators. A plain write from the page
+ * would lose two things, so this route reads the old entry and carries them over:
+ *
+ * - The time that the key has left before it expires (its TTL). The page does not know that time exactly.
+ * - Which binary data in the value is a `Buffer`. The page sends tagged JSON, which is JSON with special objects for
+ *   types such as dates and bytes. It has just one form for both `Buffer` and `Uint8Array`. Without this route, an edit
+ *   of one field would turn an application's `Buffer` in another field into a plain `Uint8Array`.
+ *
+ * A key's revision is a number that rises when the key is written. The edit is saved only if the key still has the
+ * revision that the user has edited, so it cannot overwrite someone else's change.
+ */
 import { isMap, isSet, isUint8Array } from 'node:util/types'
 import { fromJson, type Route, type RouteCall, type Value } from '../../engine/plugin.ts'
 
@@ -57,21 +68,30 @@ export const saveRoute: Route = {
 async function save({ body, store, memory }: RouteCall): Promise<object> {
   const { key, value, ifRevision, ttl: wanted } = body as Edit
   const edited = fromJson(value)
+  // Read through the cluster's leader, so that the entry is current. `memory` counts the values that this request reads
+  // against the server's memory budget for reads.
   const before = await store.getEntry(key, { consistency: 'leader', ...memory.options })
   if ((before?.revision ?? 0) !== ifRevision) return { ok: false }
   const ttl = wanted === 'keep' ? (before?.ttl ?? null) : wanted
   const typed = withBuffersOf(memory.open(before?.value), edited) as Value
+  // The write checks the revision again, because the key may have changed since the read.
   const result = await store.putIf(key, typed, { ifRevision, ttl: ttl ?? undefined, ...memory.options })
   return result.ok ? { ok: true, revision: result.revision, ttl } : { ok: false }
 }
 
 /**
- * Tagged JSON has one form for `Buffer` and `Uint8Array`. Bytes get the type that the same bytes had before, so they may
- * move; otherwise that of the bytes which were in their place. New bytes are a `Buffer` if all earlier ones were.
+ * Returns `edited` with those of its byte arrays turned into a `Buffer` that should be one, judging by the old value
+ * `before`. For each byte array, the first of these rules that applies decides:
+ *
+ * - If the old value had the same bytes, and in only one of the two types, they keep that type. So the user may move
+ *   them to another field.
+ * - If the old value had bytes in the same place, such as the same field, the new bytes get the type of those.
+ * - Otherwise they become a `Buffer` if the old value had byte arrays, and all of them were a `Buffer`.
  */
 function withBuffersOf(before: unknown, edited: unknown): unknown {
+  /** For each place in the old value that has bytes, whether they are a `Buffer`. */
   const byPlace = new Map<string, boolean>()
-  /** Undefined if both types had this content. */
+  /** The same by the content of the bytes. Undefined if that content occurs in both types. */
   const byContent = new Map<string, boolean | undefined>()
   const places = new Places()
   places.mapBytes(before, (bytes, place) => {
@@ -93,14 +113,23 @@ function withBuffersOf(before: unknown, edited: unknown): unknown {
   })
 }
 
+/** Returns a `Buffer` over the same memory, without copying. */
 const bufferOf = ({ buffer, byteOffset, length }: Uint8Array): Buffer =>
   Buffer.from(buffer, byteOffset, length)
 
-/** Names each place in a value by the number of its parent, since whole paths could take far more memory than the value. */
+/**
+ * Gives a short name to each place in a value. Whole paths could take far more memory than a deeply nested value
+ * itself. So each object or collection gets a number, and a place is named by its parent's number and its own field or
+ * index.
+ *
+ * For example, in `{ a: { b: bytes } }` the outer object gets the number 0. The inner one is at `0/a` and gets the
+ * number 1, so the bytes are at `1/b`. One instance walks both the old and the edited value, so that the same path gets
+ * the same name in both.
+ */
 class Places {
   readonly #numbers = new Map<string, number>()
 
-  /** A copy of the value, in which `change` has replaced all bytes. */
+  /** Returns a copy of the value in which each byte array is replaced by what `change` returns for it. */
   mapBytes(value: unknown, change: (bytes: Uint8Array, place: string) => Uint8Array, place = ''): unknown {
     if (typeof value !== 'object' || value === null || value instanceof Date) return value
     if (isUint8Array(value)) return change(value, place)

@@ -1,4 +1,15 @@
-/** The methods of rate limits that run in the caller's process: they call the operations, unless a reserve has the answer. */
+/**
+ * Implements `db.limit`, `db.limits.add` and `db.resetLimit`, which run in the caller's process. A rate limit allows a
+ * number of units in a window of time, and a counter in the store holds the units that a key has used.
+ *
+ * Normally each method just passes its call on to the store, where counting costs one write. The option `reserve` saves
+ * most of these writes for a busy key. With `reserve: 100`, one write takes up to 100 units. The spare units, called
+ * permits, stay in this process, which answers later calls from them for up to a second.
+ *
+ * The class `Reserves` (reserves.ts) keeps the permits, and decides how many to take. This file decides whether a call
+ * may use permits at all, and which calls may share them. It also gives `Reserves` a function `take(extra)`, which
+ * counts the call and `extra` further units in the store. So `take(0)` is the plain call.
+ */
 import { limitsOf } from '../../../engine/private-interfaces/call-limits.ts'
 import {
   type CallOptions,
@@ -21,7 +32,10 @@ const checkReserve = optionsCheck({
   code: 'INVALID_ARGUMENT',
 })
 
-/** A call with any other option, such as `requestId` or `guard`, needs a command of its own. */
+/**
+ * The options that a call may have and still use permits. Any other option needs a write of the call's own. Examples
+ * are `requestId`, which lets the store recognize a retry, and `guard`, a condition that the store checks.
+ */
 const OF_CALL = ['reserve', 'limit', 'timeoutMs', 'signal', 'token']
 const OF_LIMIT: ReadonlySet<string> = new Set([
   ...OF_CALL,
@@ -33,21 +47,28 @@ const OF_LIMIT: ReadonlySet<string> = new Set([
 ])
 const OF_ADD: ReadonlySet<string> = new Set([...OF_CALL, 'key', 'by', 'ttl'])
 
-/** Of a key with its limit and caller. They are remembered before the store has checked them, and may come from outside. */
+/**
+ * The most characters that a key and its `variant` (see `admit`) may have together. Longer ones get no permits.
+ * `Reserves` keeps these strings in memory before the store has validated them, and they may be untrusted input.
+ */
 const MAX_REMEMBERED_LENGTH = 1024
 
-/** By the signal of a node or client. */
+/** The permits of each opened store or client. It is identified by `ctx.signal`, which aborts when it closes. */
 const reserves = new WeakMap<AbortSignal, Reserves>()
 
-/** The `callerKey` of a store, and its signal from `db.with`. */
+/**
+ * Who calls through a `db` object. `db.with` makes such objects with other defaults, such as another access token. Two
+ * objects with the same `key` have the same rights. `signal` is the object's default abort signal.
+ */
 interface Caller {
   readonly key: string
   readonly signal: AbortSignal | undefined
 }
 
-/** Null for a store that has a guard. */
+/** Caches the results of `callerOf`. */
 const callers = new WeakMap<Store, Caller | null>()
 
+/** Implements `db.limit`, which counts a call against a rate limit and says whether the call is allowed. */
 export function limit(
   ctx: MethodContext,
   key: string,
@@ -60,15 +81,19 @@ export function limit(
   const { reserve, ...plain } = options
   if (reserve !== undefined) checkReserve({ reserve }, 'limit')
   const { window, algorithm = 'fixed-window', cost = 1 } = options
+  // A permit is used later than it was counted. Sliding windows and token buckets free units as time passes, so the
+  // store must be told how much later that can be. A fixed window counts all units until its end anyway.
   const holdMs =
     algorithm === 'fixed-window' ? undefined : Math.min(MAX_HOLD_MS, Math.floor(window * 1000 * HOLD_SHARE))
   const take = (extra: number): Promise<LimitResult> => {
     if (extra === 0) return limits.take({ ...plain, key })
-    // Without `blockFor`: that the extra units do not fit must begin no block.
+    // Leave out `blockFor`, the penalty for exceeding the limit. This write may be refused merely because the extra
+    // units do not fit, and that must not block the key.
     const hold = holdMs === undefined ? undefined : { hold: holdMs / 1000 }
     return limits.take({ ...plain, key, cost: cost + extra, blockFor: undefined, ...hold })
   }
-  // With `whenFull: 'allow'`, the store may have granted permits without counting them.
+  // Calls share permits only if these options are equal. `whenFull` is among them because, with `allow`, a store that
+  // is out of memory grants units without counting them. Calls with another setting must not get those.
   const variant = `${algorithm} ${window} ${options.limit} ${options.whenFull}`
   return admit(ctx, options, OF_LIMIT, {
     key,
@@ -81,6 +106,10 @@ export function limit(
   })
 }
 
+/**
+ * Implements `db.limits.add`, which adds to a counter and returns the count. The store enforces no limit here. The
+ * option `limit` only says above which count the application will refuse its requests.
+ */
 export async function add(ctx: MethodContext, options: LimitAddOptions): Promise<LimitAddResult> {
   if (typeof options !== 'object' || options === null)
     throw invalidArgument('limits.add: input', options, '{ key, by, ttl }')
@@ -93,7 +122,8 @@ export async function add(ctx: MethodContext, options: LimitAddOptions): Promise
     })
     return { ok, used: count, resetMs, remaining: 0 }
   }
-  // Beyond the limit all calls are refused, so the share may grow again.
+  // A write reserves only a share of this room, the distance between the count and the limit. So reserves shrink as the
+  // count nears the limit. Beyond the limit they may grow again, because the application refuses all calls anyway.
   const roomOf = ({ used }: LimitResult): number => Math.abs((most ?? Infinity) - used)
   const windowMs = Math.round((options.ttl ?? 0) * 1000)
   const call = { key: options.key, variant: 'count', cost: by, windowMs, holdMs: undefined, take, roomOf }
@@ -101,6 +131,7 @@ export async function add(ctx: MethodContext, options: LimitAddOptions): Promise
   return { ok, count: used, resetMs }
 }
 
+/** Implements `db.resetLimit`. It drops this process's permits for the key, and removes the key's counters. */
 export async function resetLimit(
   { store, signal }: MethodContext,
   key: string,
@@ -110,6 +141,12 @@ export async function resetLimit(
   return (await store.limits.reset({ ...options, key })).reset
 }
 
+/**
+ * Hands the call to `Reserves` if it may use permits, and otherwise sends it straight to the store. A call with an
+ * aborted signal or an invalid cost, key or token goes to the store too, which reports the error.
+ *
+ * @param known the options that do not rule out permits.
+ */
 function admit(
   { store, signal, clock, onRestart }: MethodContext,
   options: CallOptions & { readonly reserve?: number | undefined; readonly token?: unknown },
@@ -129,9 +166,11 @@ function admit(
     return call.take(0)
   if (!reserves.has(signal)) {
     reserves.set(signal, new Reserves(clock))
-    // The store may have lost the writes that counted the permits.
+    // Drop all permits when the store restarts inside this process. It may have lost the writes that counted them.
     onRestart(() => reserves.set(signal, new Reserves(clock)))
   }
+  // Only calls with the same key and variant share permits. Add the caller and the token to the variant, so that nobody
+  // gets permits that were taken with someone else's rights.
   const variant = `${call.variant} ${caller.key} ${'token' in options ? `:${token}` : ''}`
   if (key.length + variant.length > MAX_REMEMBERED_LENGTH) return call.take(0)
   const hasSignal = options.signal !== undefined
@@ -141,6 +180,7 @@ function admit(
 const needsCommand = (options: object, known: ReadonlySet<string>): boolean =>
   Object.entries(options).some(([name, value]) => value !== undefined && !known.has(name))
 
+/** Returns the caller of a `db` object. Returns null if the object has a default `guard`, which rules out permits. */
 function callerOf(store: Store): Caller | null {
   if (!callers.has(store)) {
     const key = callerKey(store)

@@ -1,47 +1,73 @@
 /**
- * The permits that a process has taken in advance, with the option `reserve`. They are counted in the store before any is
- * handed out, and are never given back: after a reset or the end of a window, that would free the units of other callers. So a
- * crash, or anything else that makes a process forget them, only admits fewer calls.
+ * Lets a process answer frequent calls of a rate limit without a write to the store for each. A rate limit allows a
+ * number of units in a window of time, and a counter in the store holds the units that a key has used.
+ *
+ * With the option `reserve`, a write takes extra units beyond the cost of its own call. These spare units are permits.
+ * The process hands them out to later calls, for at most a second. For example, a call with a cost of 1 may take 10
+ * units, and the next nine calls are then answered from memory. The number of extra units follows the recent demand, so
+ * a key that is rarely used takes none.
+ *
+ * Permits are counted in the store before any is handed out, and unused ones are never given back. If the counter had
+ * been reset or its window had ended meanwhile, giving them back would free units that other callers have used. So when
+ * a process crashes or otherwise forgets its permits, the only effect is that fewer calls are admitted.
+ *
+ * Start reading at `Reserves.admit`. methods.ts decides which calls come here.
  */
 import { type Clock, ConcordError, type Store } from '../../../engine/plugin.ts'
 import type { LimitResult } from './types.ts'
 
-/** Permits are handed out for at most this long without asking the store, so a reset or a block arrives within this time. */
+/**
+ * Permits are handed out for at most this long without asking the store. So within this time, a process notices that
+ * the counter was reset, or that it was blocked (made to refuse all calls for a while, as a penalty).
+ */
 export const MAX_HOLD_MS = 1000
 /** Permits of a sliding window or a token bucket are held for at most this share of the window. */
 export const HOLD_SHARE = 1 / 16
-/** A process takes at most this share of what is left. */
+/**
+ * A write with extra units takes at most this share of what the limit has left, so that other processes get some too.
+ */
 const SHARE_OF_ROOM = 1 / 16
-/** The number of counters in each of two generations. */
+/** How many counters each of the two generations holds. See `#heldFor`. */
 const GENERATION = 5000
-/** For the rounding of times, and clocks that run at slightly different speeds. */
+/** The safety margin for durations: `ms` for rounding, and `share` for clocks that run at slightly different speeds. */
 const TOLERANCE = { ms: 2, share: 0.001 }
-/** While a member is too old for held permits, or does not answer at their first use, calls go without for this long. */
+/**
+ * Permits of a sliding window or a token bucket need support from every server of the cluster. The write fails with a
+ * code in `CANNOT_HOLD` if a server lacks that support, or does not answer when it is first needed. The process then
+ * takes no extra units for this long.
+ */
 const PAUSE_MS = 60_000
 const CANNOT_HOLD: readonly string[] = ['INVALID_ARGUMENT', 'SLICE_MISSING', 'NOT_READY']
 
-/** One call, and the way to its counter in the store. */
+/** One call of a rate limit, with the function that counts it in the store. */
 export interface ReservingCall {
   readonly key: string
-  /** Equal for calls that may use each other's permits: the caller, the counter, its limit and `whenFull`. */
+  /** Calls for a key share permits if this is equal. It encodes the caller and the options, such as the limit. */
   readonly variant: string
+  /** The units that this call uses. */
   readonly cost: number
+  /** The most units that one write may take. */
   readonly reserve: number
   /** How long a new counter lasts. */
   readonly windowMs: number
-  /** How long the store counts held permits beyond their taking. Undefined for a fixed window, which counts them until its end. */
+  /**
+   * For how long permits may be handed out. The store counts them for that much longer than other units. Undefined for
+   * a fixed window, which counts all units until the window ends.
+   */
   readonly holdMs: number | undefined
-  /** Calls wait for each other's write only if they have the same store and timeout, and no signal. */
+  /** This field and the next two decide whether the call may wait for another call's write. See `mayJoin`. */
   readonly store: Store
   readonly timeoutMs: number | undefined
   readonly hasSignal: boolean
-  /** The units of which a share may be taken after this result. */
+  /** Returns how many units are left after this result. `SHARE_OF_ROOM` applies to that number. */
   readonly roomOf: (result: LimitResult) => number
-  /** Takes `cost` and `extra` units with one write, or none. */
+  /**
+   * Takes `cost` plus `extra` units with one write. If they do not all fit, it takes none and the result is not `ok`.
+   */
   readonly take: (extra: number) => Promise<LimitResult>
 }
 
-/** A write in progress, which later calls wait for as long as it brings permits for them. */
+/** A write in progress. Later calls can claim some of its extra units, and wait for it instead of writing too. */
 interface Flight {
   readonly call: ReservingCall
   readonly askedMs: number
@@ -53,7 +79,10 @@ interface Flight {
   done?: Promise<Grant | undefined>
 }
 
-/** A write that has admitted a call. Times are monotonic. */
+/**
+ * A write that the store has allowed, with the permits that it brought. Times are on the monotonic clock. The store
+ * counted the units at some moment between `askedMs` and `answeredMs`.
+ */
 interface Grant {
   readonly result: LimitResult
   readonly askedMs: number
@@ -61,24 +90,27 @@ interface Grant {
   /** The permits for other calls, and until when they may be handed out. */
   readonly permits: number
   readonly untilMs: number
-  /** As in the flight that `untilMs` was computed from. */
+  /** The `wallOffsetMs` of the write from which `untilMs` was computed. `withSleep` needs it. */
   readonly wallOffsetMs: number
 }
 
 /** What a process knows of one counter. */
 interface Held {
+  /** The latest answer of the store. Undefined at first, and after a refusal. */
   last: Grant | undefined
-  /** Of the permits of `last`. */
+  /** How many permits of `last` have not been handed out yet. */
   left: number
   /** The permits that writes in progress bring, and that no call has claimed. With `left`, they stay below `reserve`. */
   coming: number
   /** Whether this process has given units of the key back, which explains a count that has fallen. */
   hasRefunds: boolean
-  /** Units that calls have asked for since the last write began: the next write takes twice as many. */
+  /** The units that calls have asked for since the last write began. The next write takes up to twice as many. */
   demand: number
+  /** The latest write with extra units, while it is in progress. */
   flight: Flight | undefined
 }
 
+/** Counters by key, and then by variant. */
 type Generation = Map<string, Map<string, Held>>
 
 export class Reserves {
@@ -104,6 +136,7 @@ export class Reserves {
       for (const held of generation.get(key)?.values() ?? []) held.hasRefunds = true
   }
 
+  /** Answers a call in the cheapest way: from permits, by waiting for a write in progress, or with a new write. */
   admit(call: ReservingCall): LimitResult | Promise<LimitResult> {
     const held = this.#heldFor(call)
     const nowMs = this.#clock.monotonicMs()
@@ -111,8 +144,10 @@ export class Reserves {
     const { cost } = call
     const { last, flight, demand } = held
     held.demand += cost
+    // A counter is hot while the permits of its last write are still valid, even if none are left.
     const isHot = last !== undefined && withSleep(nowMs, wallMs, last) < last.untilMs
     if (isHot && held.left >= cost) return resultOf(last, (held.left -= cost), nowMs)
+    // No permits are at hand. See whether the write in progress has enough unclaimed units, and is recent enough.
     if (
       flight !== undefined &&
       flight.claimed + cost <= flight.extra &&
@@ -121,6 +156,8 @@ export class Reserves {
       return mayJoin(call, flight.call)
         ? join(call, held, flight, withSleep(nowMs, wallMs, flight))
         : call.take(0)
+    // A new write is needed. It takes extra units only for a hot counter. Its total is limited by what `reserve` still
+    // allows, by twice the recent demand, and by a share of what the limit has left.
     const room =
       isHot && nowMs >= this.#pausedUntilMs ? Math.floor(call.roomOf(last.result) * SHARE_OF_ROOM) : 0
     const extra = Math.max(0, Math.min(call.reserve - held.left - held.coming, 2 * demand, room) - cost)
@@ -138,10 +175,11 @@ export class Reserves {
     held.flight = flight
     held.coming += extra
     const grant = await (flight.done = this.#takeWithExtra(held, flight))
-    // The call's own units may still fit.
+    // If the write with extra units was refused, try again without them. The call's own units may still fit.
     return grant === undefined ? call.take(0) : resultOf(grant, grant.permits, grant.answeredMs)
   }
 
+  /** Sends the write. Resolves with undefined if it is refused, or if the cluster does not support it (`PAUSE_MS`). */
   async #takeWithExtra(held: Held, flight: Flight): Promise<Grant | undefined> {
     const { call, extra } = flight
     try {
@@ -157,7 +195,12 @@ export class Reserves {
     }
   }
 
-  /** Undefined for a refusal, which may be a block, and so ends the permits that are held. */
+  /**
+   * Stores the answer to a write in `held`, and returns it as a grant. Permits that are left from the previous write
+   * are added to the new ones, if the counter in the store still includes them.
+   *
+   * For a refusal, it returns undefined and drops all permits, because the counter may have been blocked.
+   */
   #record(held: Held, flight: Flight, result: LimitResult): Grant | undefined {
     const { call, askedMs, extra, claimed } = flight
     if (!result.ok) {
@@ -173,7 +216,8 @@ export class Reserves {
     const kept = isKept ? held.left : 0
     const permits = extra + kept
     const ownUntilMs = askedMs + shortened(isFixed ? Math.min(MAX_HOLD_MS, result.resetMs) : holdOf(call))
-    // The store does not count the earlier permits for any longer, so all end with them.
+    // In a sliding window or a token bucket, the new write does not extend the time for which the store counts the kept
+    // permits. Old and new permits have one deadline here, so use the earlier of the two.
     const earlier = isFixed || kept === 0 ? undefined : held.last
     const untilMs = Math.min(ownUntilMs, earlier?.untilMs ?? Infinity)
     const { wallOffsetMs } = earlier ?? flight
@@ -181,7 +225,13 @@ export class Reserves {
     return (held.last = { ...answer, permits, untilMs, wallOffsetMs })
   }
 
-  /** Counters that no call has used for a generation are forgotten, with their permits. */
+  /**
+   * Returns the state of the call's counter, and creates it if necessary.
+   *
+   * Two generations bound the memory. Each counter that is used is put in the young one. When that is full, it becomes
+   * the old one, and the previous old one is dropped. So a counter that no call has used for a whole generation is
+   * forgotten, with its permits.
+   */
   #heldFor({ key, variant }: ReservingCall): Held {
     const known = this.#young.get(key)?.get(variant)
     if (known !== undefined) return known
@@ -203,7 +253,13 @@ export class Reserves {
   }
 }
 
-/** The call shares the fate of the write. It is admitted as of `calledMs`, or as of that write if it took effect later. */
+/**
+ * Claims units of a write in progress for the call, and waits for that write. If the write throws, so does this call.
+ * If the write is refused, or its permits were no longer valid at `calledMs`, the call makes a write of its own.
+ *
+ * The call counts as admitted at `calledMs`, or when the write took effect if that was later. So it does not matter if
+ * the permits expire while the call is waiting.
+ */
 async function join(call: ReservingCall, held: Held, flight: Flight, calledMs: number): Promise<LimitResult> {
   const claimed = (flight.claimed += call.cost)
   held.coming -= call.cost
@@ -212,7 +268,10 @@ async function join(call: ReservingCall, held: Held, flight: Flight, calledMs: n
   return resultOf(grant, grant.permits - claimed, calledMs)
 }
 
-/** As if the permits that are left had not been taken yet. */
+/**
+ * Builds a call's result from a grant. The store has counted the `left` unused permits too, so the result is corrected
+ * as if they had not been taken. If the store said `used: 10` and 9 permits are left, the caller sees `used: 1`.
+ */
 function resultOf({ result, answeredMs }: Grant, left: number, nowMs: number): LimitResult {
   const resetMs = Math.max(0, Math.ceil(result.resetMs - Math.max(0, nowMs - answeredMs)))
   return { ok: true, remaining: result.remaining + left, resetMs, used: result.used - left }
@@ -220,39 +279,61 @@ function resultOf({ result, answeredMs }: Grant, left: number, nowMs: number): L
 
 type Answer = Omit<Grant, 'permits' | 'untilMs' | 'wallOffsetMs'>
 
-/** Whether permits that were too few for a call may still be handed out, and the counter has enough units to include them. */
+/**
+ * For a sliding window or a token bucket: whether the leftover permits may be kept after the write `later`, which took
+ * `taken` units. They must not have expired, and the count must be high enough to include both them and `taken`.
+ */
 const isStillHeld = ({ last, left }: Held, later: Answer, taken: number, wallMs: number): boolean =>
   last !== undefined &&
   withSleep(later.answeredMs, wallMs, last) < last.untilMs &&
   later.result.used >= left + taken
 
 /**
- * Whether the counter still includes the permits that are held. After a reset, or a count that was set, it has another end.
- * After a restore or lost writes, it has the same end and a lower count.
+ * For a fixed window: whether the leftover permits may be kept after the write `later`, which took `taken` units. They
+ * may if the store still has the same counter, which includes them. Counters have no ID, so this compares the two
+ * answers. After a reset, or after the count was set, the counter ends at another time. After a restore from a backup
+ * or a loss of writes, it ends at the same time but has a lower count.
  */
 function isSameWindow(held: Held, later: Answer, taken: number, windowMs: number): boolean {
   if (held.last === undefined) return false
   const { askedMs, answeredMs, untilMs, result } = held.last
+  // The count must have grown by at least `taken`. If this process has given units back, the count may have fallen, and
+  // only has to cover the leftover permits and `taken`.
   if (later.result.used < (held.hasRefunds ? held.left : result.used) + taken) return false
+  // Give up if the window of the previous write may have ended. `resetMs` is the time that a window had left.
   if (later.answeredMs >= askedMs + shortened(result.resetMs)) return false
   const toleranceMs = TOLERANCE.ms + (later.answeredMs - askedMs) * TOLERANCE.share
-  // A reset in the first moments of a window hardly moves its end. A counter that outlasts `windowMs` has no known beginning.
+  // A reset in the first moments of a window hardly moves its end, so the comparison of the ends below would miss it.
+  // So work out when the present window began, as its end minus `windowMs`. If that may have been after the previous
+  // write was sent, keep the permits only if they have not expired. Skip this test for a counter that has more than
+  // `windowMs` left, because its beginning is not known.
   const mayHaveBegunSince =
     result.resetMs <= windowMs && later.answeredMs + later.result.resetMs - windowMs >= askedMs - toleranceMs
   if (mayHaveBegunSince && later.answeredMs >= untilMs) return false
+  // Each answer places the window's end between `askedMs + resetMs` and `answeredMs + resetMs`. For the same window,
+  // these two ranges must overlap.
   return (
     later.askedMs + later.result.resetMs <= answeredMs + result.resetMs + toleranceMs &&
     later.answeredMs + later.result.resetMs >= askedMs + result.resetMs - toleranceMs
   )
 }
 
-/** The monotonic clock stops while the machine is suspended. The wall clock shows for how long, since a write began. */
+/**
+ * Returns the monotonic time `nowMs`, plus any time for which the machine was suspended since the write `since` began.
+ * The monotonic clock stops during a suspension, which would make expired permits seem valid. The wall clock keeps
+ * running, so this converts it to monotonic time and takes the later of the two.
+ */
 const withSleep = (nowMs: number, wallMs: number, since: Flight | Grant): number =>
   Math.max(nowMs, wallMs - since.wallOffsetMs)
 
+/** Subtracts the safety margin from a duration. */
 const shortened = (durationMs: number): number => durationMs * (1 - TOLERANCE.share) - TOLERANCE.ms
 
 const holdOf = ({ holdMs }: ReservingCall): number => holdMs ?? MAX_HOLD_MS
 
+/**
+ * Whether `call` may wait for the write of `first`. It would share that write's timeout and abort. So both calls must
+ * use the same `db` object and timeout, and neither may have its own abort signal.
+ */
 const mayJoin = (call: ReservingCall, first: ReservingCall): boolean =>
   call.store === first.store && call.timeoutMs === first.timeoutMs && !call.hasSignal && !first.hasSignal

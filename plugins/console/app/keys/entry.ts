@@ -1,13 +1,23 @@
-/** Reads and writes one key. Every write is conditional on the revision that the user has seen. */
+/**
+ * Reads, writes and deletes keys for the console, Concord's web page for operators.
+ *
+ * Someone else may change a key while the user is editing it, and the user's save must not overwrite that change. Each
+ * key has a revision, a number that rises when the key is written. So every write and deletion here sends the revision
+ * that the user has seen, and the server carries it out only if the key still has that revision.
+ *
+ * A plugin on the server can inspect values as they are read, and can refuse one by throwing. Such a key is returned
+ * with the error in place of its value, so that the page can still show the other keys.
+ */
 import { ApiError, call, hasCode } from '../shared/api.ts'
 import { duration } from '../shared/format.ts'
 
+/** A key's state, as the page last saw it. */
 export interface Entry {
   /** Undefined if the key is absent, or has a `refusal`. */
   readonly value: unknown
   /** 0 if the key is absent. */
   readonly revision: number
-  /** In the time of `Date.now()`. */
+  /** When the key expires, on the clock of `Date.now()`. Undefined if the key does not expire. */
   readonly expiresAt: number | undefined
   /** The error of the plugin that refuses to read the value. */
   readonly refusal?: Error
@@ -15,18 +25,24 @@ export interface Entry {
 
 export const ABSENT: Entry = { value: undefined, revision: 0, expiresAt: undefined }
 
+/** Converts the seconds that a key has left (its TTL) into a time on the browser's clock. */
 const expiryOf = (ttl: number | null | undefined): number | undefined =>
   ttl == null ? undefined : Date.now() + ttl * 1000
 
+/** Formats the time until `expiresAt`. It shows at least one second, even if that time has passed. */
 export const timeLeft = (expiresAt: number): string => duration(Math.max(1000, expiresAt - Date.now()))
 
+/** The server's answer about one key. `ttl` is in seconds. */
 interface Found {
   readonly value?: unknown
   readonly revision?: number
   readonly ttl?: number | null
 }
 
-/** Names the value, if the error is that a plugin refuses to read one. */
+/**
+ * Checks whether the error says that a plugin has refused to read a value. If so, returns the key and revision that the
+ * error names. Returns undefined for other errors, including those that may go away on a retry.
+ */
 export function refusedValueOf(
   error: unknown,
 ): { readonly key: string; readonly revision: number; readonly refusal: Error } | undefined {
@@ -36,7 +52,12 @@ export function refusedValueOf(
   return isNamed ? { key, revision, refusal: error } : undefined
 }
 
-/** In the order of the keys. Each value that a plugin refuses takes one more request. */
+/**
+ * Reads the keys, and returns their entries in the same order. Normally that takes one request.
+ *
+ * If a plugin refuses one value, the whole request fails. The function then asks again without that key, and inserts an
+ * entry with the `refusal` in the key's position. So each refused value costs one more request.
+ */
 export async function readEntries(keys: readonly string[], signal: AbortSignal): Promise<Entry[]> {
   if (keys.length === 0) return []
   try {
@@ -56,9 +77,13 @@ export async function readEntries(keys: readonly string[], signal: AbortSignal):
 }
 
 /**
- * Resolves with undefined if the key has changed since `base`.
+ * Saves a value, and resolves with the new entry. If the key has changed since `base` was read, it writes nothing and
+ * resolves with undefined.
  *
- * @param ttl in seconds; null: none; `keep`: the key expires when it would have.
+ * @param base the entry that the user has edited, or `ABSENT` for a new key.
+ * @param json the new value as JSON text, which is sent unchanged.
+ * @param ttl the seconds until the key expires. With null it does not expire, and with `keep` it expires when it would
+ *   have without this write.
  */
 export async function writeEntry(
   key: string,
@@ -66,13 +91,14 @@ export async function writeEntry(
   json: string,
   ttl: number | null | 'keep',
 ): Promise<Entry | undefined> {
+  // The value is JSON text already, so the body is put together as text. `slice` drops the `{` of the other fields.
   const fields = JSON.stringify({ key, ifRevision: base.revision, ttl }).slice(1)
   const saved = await call<Found>('POST', 'console/save', { json: `{"value":${json},${fields}` })
   if (saved.revision === undefined) return undefined
   return { value: JSON.parse(json), revision: saved.revision, expiresAt: expiryOf(saved.ttl) }
 }
 
-/** Resolves with false if the key has changed since `base`. */
+/** Deletes the key. If the key has changed since `base` was read, it deletes nothing and resolves with false. */
 export async function deleteEntry(key: string, base: Entry): Promise<boolean> {
   try {
     await call('DELETE', 'kv', { query: { key }, headers: { 'if-match': `"${base.revision}"` } })

@@ -1,19 +1,37 @@
-/** The client of the HTTP API (docs/http.md). */
+/**
+ * Sends the requests of the console's web page to the HTTP API (docs/http.md) of the node, the Concord server that
+ * served the page.
+ *
+ * `request` does the common work. It adds the user's access token, applies a timeout, and turns failures into an
+ * `ApiError`. If the node does not accept the token, `request` also signs the user out. Three functions build on it:
+ * `call` returns the field `data` of a JSON response, `envelope` returns the whole JSON body, and `lines` reads a
+ * stream of JSON lines.
+ *
+ * A proxy may stand between the page and the node. An error response that lacks the API's JSON form is taken to come
+ * from that proxy.
+ */
 import { session, signIn, signOut } from './session.ts'
 
-/** Relative to the script, because a proxy or an application may serve the node below any path. */
+/**
+ * The API's URL. It is relative to this script, because a proxy or an application may serve the node below any path.
+ */
 const BASE = new URL('../api/v1/', import.meta.url)
 const TIMEOUT_MS = 15_000
 
+/** The field `error` of the API's error responses. */
 interface ErrorBody {
   readonly code: string
   readonly message: string
+  /** Whether the failed request has certainly changed nothing (`not-applied`), or may have taken effect (`unknown`). */
   readonly outcome?: 'not-applied' | 'unknown'
   readonly retryable?: boolean
   readonly details?: Readonly<Record<string, unknown>>
 }
 
-/** Has a code of the API, `DISCONNECTED` without a response from a node, or `PROXY` if a proxy has refused. */
+/**
+ * A failed request. Its `code` is one of the API's error codes, or one of two that this file adds. `DISCONNECTED` means
+ * that no response came from a node. `PROXY` means that a proxy has refused the request.
+ */
 export class ApiError extends Error {
   readonly code: string
   readonly outcome: ErrorBody['outcome']
@@ -57,6 +75,7 @@ export const queryOf = (params: Params): string =>
     .flatMap(([name, value]) => (value === undefined ? [] : `${name}=${encodeURIComponent(value)}`))
     .join('&')
 
+/** Builds the error for a missing response. Any request but a `GET` may have changed something nonetheless. */
 function disconnected(method: Method): ApiError {
   const outcome = method === 'GET' ? 'not-applied' : 'unknown'
   return new ApiError({
@@ -67,12 +86,18 @@ function disconnected(method: Method): ApiError {
   })
 }
 
-/** The last rotation of the user's own token. `isDone` resolves with true if the session has the new secret. */
+/**
+ * The latest call of `replaceOwnToken`. `old` is the secret that it replaces. `isDone` resolves with true once the user
+ * is signed in with the new secret, and with false if the request failed or the user's secret changed meanwhile.
+ */
 let replacement: { readonly old: string | undefined; readonly isDone: Promise<boolean> } | undefined
 
 /**
- * Sends a request that gives the user's token a new secret, and signs in with that. Other requests with the old secret
- * may be refused before the response arrives: they wait for it and are sent again, instead of signing the user out.
+ * Sends a request that gives the user's own token a new secret, and signs in with the new secret. (The secret is the
+ * string that each request sends, and is called `token` in the code.)
+ *
+ * The node may begin to refuse the old secret before the new one has reached the page. A request that is refused in
+ * that gap would normally sign the user out. Instead, it waits for the new secret and is then sent again.
  */
 export function replaceOwnToken<T extends { readonly token: string }>(
   path: string,
@@ -89,11 +114,13 @@ export function replaceOwnToken<T extends { readonly token: string }>(
   return result
 }
 
+/** Whether the user has a new secret in place of `token`. Waits for a replacement that is still in progress. */
 const isReplaced = async (token: string | undefined): Promise<boolean> =>
   replacement !== undefined && replacement.old === token && replacement.isDone
 
 /**
- * Resolves with a successful response. If the node refuses the token, the user is signed out.
+ * Sends a request, and resolves with the response if its status is 2xx. Otherwise it rejects with an `ApiError`. If the
+ * node refuses the token, the user is signed out.
  *
  * @param path below `/api/v1/`, such as `cluster/members`.
  */
@@ -107,7 +134,7 @@ export async function request(method: Method, path: string, options: RequestOpti
   const response = await fetch(url, {
     method,
     headers: {
-      // `Authorization` stays free for a proxy that asks for a password.
+      // Send the token in `x-api-key`, so that `Authorization` stays free for a proxy that asks for a password.
       ...(token !== undefined && { 'x-api-key': token }),
       ...(json !== undefined && { 'content-type': 'application/json' }),
       ...options.headers,
@@ -125,6 +152,7 @@ export async function request(method: Method, path: string, options: RequestOpti
   if (found?.error?.code === 'UNAUTHORIZED' && options.isReplacement !== true && (await isReplaced(token)))
     return request(method, path, options)
   if (typeof found?.error?.code === 'string') throw refused(new ApiError(found.error, status), token)
+  // The body is not an error of the API, so a proxy has answered. Treat its 5xx as a node that cannot be reached.
   if (status >= 500) throw disconnected(method)
   throw new ApiError(
     { code: 'PROXY', message: `A proxy has responded with ${status} ${statusText}.` },
@@ -132,6 +160,10 @@ export async function request(method: Method, path: string, options: RequestOpti
   )
 }
 
+/**
+ * Returns the error, after signing the user out if the error says that `token` was not accepted. A late refusal of a
+ * token that the page no longer uses signs nobody out.
+ */
 function refused(error: ApiError, token: string | undefined): ApiError {
   const isCurrent = token === session.value.token && session.value.isSignedOut !== true
   if (error.code === 'UNAUTHORIZED' && isCurrent) signOut(token === undefined ? undefined : error.message)
@@ -148,7 +180,11 @@ export async function envelope<T>(method: Method, path: string, options?: Reques
 export const call = async <T>(method: Method, path: string, options?: RequestOptions): Promise<T> =>
   (await envelope<{ readonly data: T }>(method, path, options)).data
 
-/** Reads a response that consists of lines of JSON. Throws the error that its last line reports. */
+/**
+ * Sends a request whose response has one JSON record per line, and yields the records as they arrive. The status has
+ * been sent by the time that such a stream fails, so the node reports the failure in a last line that has only the
+ * field `error`. That error is thrown.
+ */
 export async function* lines<T>(method: Method, path: string, options?: RequestOptions): AsyncGenerator<T> {
   const { token } = session.value
   const reader = (await request(method, path, options)).body!.pipeThrough(new TextDecoderStream()).getReader()

@@ -1,4 +1,14 @@
-/** Hooks that load data, follow changes and run the user's actions. A hidden tab neither polls nor watches. */
+/**
+ * The Preact hooks through which the views of the console's web page talk to the node, the Concord server that served
+ * the page. They handle retries, errors and cancellation, so that each view does not have to.
+ *
+ * - `useLoad` loads data, once or at intervals.
+ * - `useWatch` follows a watch, a long-lived HTTP response in which the node streams changes of keys.
+ * - `useAction` runs what the user has asked for, such as a save, and tracks whether it is busy or has failed.
+ *
+ * An error is transient if the same request may succeed later, for example when the node does not respond. While the
+ * browser's tab is hidden, polling stops and watches are closed.
+ */
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { ApiError, hasCode, lines } from './api.ts'
 import { notify } from './dialogs.tsx'
@@ -6,6 +16,7 @@ import { PageState } from './state.ts'
 
 const RETRY_MS = 1000
 
+/** Whether the tab is visible. `isVisible.use()` returns the value, and renders the component again when it changes. */
 const isVisible = new PageState(!document.hidden)
 document.addEventListener('visibilitychange', () => isVisible.set(!document.hidden))
 
@@ -13,7 +24,7 @@ const isTransient = (error: unknown): boolean => error instanceof ApiError && er
 
 const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
-/** Runs `work` until the component is removed, or one of `deps` changes. */
+/** Starts `work`, and aborts its signal when the component is removed. A change of `deps` aborts and restarts it. */
 function useTask(work: (signal: AbortSignal) => Promise<void>, deps: readonly unknown[]): void {
   useEffect(() => {
     const abort = new AbortController()
@@ -30,17 +41,21 @@ export interface Loaded<T> {
 }
 
 /**
- * Loads data, and starts again without data when one of `deps` changes. Retries after transient errors.
+ * Calls `load`, and returns its latest result or error. When one of `deps` changes, it drops the data and loads again.
+ * After a transient error it retries in a second.
  *
- * @param everyMs reloads this long after each result.
+ * @param everyMs makes the hook poll: it loads again this long after each result.
  */
 export function useLoad<T>(
   load: (signal: AbortSignal) => Promise<T>,
   deps: readonly unknown[],
   everyMs?: number,
 ): Loaded<T> {
+  // `subject` is a new object for each change of `deps`. Each result is stored with its subject, so that a result for
+  // the previous `deps` is not returned while the new one is loading.
   const subject = useMemo(() => ({}), deps)
   const [result, setResult] = useState<{ subject?: object; data?: T | undefined; error?: Error }>({})
+  // `reload` raises this number, which restarts the task below.
   const [round, setRound] = useState(0)
   const isPaused = !isVisible.use() && everyMs !== undefined
   useTask(
@@ -56,7 +71,7 @@ export function useLoad<T>(
             const data = isTransient(error) && last.subject === subject ? last.data : undefined
             return { subject, data, error: error as Error }
           })
-          // Each refusal is an entry in the audit log, so it is not repeated.
+          // Do not repeat a forbidden request, because the node writes each refusal to its audit log.
           if (hasCode(error, 'FORBIDDEN')) return
           if (isTransient(error)) waitMs = RETRY_MS
         }
@@ -71,10 +86,14 @@ export function useLoad<T>(
 }
 
 /**
- * Follows `POST /watch`, and reconnects. A new connection starts at the present: reload when `isFirst` is true.
+ * Opens a watch with `POST /watch`, and passes each of its messages to `onBatch`. If the connection ends, the hook
+ * reconnects after a second.
  *
- * @param options the body of the request; undefined watches nothing.
- * @returns the reason why no changes arrive; undefined while they do.
+ * A new connection does not deliver the changes that were missed before it. Its first message has `isFirst` set to
+ * true, and the caller should then reload its data.
+ *
+ * @param options the body of the request. With undefined, nothing is watched.
+ * @returns the error that keeps changes from arriving, or undefined if there is none.
  */
 export function useWatch<Batch>(
   options: object | undefined,
@@ -83,8 +102,9 @@ export function useWatch<Batch>(
   const [error, setError] = useState<Error>()
   const listener = useRef(onBatch)
   listener.current = onBatch
+  // Whether this hook has received a message on any of its connections.
   const hasServed = useRef(false)
-  // A browser opens only six connections to a host, over all tabs.
+  // Close the watch while the tab is hidden. A browser opens only six connections to a host, counted over all tabs.
   const json = isVisible.use() ? JSON.stringify(options) : undefined
   useTask(
     async (signal) => {
@@ -112,7 +132,14 @@ export function useWatch<Batch>(
   return error
 }
 
-/** Whether a refused watch stays closed. A proxy may answer anything while a node that has served the watch is away. */
+/**
+ * Whether to give up on a watch that has failed before its first message. A transient error is retried, and any other
+ * error from the node is final.
+ *
+ * An error from a proxy is final only if no watch has worked yet (`hasServed` is false). If one has worked, the node
+ * may just be away, and a proxy can answer with any error meanwhile. An error is taken to be the node's if its code is
+ * written like `NO_LEADER`, and is not `PROXY`.
+ */
 function isFinal(failure: unknown, hasServed: boolean): boolean {
   if (isTransient(failure)) return false
   const isFromNode = failure instanceof ApiError && failure.code !== 'PROXY' && /^[A-Z_]+$/.test(failure.code)
@@ -120,7 +147,7 @@ function isFinal(failure: unknown, hasServed: boolean): boolean {
 }
 
 export interface Action {
-  /** Does nothing while the previous work is in progress. */
+  /** Starts `work`, unless the previous work is still in progress. So a double click does not send two requests. */
   readonly run: (work: () => Promise<unknown>) => void
   readonly isBusy: boolean
   /** The error of the last work. */
@@ -139,7 +166,7 @@ export function useAction(): Action {
       .then(
         () => setState({ isBusy: false }),
         (error: Error) => {
-          // The message of an earlier success would seem to be about this work.
+          // Clear the page's notice. If it reported an earlier success, the user would think that this work succeeded.
           notify('')
           setState({ isBusy: false, error })
         },

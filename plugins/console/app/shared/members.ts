@@ -1,4 +1,13 @@
-/** The members of the cluster, which the frame polls for all views. */
+/**
+ * Gives the views of the console's web page the list of the cluster's members, which are the Concord servers (nodes)
+ * that share the store. The page's root component polls `GET /cluster` with `usePolledMembers`, and passes the result
+ * down in `MembersContext`. Views read it with `useMembers`, so they need no requests of their own.
+ *
+ * The members either replicate the data among themselves with the Raft protocol, or share a PostgreSQL database. The
+ * interval of the polling depends on that, and on whether the Cluster view, which shows each member's state, is open.
+ *
+ * The interfaces describe the parts of the response that the page uses.
+ */
 import { createContext } from 'preact'
 import { useContext } from 'preact/hooks'
 import type { ConsoleReport } from '../../report.ts'
@@ -6,6 +15,7 @@ import { call } from './api.ts'
 import { type Loaded, useLoad } from './hooks.ts'
 import type { NodeStatus } from './status.ts'
 
+/** One action of the autopilot, the plugin that changes the cluster's membership automatically. */
 export interface AutopilotStep {
   readonly at: number
   readonly kind: string
@@ -16,7 +26,7 @@ export interface AutopilotStep {
 
 interface AutopilotReport {
   readonly steps: readonly AutopilotStep[]
-  /** Empty unless the member leads. */
+  /** What the autopilot knows of each member. Empty unless the reporting member is the cluster's leader. */
   readonly members: readonly {
     readonly id: string
     readonly zone: string | null
@@ -24,19 +34,26 @@ interface AutopilotReport {
   }[]
 }
 
+/** What a member reports about itself. */
 export interface MemberState {
   readonly role: string
+  /** Raft's term, a number that rises with each election of a leader. */
   readonly term: number
   readonly ready: boolean
   readonly version: string
-  /** Absent for members of builds that do not report their plugins. COMPAT(wire, 24d8b6fd) */
+  /**
+   * The names of the member's plugins. COMPAT(wire, 24d8b6fd): members of older builds do not report their plugins, so
+   * the field is absent for them.
+   */
   readonly plugins?: readonly string[]
   readonly urls?: { readonly http?: string }
+  /** The member's limits: for the data in memory, for the data on its disk, and for its JavaScript heap. */
   readonly memory?: {
     readonly quotaBytes: number
     readonly volumeQuotaBytes?: number
     readonly heapQuotaBytes: number
   }
+  /** What plugins add to the state, by the plugin's name. */
   readonly reports?: { readonly console?: ConsoleReport; readonly autopilot?: AutopilotReport }
 }
 
@@ -44,7 +61,9 @@ export interface Member {
   readonly id: string
   readonly name: string
   readonly address: string
+  /** With Raft, a `learner` copies the data but has no vote. On PostgreSQL, a member is a `process`. */
   readonly role: 'voter' | 'learner' | 'process'
+  /** How many entries of the log of writes the member is behind, or null if that is not known. */
   readonly lag: number | null
   /** Null if the member does not respond. */
   readonly state: MemberState | null
@@ -55,16 +74,26 @@ export interface Members extends Loaded<readonly Member[] | undefined> {
   readonly isDisconnected: boolean
 }
 
-/** A node waits up to a second for a silent member, and the Cluster view is to show its loss within two. */
+/**
+ * The intervals while the Cluster view is open (`shown`), and while it is not. That view should show the loss of a
+ * member within two seconds. The node waits up to a second for a silent member before it answers, so the interval has
+ * to be well below a second.
+ */
 const RAFT_POLL_MS = { shown: 400, background: 5000 }
-/** Each request reads a table, whose rows change every five seconds. Other views need them only for links. */
+/**
+ * The intervals are longer on PostgreSQL. There, each request reads a table whose rows change only every five seconds.
+ * Views other than the Cluster view need the members only for links to them.
+ */
 const POSTGRES_POLL_MS = { shown: 2000, background: 30_000 }
 const TIMEOUT_MS = 4000
 
 /**
- * Asks nothing without a status, because the members need the same permission, and each refusal is an entry in the audit log.
+ * Polls the list of members. The data is undefined if the list is not needed, as for a single Raft node whose Cluster
+ * view is not open.
  *
- * @param isShown the current view shows the state of each member.
+ * @param status the result of `GET /status`. Nothing is requested without it, because the user may lack the permission
+ *   for it. The list needs the same permission, and the node writes each refusal to its audit log.
+ * @param isShown whether the current view shows the state of each member.
  */
 export function usePolledMembers(status: NodeStatus | undefined, isShown: boolean): Loaded<Members['data']> {
   const isPostgres = status?.storage.kind === 'postgres'
