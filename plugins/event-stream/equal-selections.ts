@@ -1,38 +1,57 @@
 /**
- * Watches that select the same changes, and are caught up, have one reader of the change log together. The first of them
- * matches the keys of a batch, and the node encodes the result once. Each watch keeps its own memory and permissions, and one
- * that does not wait for a batch continues with a reader of its own: so a slow or refused watch does not affect the others.
+ * Saves work when many watches select the same changes, such as a thousand clients that all watch `config/`.
+ *
+ * A watch reads the change log, the node's history of committed changes, in batches of one revision each. With a reader
+ * for each watch, the node would match and encode every batch a thousand times. So equal watches form a group
+ * (`EqualWatches`). A watch that has caught up with the log gives up its own reader, and subscribes to the group's
+ * shared reader. That reader offers each batch to all subscribers. The first subscriber matches the keys, the others
+ * reuse its result, and the node encodes that result once.
+ *
+ * Each watch still has its own memory accounting and permission checks. A subscriber that is not waiting when a batch
+ * is offered leaves, and continues with a reader of its own. So a slow or refused watch does not affect the others. The
+ * subscriber's side is in selected-reading.ts.
  */
 import type { ChangeBatch, ChangeReading, Clock, Context, Revision } from '../../engine/plugin.ts'
 import type { Match, Selected } from './selection.ts'
 import { SharedTimeSlice } from './shared-time-slice.ts'
 
-/** The change log counts a batch once, however many watches get it. So the clock is read after this many offers. */
+/**
+ * After this many offers, the shared reader checks whether it must yield to the event loop. The change log limits the
+ * batches in one turn of the loop, but it counts a batch once, however many watches get it.
+ */
 const OFFERS_PER_CHECK = 256
 
-/** For each change of a batch, from the first up to the last that was examined. Undefined: it is not selected. */
+/**
+ * The results of matching a batch: one item for each change that has been examined so far, in the order of the changes.
+ * The item is undefined if the change is not selected.
+ */
 export type Matches = (Match | undefined)[]
 
 /** A watch that gets its batches from the shared reader. */
 export interface Subscriber {
-  /** @param matches the same list for all subscribers, which add to it. */
+  /** @param matches the same list for all subscribers. It begins empty, and whoever examines a change adds to it. */
   offer(batch: ChangeBatch, matches: Matches): void
-  /** The shared reader has failed. */
+  /** The shared reader has failed. The subscriber must unsubscribe, and continue with a reader of its own. */
   readAlone(): void
 }
 
-/** The open watches with one signature. */
+/** A group of equal watches, and their shared reader. */
 export class EqualWatches {
+  /** All open watches of the group, whether they are subscribers or read alone. */
   readonly watches = new Set<object>()
   readonly #changes: Context['changes']
   readonly #selected: Selected
+  /** The time that all watches of the node together may use in one turn of the event loop. */
   readonly #slice: SharedTimeSlice
   readonly #subscribers = new Set<Subscriber>()
-  /** Open while there are subscribers. */
+  /** The shared reader. It is open while there are subscribers. */
   #reading: ChangeReading | undefined
-  /** Defined while the reader is ahead of some subscribers: the revision up to which all have got their batches. */
+  /**
+   * While a batch is being offered, the revision before that batch. The reader has passed the batch by then, but some
+   * subscribers have not got it yet. A subscriber that leaves now must continue from here, or it would miss the batch.
+   */
   #offeredThrough: Revision | undefined
-  /** Since the clock was read. */
+  /** The number of offers since `#slice` was last checked. */
   #offers = 0
   /** The reader has failed, and its subscribers are leaving. */
   #isFailing = false
@@ -43,7 +62,7 @@ export class EqualWatches {
     this.#slice = SharedTimeSlice.of(clock)
   }
 
-  /** All batches up to this revision have been offered. Only while there are subscribers. */
+  /** All batches up to this revision have been offered to all subscribers. Valid only while there are subscribers. */
   get position(): Revision {
     return this.#offeredThrough ?? this.#reading!.position
   }
@@ -54,15 +73,22 @@ export class EqualWatches {
     return this.#changes.read({ after, prefix, needsPrefix, signal, continues })
   }
 
-  /** Opens a reader for a subscriber that is about to leave. */
+  /**
+   * Opens a reader for a subscriber that is about to leave. If a compaction is deleting old changes, the new reader may
+   * read them for as long as the shared reader could have.
+   */
   fork(after: Revision, signal: AbortSignal): ChangeReading {
     const reading = this.read(after, signal, this.#reading)
-    // A compaction waits for a reader only from its first use on.
+    // Use the reader once, by registering a callback and cancelling it at once. A compaction waits for a reader only
+    // from its first use on.
     reading.whenMore(() => undefined)?.()
     return reading
   }
 
-  /** Returns false if the watch is alone or not caught up: then it keeps its own reader. */
+  /**
+   * Subscribes a watch whose own reader is `own`. Returns false if the watch is alone in its group or has not caught
+   * up, or if the shared reader is failing. The watch then keeps its own reader.
+   */
   subscribe(subscriber: Subscriber, own: ChangeReading): boolean {
     if (this.watches.size < 2 || this.#isFailing) return false
     const { position } = own
@@ -73,6 +99,7 @@ export class EqualWatches {
     return true
   }
 
+  /** Removes a subscriber. If it was the last one, closes the shared reader. */
   unsubscribe(subscriber: Subscriber): void {
     if (!this.#subscribers.delete(subscriber) || this.#subscribers.size > 0) return
     const reading = this.#reading
@@ -84,6 +111,7 @@ export class EqualWatches {
     reading.whenMore(() => this.#offerAll(reading))
   }
 
+  /** Offers each available batch to all subscribers, and then waits for more. Stops if the reader was closed. */
   #offerAll(reading: ChangeReading): void {
     while (this.#reading === reading) {
       const batch = this.#take(reading)
@@ -99,7 +127,10 @@ export class EqualWatches {
     }
   }
 
-  /** After an error, each subscriber continues by itself, and finds out whether the error affects it. */
+  /**
+   * Returns the next batch, if there is one. If the reader fails, each subscriber continues with a reader of its own,
+   * and so finds out whether the error affects it.
+   */
   #take(reading: ChangeReading): ChangeBatch | undefined {
     try {
       return reading.take()
@@ -112,6 +143,7 @@ export class EqualWatches {
   }
 }
 
+/** Sorts the open watches of a node into groups. */
 export class EqualSelections {
   readonly #changes: Context['changes']
   readonly #clock: Clock
@@ -122,7 +154,11 @@ export class EqualSelections {
     this.#clock = clock
   }
 
-  /** @param signature equal only for watches that deliver the same for every batch. */
+  /**
+   * Adds a watch to its group, and returns the group.
+   *
+   * @param signature names the group. Two watches may have the same one only if they deliver the same for every batch.
+   */
   join(signature: string, selected: Selected, watch: object): EqualWatches {
     const equals = this.#bySignature.get(signature) ?? new EqualWatches(this.#changes, this.#clock, selected)
     this.#bySignature.set(signature, equals)
@@ -130,7 +166,7 @@ export class EqualSelections {
     return equals
   }
 
-  /** A second call has no effect. */
+  /** Removes a watch from its group, and forgets the group if it is now empty. A second call has no effect. */
   leave(signature: string, watch: object): void {
     const watches = this.#bySignature.get(signature)?.watches
     watches?.delete(watch)

@@ -1,11 +1,21 @@
 /**
- * Callers that do not wait (`waitMs: 0`), on the node. A try for a held lock only reads, and one for a free lock writes its
- * ticket. Tries at one node take turns, so a ticket lands behind others only in a race with another node or with a caller
- * that waits. The node then removes it before it answers.
+ * Serves "tries" on the node. A try is a call for a lock with `waitMs: 0`: it takes the lock if that is free, and is
+ * refused otherwise.
  *
- * No command can count the tickets of a lock, and a new one would keep earlier versions from reading the log.
+ * Each caller of a lock has a ticket, which is a key in the store. The tickets form a queue in the order of their
+ * creation, and those at the front hold the lock. The node follows these queues in memory, in a `LockTable`. That table
+ * may lag behind the store.
+ *
+ * A try for a held lock only reads, to confirm that the tickets which block it still exist. A try for a free lock
+ * writes its ticket. The tries at one node take turns: if ten arrive for a free lock with one permit, one writes its
+ * ticket, and nine wait to see the result. A try can still lose a race against another node, or against a caller that
+ * is willing to wait. Its ticket then lands behind others, and the node removes it before it answers.
+ *
+ * It would be simpler to write the ticket only if the lock has room. But no command in the replicated log can count the
+ * tickets of a lock.
  */
-// COMPAT(data, a02cb9ec): a try uses only the commands of that build.
+// COMPAT(data, a02cb9ec): a try uses only the commands of that build. A new command would keep earlier versions from
+// reading the log.
 import {
   ConcordError,
   type Entry,
@@ -16,18 +26,24 @@ import {
 import type { Ticket, TicketState } from './queue.ts'
 import type { LockTable } from './table.ts'
 
-/** A renewal of a ticket in front also fails a conditional removal. After this many failures it is unconditional. */
+/**
+ * A ticket that has lost the race is removed on the condition that the tickets which block it are unchanged. A mere
+ * renewal of one of those tickets also fails that condition. So after this many failures, the condition is dropped.
+ */
 const CONDITIONAL_REMOVALS = 3
 
 type Call = Pick<OperationCall, 'store' | 'signal'>
 
 export interface Try {
+  /** The name of the lock. */
   readonly name: string
+  /** The key of the caller's ticket. */
   readonly key: Key
+  /** How many holders the caller accepts at once, itself included. */
   readonly permits: number
 }
 
-/** A ticket after its creation. */
+/** A ticket that has been written. `token` is the revision at which its key was created. */
 export interface Placed {
   readonly token: Revision
   readonly state: TicketState
@@ -36,13 +52,15 @@ export interface Placed {
 /** The tries for one lock whose tickets are being written. */
 interface Writing {
   count: number
+  /** Resolves when the next of these tries ends, and is then replaced. */
   oneEnded: PromiseWithResolvers<void>
 }
 
 export class Tries {
   readonly #table: LockTable
+  /** By the name of the lock. */
   readonly #writing = new Map<string, Writing>()
-  /** The cluster's `limits.batch`, once a transaction has exceeded it. */
+  /** The most operations in one transaction (`limits.batch`). It is learned from the error when a read exceeds it. */
   #batchLimit = Infinity
 
   constructor(table: LockTable) {
@@ -50,22 +68,28 @@ export class Tries {
   }
 
   /**
-   * Undefined if the lock is held; the caller has no ticket then.
+   * Tries to take the lock. Returns the caller's ticket, or undefined if others hold the lock. In that case the caller
+   * is left without a ticket.
    *
-   * @param place writes the ticket, or finds that of an earlier attempt.
+   * @param place writes the ticket, or finds the ticket that an earlier attempt of the same call has written.
    */
   async take(call: Call, wanted: Try, place: () => Promise<Placed>): Promise<Placed | undefined> {
     const table = this.#table
     const { name, key, permits } = wanted
-    // The table may lag. From this revision on, it shows a state that the lock has had during this call.
+    // The store's revision at this call's first read. Once the table has reached this revision, it shows a state that
+    // the lock has had during this call. That is recent enough to refuse the try without another read.
     let currentFrom = Infinity
     for (;;) {
       const { queues } = table
       const queue = queues?.get(name)
+      // How many more tickets would hold the lock at once. Undefined while the table is loading.
       const room = queues === undefined ? undefined : (queue?.roomFor(permits) ?? permits)
       const writing = this.#writing.get(name)
+      // Go on to `place` if the ticket exists already, or if there is room beyond what other tries are about to take.
       if (queue?.get(key) !== undefined || (room ?? 0) > (writing?.count ?? 0)) break
       if (room === 0 && table.revision >= currentFrom) return undefined
+      // Ask the store before refusing, and once before waiting: the table may show blockers that are gone, or lack the
+      // caller's own ticket. Otherwise wait until the table is loaded, or until another try has ended.
       if (room === 0 || currentFrom === Infinity) {
         const blockers = room === 0 ? queue!.blockersOf(permits) : []
         const { revision, own, confirmed } = await this.#read(call, key, blockers)
@@ -84,7 +108,7 @@ export class Tries {
     }
   }
 
-  /** Returns the function that ends it. */
+  /** Counts a try as writing its ticket. Returns a function to call when the try has ended. */
   #beginWriting(name: string): () => void {
     const writing = this.#writing.get(name) ?? { count: 0, oneEnded: Promise.withResolvers() }
     this.#writing.set(name, writing)
@@ -97,8 +121,11 @@ export class Tries {
   }
 
   /**
-   * Removes a ticket only while it waits; one whose turn has come takes the lock. Otherwise it would count as the holder until
-   * its removal, and other tries would be refused a lock that no caller gets.
+   * Removes a ticket that has landed behind others, and returns undefined. If the ticket stops waiting first, normally
+   * because its turn has come, returns the ticket with its new state instead.
+   *
+   * A ticket whose turn has come should not be removed. It counts as a holder until its removal, so other tries would
+   * be refused a lock that no caller gets. That is why the removal checks that the blocking tickets are still there.
    */
   async #withdraw(call: Call, { name, key, permits }: Try, token: Revision): Promise<Placed | undefined> {
     for (let failures = 0; ;) {
@@ -115,8 +142,9 @@ export class Tries {
   }
 
   /**
-   * Reads the caller's ticket and those in front of it, linearizably. If one of those is gone, `confirmed` is undefined, and
-   * the table has seen its removal.
+   * Reads the caller's ticket (`own`) and the tickets that block it from the store, linearizably. `confirmed` has the
+   * entries of the blockers if all of them still exist. If one is gone, this waits until the table has seen its
+   * removal, and `confirmed` is undefined. The caller can then look at the table again.
    */
   async #read(
     call: Call,
@@ -133,7 +161,11 @@ export class Tries {
     return { revision, own, confirmed: undefined }
   }
 
-  /** Reads in several steps if it must: tickets that a later step finds have existed during the first, too. */
+  /**
+   * Reads the keys, in several transactions if they are too many for one. Returns the revision of the first
+   * transaction. Several reads are as good as one here: the blockers were created before the first read, so a blocker
+   * that a later read finds has existed during the first read, too.
+   */
   async #entries(
     { store }: Call,
     keys: readonly Key[],

@@ -1,6 +1,12 @@
 /**
- * The metrics of schedules. Jobs may run in clients, which export nothing, so every node reports the records of the whole
- * cluster. It follows them in the change log from the first time that an exporter asks.
+ * Exports the metrics of schedules (`db.schedule`), such as the time of the next run and the outcome of the last one.
+ *
+ * A job may run in a client process, which exports no metrics. So the numbers come from the store instead. Each
+ * schedule has a "record" there, a key with its state and counters, and a second key exists while its job runs. Every
+ * node reports the records of the whole cluster, wherever the jobs run.
+ *
+ * The node keeps a copy of these keys in memory. It loads them when an exporter first asks for the metrics, and then
+ * follows their changes. Until they are loaded, the metrics have no values.
  */
 import { StreamLoop } from '../../../engine/helpers/stream-loop.ts'
 import { type Context, type Key, untraced } from '../../../engine/plugin.ts'
@@ -13,6 +19,7 @@ type MetricsContext = Pick<Context, 'store' | 'changes' | 'clock' | 'log' | 'sig
 
 export function declareScheduleMetrics(ctx: MetricsContext): void {
   const records = new Records(ctx)
+  // Declares a gauge with one value for each schedule. A schedule for which `read` returns null is left out.
   const gauge = (
     name: string,
     help: string,
@@ -81,9 +88,10 @@ export function declareScheduleMetrics(ctx: MetricsContext): void {
   })
 }
 
+/** The node's copy of the keys of all schedules. */
 class Records {
   readonly #ctx: MetricsContext
-  /** By key: a record, or undefined for the key of a run. */
+  /** The key of a record maps to that record. The key of a run maps to undefined, as only its existence matters. */
   #values = new Map<Key, ScheduleRecord | undefined>()
   #isStarted = false
 
@@ -91,7 +99,7 @@ class Records {
     this.#ctx = ctx
   }
 
-  /** Empty until the records are loaded. */
+  /** Yields the state of each schedule. The first call starts the loading, and nothing is yielded until it is done. */
   *list(): Generator<ScheduleInfo> {
     if (!this.#isStarted) untraced(() => void this.#follow())
     this.#isStarted = true
@@ -102,6 +110,7 @@ class Records {
     }
   }
 
+  /** Loads the keys, and applies their changes until the node closes. After an error, `StreamLoop` begins anew. */
   async #follow(): Promise<void> {
     const { store, changes, signal } = this.#ctx
     const loop = new StreamLoop(this.#ctx, {

@@ -1,4 +1,11 @@
-/** `db.schedule`: checks the arguments, and starts a runner. */
+/**
+ * Implements `db.schedule(name, cron, job, options)`, which runs a job at the times that a cron expression names. Many
+ * processes may open the same schedule, and they agree through the store which of them runs the job each time.
+ *
+ * This file checks the arguments, fills in the defaults, and parses the expression into a `Timetable`, which computes
+ * the planned times. It then starts a `Runner` (runner.ts), which waits for those times and calls the job. The caller
+ * gets a small handle, with which it can see the next time and close the schedule.
+ */
 import {
   ConcordError,
   invalidArgument,
@@ -11,7 +18,10 @@ import { MAX_RETRY_DELAY_MS } from './attempts.ts'
 import { type Job, Runner } from './runner.ts'
 import type { CloseScheduleOptions, Schedule, ScheduleOptions } from './types.ts'
 
-/** `Intl` accepts these, but takes BST for Bangladesh, and EST for a zone without daylight saving time. */
+/**
+ * Matches time zones of three letters, other than UTC and GMT. They are refused because `Intl` may not read them as the
+ * user means them: it takes BST for Bangladesh, and EST for a zone without daylight saving time.
+ */
 const ZONE_ABBREVIATION = /^(?!utc|gmt)[a-z]{3}$/i
 
 const checkOptions = optionsCheck({
@@ -59,14 +69,15 @@ export async function schedule(
         : (['INVALID_OPTION', { option: field }] as const)
     return new ConcordError(code, `schedule: ${field}: ${problem}`, { details })
   })
-  // Not an error: a process that restarts after a one-time date must still start.
+  // If no planned time is left, only warn. A process that restarts after a one-time date must still be able to start.
   if (timetable.next(ctx.clock.wallMs()) === undefined)
     ctx.log.warn({ schedule: name, cron, timeZone }, 'all planned times of the schedule are in the past')
   const plan = { cron, timeZone, timetable, catchUp, backlog, retries, retryDelayMs }
   const runner = new Runner(ctx, { name, plan, job, ttl, options })
   await runner.started
   const close = async (given: CloseScheduleOptions = {}): Promise<void> => {
-    // `close` may be passed on as a listener, and then gets the name of a signal, or an event.
+    // Ignore an argument that is not a plain object. If `close` is used as a listener, as in
+    // `process.on('SIGTERM', schedule.close)`, it gets the name of a signal or an event instead of options.
     const closing = isPlain(given) ? given : {}
     checkCloseOptions(closing, 'schedule.close')
     await runner.close(closing)

@@ -1,10 +1,16 @@
 /**
- * Tickets for browsers: an `EventSource` cannot set headers, and a token in a URL would appear in logs and histories.
- * A ticket opens one stream, and reopens it whenever it breaks, on every node and after a restart: an `EventSource`
- * reconnects with its original URL. It is valid for no other call and no other selection.
+ * Lets a browser open a stream, such as a watch, without putting its access token into the URL. An `EventSource` cannot
+ * set headers, and a token in a URL would appear in logs and browser histories. So the page first exchanges its token
+ * for a "ticket", and puts that into the URL.
  *
- * Tickets are stored in the plugin's replicated keys. The token in them is encrypted, and only the ticket contains
- * the key.
+ * A ticket is worth less than the token. It is bound to the selection of the first stream that it opens, such as the
+ * prefix that is watched, and is valid for no other call. It cannot be single-use, because an `EventSource` reconnects
+ * with its original URL. Tickets are stored in the plugin's private, replicated keys, so they work on every node and
+ * after a restart.
+ *
+ * A ticket has the form `OWNER.ID.SECRET`. `OWNER` is a hash of the token, by which the tickets of one token are
+ * counted, and `ID` is random. The key `ticket/OWNER/ID` has the token, encrypted with `SECRET`. The secret is not
+ * stored, so the stored data alone does not reveal the token.
  */
 import { createCipheriv, createDecipheriv, createHash, randomBytes } from 'node:crypto'
 import { type Clock, ConcordError, type PluginSpace, type Value } from '../../../engine/plugin.ts'
@@ -18,11 +24,11 @@ const FIRST_SECONDS = 30
 const KEPT_SECONDS = 3 * 86_400
 /** While a stream is open, its ticket is renewed at this interval. */
 const RENEW_MS = 3_600_000
-/** Approximate maximum for one token in the whole cluster. */
+/** The most tickets of one token in the cluster. It is approximate, because nodes count them only now and then. */
 const MAX_TICKETS = 65_536
 /** After this many new tickets, the tickets of a token are counted again. */
 const RECOUNT_AFTER = 1024
-/** Number of owners whose counts are cached. */
+/** The most tokens for which `#room` has an entry. When it is full, it is cleared. */
 const MAX_COUNTED_OWNERS = 1024
 
 interface StoredTicket {
@@ -34,6 +40,7 @@ interface StoredTicket {
 
 /** A ticket that was accepted for a stream. */
 export interface Admission {
+  /** The token that the ticket stands for. Undefined if the ticket was issued without one. */
   readonly token: string | undefined
   /** Identifies the ticket; not secret. */
   readonly id: string
@@ -44,7 +51,7 @@ export interface Admission {
 export class Tickets {
   readonly #space: PluginSpace
   readonly #clock: Clock
-  /** By owner: how many tickets may be created before the next count. */
+  /** By the hash of a token: how many more tickets this node may create before it counts the stored ones again. */
   readonly #room = new Map<string, number>()
 
   constructor(space: PluginSpace, clock: Clock) {
@@ -52,7 +59,11 @@ export class Tickets {
     this.#clock = clock
   }
 
-  /** @throws `OVERLOADED` - the token has the maximum number of tickets. */
+  /**
+   * Creates a ticket for a token. `expiresIn` is the time within which it must open its first stream, in seconds.
+   *
+   * @throws `OVERLOADED` - the token has the maximum number of tickets.
+   */
   async issue(token: string | undefined): Promise<{ readonly ticket: string; readonly expiresIn: number }> {
     const owner = digest(token ?? '')
     this.#reserve(owner)
@@ -63,6 +74,7 @@ export class Tickets {
     return { ticket: `${owner}.${id}.${key.toString('base64url')}`, expiresIn: FIRST_SECONDS }
   }
 
+  /** Takes room for one more ticket, or throws. Counting needs a scan, so one count grants room for many tickets. */
   #reserve(owner: string): void {
     let room = this.#room.get(owner) ?? 0
     if (room === 0) {
@@ -81,8 +93,9 @@ export class Tickets {
   }
 
   /**
-   * @param stream selection of the stream, as text. The first stream that a ticket opens is the only one that it can
-   *   reopen.
+   * Checks a ticket, and recovers its token. The first use binds the ticket to the stream, and extends its TTL.
+   *
+   * @param stream the selection of the stream, as text. Later uses of the ticket must pass the same text.
    * @throws `FORBIDDEN` - the ticket does not exist, has expired, or belongs to another stream.
    */
   async admit(ticket: string, stream: string): Promise<Admission> {
@@ -95,20 +108,22 @@ export class Tickets {
     const kept = { ...found.value, stream: digest(stream) }
     const isFirst = found.value.stream === undefined
     if (!isFirst && found.value.stream !== kept.stream) throw invalidTicket(OTHER_STREAM)
+    // Save the write below if the ticket is bound already, and its TTL was extended within the last `RENEW_MS`.
     const isKept = !isFirst && (found.ttl ?? 0) > KEPT_SECONDS - RENEW_MS / 1000
-    // A concurrent request may have opened a stream with this ticket first: its selection then counts.
+    // If the write fails, check again from the start. A concurrent request may have bound the ticket first, and its
+    // selection then counts.
     if (!isKept && !(await this.#keep(key, kept, found.revision))) return this.admit(ticket, stream)
     let keptMs = this.#clock.monotonicMs()
     const renewIfDue = (): void => {
       if (this.#clock.monotonicMs() - keptMs < RENEW_MS) return
       keptMs = this.#clock.monotonicMs()
-      // Without a leader the renewal fails; the next one is soon enough.
+      // Ignore a failure, as when there is no leader. The ticket lasts for days, so the next renewal is soon enough.
       this.#keep(key, kept, this.#space.local.revision(key)).catch(() => undefined)
     }
     return { token, id: `ticket ${id}`, renewIfDue }
   }
 
-  /** False if the ticket has changed since this revision. */
+  /** Writes the ticket with the TTL `KEPT_SECONDS`. Returns false instead if it has changed since this revision. */
   async #keep(key: string, kept: StoredTicket, revision: number): Promise<boolean> {
     const success = [{ op: 'put', key, value: kept as Value, ttl: KEPT_SECONDS }] as const
     return (await this.#space.txn({ compare: [{ key, revision }], success })).succeeded
@@ -129,6 +144,7 @@ const digest = (text: string): string => createHash('sha256').update(text).diges
 const IV_BYTES = 12
 const TAG_BYTES = 16
 
+/** Returns the initialization vector, the authentication tag and the encrypted token, one after the other. */
 function encrypt(token: string, key: Uint8Array): Uint8Array {
   const iv = randomBytes(IV_BYTES)
   const cipher = createCipheriv('aes-256-gcm', key, iv)
@@ -136,7 +152,7 @@ function encrypt(token: string, key: Uint8Array): Uint8Array {
   return new Uint8Array(Buffer.concat([iv, cipher.getAuthTag(), text]))
 }
 
-/** Null: the key is wrong. Undefined: there was no token. */
+/** Returns the token. Returns null if `key`, the ticket's secret, is wrong, and undefined if there was no token. */
 function decrypt(sealed: Uint8Array | undefined, key: Uint8Array): string | undefined | null {
   if (sealed === undefined) return undefined
   const decipher = createDecipheriv('aes-256-gcm', key, sealed.subarray(0, IV_BYTES), {
