@@ -1,14 +1,20 @@
 /**
- * Registers the open watches of this node, limits their number for each caller, and measures how much of the history
- * the slowest one has left. Faulty retries and reloading pages open more and more watches, and a consumer that falls
- * behind would otherwise notice too late.
+ * Keeps a list of this node's open watches (streams of changes, from `db.watch`), to catch two problems early:
+ *
+ * - Faulty retries and reloading pages open more and more watches. So each caller may have only a limited number.
+ * - A slow consumer can miss changes, and would notice only when it is too late. Watches read the node's "history", a
+ *   log of recent changes that drops the oldest ones by size and age. So a timer checks how close the slowest watch is
+ *   to the end at which changes are dropped, and logs a warning.
+ *
+ * For example, if the history is limited to 100 MB and a watch has 85 MB still to read, its margin by size is 15 %.
+ * The list also provides the numbers for `db.status()` and for metrics.
  */
 import type { Clock, Context, Log, Revision, Timer } from '../../engine/plugin.ts'
 import { tooManyWatches } from './errors.ts'
 
 /** Interval between checks for slow watches, in milliseconds. */
 const CHECK_MS = 5000
-/** The log warns when less than this share of the history is left. */
+/** A warning is logged when less than this share of the history is left for the slowest watch. */
 const LOW_SHARE = 0.2
 /** Maximum number of prefixes in the statistics; all others are only in the total. */
 const MAX_PREFIXES = 100
@@ -17,7 +23,7 @@ export interface OpenWatch {
   /** The caller, if a plugin such as auth identified it. */
   readonly actor: string | undefined
   readonly prefix: string
-  /** The watch has read all changes up to this revision. */
+  /** The watch has read all changes up to this revision (the store's counter of writes). */
   readonly position: Revision
 }
 
@@ -49,7 +55,7 @@ export interface OpenWatchesOptions {
   readonly changes: Context['changes']
   readonly clock: Clock
   readonly log: Log
-  /** Limit for one caller. */
+  /** The most watches that one caller may have open. All callers without a token count as one caller. */
   readonly maxPerCaller: number
 }
 
@@ -57,16 +63,17 @@ export class OpenWatches {
   readonly #options: OpenWatchesOptions
   readonly #open = new Set<OpenWatch>()
   readonly #byCaller = new Map<string, number>()
+  /** The watches that a warning was logged for, and that `#check` has not seen recover since. */
   readonly #warned = new WeakSet<OpenWatch>()
   #timer: Timer
-  /** See `WatchFigures`. */
+  /** How many changes the watches have delivered since the node started. The watches add to it themselves. */
   changes = 0
 
   constructor(options: OpenWatchesOptions) {
     this.#options = options
   }
 
-  /** @throws `OVERLOADED` - the caller has reached its limit, which the error names. */
+  /** @throws `OVERLOADED` - the caller already has `maxPerCaller` open watches. The error names that limit. */
   add(watch: OpenWatch): void {
     const caller = callerOf(watch)
     const count = this.#byCaller.get(caller) ?? 0
@@ -118,7 +125,9 @@ export class OpenWatches {
     })
   }
 
-  /** Logs one warning each time that a watch falls behind this far. */
+  /**
+   * Warns if the slowest watch is close to missing changes. Warns of the same watch again only after it has recovered.
+   */
   #check(): void {
     const { changes, log } = this.#options
     const slowest = this.#slowest()!

@@ -1,11 +1,27 @@
-/** Removes kept versions: after `compactHistory`, beyond their share of the memory, and when they are no longer wanted. */
+/**
+ * Removes the saved history of keys when it must not stay, or no longer fits.
+ *
+ * With the option `keep`, the members (the nodes of the cluster) save the last changes of the keys under chosen
+ * prefixes in a replicated "table" (table.ts). There each key has an id and a list of "versions", newest first. A
+ * version is the key's state after one write, and is numbered by that write's revision. Each prefix has a "cursor",
+ * which records how far its changes have been saved, and when.
+ *
+ * Besides the limit on versions per key, which copier.ts applies, there are three reasons to remove versions:
+ *
+ * - `eraseCompacted`: someone has called `compactHistory` to delete all changes up to a revision.
+ * - `removeAbandoned`: the key was deleted 30 days ago, or no member has kept its prefix for that long.
+ * - `evict`: the versions take more memory than they are allowed.
+ */
 import type { Revision } from '../../../engine/plugin.ts'
 import { hasPrefix, type VersionTable } from './table.ts'
 import { isRemoval, retained, weightOf } from './versions.ts'
 
-/** How long versions outlast the deletion of their key, or the last member that kept their prefix. */
+/** How long versions stay after their key was deleted, or after their prefix's cursor was last written. */
 const ABANDONED_MS = 30 * 86_400_000
-/** The share of the table's bound that stays in use after an eviction. An eviction reads the whole table, so it frees enough to be rare. */
+/**
+ * An eviction shrinks the table to this share of its memory limit. An eviction has to read the whole table, so it frees
+ * enough that the next one is not needed soon.
+ */
 const AFTER_EVICTION = 3 / 4
 
 async function allIds(table: VersionTable): Promise<string[]> {
@@ -14,20 +30,26 @@ async function allIds(table: VersionTable): Promise<string[]> {
   return ids
 }
 
-/** Erases the changes up to the revision `through`, and those of any compaction that is incomplete. */
+/**
+ * Erases the changes up to the revision `through`. Also finishes any earlier compaction whose changes are hidden from
+ * readers (`state.compacted`), but have not been erased yet (`state.erased`).
+ */
 export async function eraseCompacted(table: VersionTable, through: Revision = 0): Promise<void> {
   const compacted = Math.max(through, table.state.compacted)
   if (!table.exists || table.state.erased >= compacted) return
-  // This write defeats every copy that was planned before the compaction, and is still on its way.
+  // First record the revision. A member may have planned to save older changes, and its transaction may still be on its
+  // way. This write makes that transaction fail, so it cannot add versions that the erasure below would miss.
   await table.update({ raised: { compacted } })
+  // Every update drops the compacted versions of the keys that it visits, so it is enough to visit all keys.
   await table.update({ ids: await allIds(table), raised: { erased: compacted } })
 }
 
 /**
- * Removes the versions of keys that were deleted long ago, and of prefixes that no member keeps. Those of other members count as
- * kept while their cursors are renewed.
+ * Removes the versions of keys that were deleted long ago, and the versions and cursors of prefixes that no member
+ * keeps any more. Members may have different options. A member renews the cursors of its prefixes daily, so a prefix
+ * with a recent cursor counts as kept.
  *
- * @param own the prefixes of this member.
+ * @param own the prefixes that this member keeps.
  */
 export async function removeAbandoned(
   table: VersionTable,
@@ -55,13 +77,19 @@ interface Candidate {
   readonly id: string
   readonly revision: Revision
   readonly freedBytes: number
-  /** The order of eviction: the highest rank goes first. */
+  /**
+   * The order of eviction: the highest rank goes first. The newest change of a key has its negated revision as its
+   * rank. Any other change has the bytes of that change and of all newer changes of its key together.
+   *
+   * For example, a key has changes at the revisions 90, 80 and 70, and each frees 500 bytes. Their ranks are -90, 1000
+   * and 1500, so the change at 70 goes first.
+   */
   readonly rank: number
 }
 
 /**
- * Shortens the largest histories first. Only when every key is down to its last change do whole keys go, beginning with
- * the one that has been unchanged for longest.
+ * Frees memory by removing the oldest changes of the keys whose histories are largest. Only when every key is down to
+ * its last change are whole histories removed, beginning with the key that has been unchanged for longest.
  */
 export async function evict(table: VersionTable): Promise<void> {
   const candidates: Candidate[] = []
@@ -71,7 +99,8 @@ export async function evict(table: VersionTable): Promise<void> {
     for (const [at, version] of versions.entries()) {
       const { revision, change } = version
       if (change === undefined) continue
-      // A value is evicted together with the change that replaced it.
+      // A change needs the value that it replaced, so that it can be undone. Evicting a change therefore frees the next
+      // older version (`replaced`). It frees its own version (`own`) only if no newer change needs that value.
       const replaced =
         versions[at + 1]?.revision === change.previousRevision ? weightOf(id, versions[at + 1]!) : 0
       const own = versions[at - 1]?.change?.previousRevision === revision ? 0 : weightOf(id, version)
@@ -79,6 +108,7 @@ export async function evict(table: VersionTable): Promise<void> {
       candidates.push({ id, revision, freedBytes: own + replaced, rank: at === 0 ? -revision : bytes })
     }
   }
+  // For each key's id, the revision up to which its changes are evicted.
   const evictedThrough = new Map<string, Revision>()
   let excessBytes = table.state.bytes - table.maxBytes * AFTER_EVICTION
   for (const { id, revision, freedBytes } of candidates.sort((a, b) => b.rank - a.rank)) {

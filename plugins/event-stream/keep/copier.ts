@@ -1,6 +1,20 @@
 /**
- * Copies the changes of one prefix from the change log into the table. Reading is separate from saving, so that versions which
- * wait for their turn, or for a leader, are safe from the retention of the log.
+ * Saves the changes of the keys under one prefix, for the option `keep`, before the node forgets them.
+ *
+ * A node holds the recent changes of all keys in its "change log", ordered by revision (the store's counter of writes).
+ * The log drops old changes, so a copier copies them into a replicated "table" (table.ts). There each key has an id and
+ * a list of "versions", which are its states after each write, newest first. The table also has a "cursor" for the
+ * prefix. The cursor `{ after: 100, through: 250 }` says that the changes 101 to 250 have been copied. Several members
+ * (nodes of the cluster) may copy the same prefix, and the cursor tells each what is done already.
+ *
+ * Saving may have to wait for this member's turn, or for a leader. The log could drop changes meanwhile, so reading is
+ * separate from saving:
+ *
+ * 1. `#read` follows the log, and puts the versions into a queue in memory.
+ * 2. `beginRound` sets the content of the queue aside as one "round", and starts a new queue.
+ * 3. `save` writes the round and the cursor. If it fails, the round stays for the next attempt.
+ *
+ * kept-versions.ts decides when steps 2 and 3 happen.
  */
 import { channelOfKey } from '../../../engine/helpers/message-keys.ts'
 import {
@@ -14,13 +28,17 @@ import {
 import { type Cursor, idOf, type Span, type VersionTable } from './table.ts'
 import { merged, retained, totalWeightOf, type Version, versionsIn } from './versions.ts'
 
-/** Reading pauses while this much waits to be saved. */
+/** Reading pauses while the queue holds this many bytes. */
 const QUEUE_BYTES = 8 * 1024 * 1024
 /** Reading yields to the event loop after so many keys. */
 const KEYS_PER_TURN = 512
 /**
- * When the cursor is written although only other keys change: when it is `revisions` behind, when `changes.left` of it falls
- * below `left`, or when it is `ms` old.
+ * When the cursor is written although no key under the prefix has changed. A starting member reads the log from the
+ * cursor on, so the cursor must not fall far behind. One of these conditions is enough:
+ *
+ * - `revisions`: the cursor is this many revisions behind.
+ * - `left`: less than this share of the log's retention is left before the log drops the changes after the cursor.
+ * - `ms`: the cursor is this old. Its age also tells the cleanup whether any member still keeps the prefix.
  */
 const CURSOR_DUE = { revisions: 20_000, left: 0.75, ms: 86_400_000 } as const
 /** The largest share of the table that one value may take. A larger value would evict most others. */
@@ -31,7 +49,7 @@ export interface CopierOwner {
   wake(): void
   /** Called when some versions cannot be kept. */
   lost(reason: string): void
-  /** Brings the table within its bound. */
+  /** Removes versions if the table exceeds its memory limit. */
   makeRoom(): Promise<void>
 }
 
@@ -48,17 +66,19 @@ export class Copier {
   readonly #count: number
   readonly #owner: CopierOwner
   #reading!: ChangeReading
-  /** The keys of the last batch that are not in the queue yet. */
+  /** A batch holds the changes of one revision. This is the part of the last batch that is not queued yet, by key. */
   #rest: ChangeBatch[] = []
-  /** Whether reading has paused at a full queue. The reader does not call `#read` then, so the next round must. */
+  /** Whether reading has paused at a full queue. No callback is registered then, so `beginRound` must call `#read`. */
   #isPaused = false
   /** The revision after which this copier has missed no change. */
   #seenAfter = 0
+  /** While versions wait to be saved: the revision up to which nothing is waiting. */
   #savedThrough = 0
+  /** The versions for the next round, by the id of their key. */
   #queue = new Map<string, Version[]>()
   #queuedBytes = 0
   #round: Round | undefined
-  /** `range.recorded` when the last round began. */
+  /** How many changes the log had recorded when the last round began. */
   #recorded = 0
 
   /** Begins to read. `count` is the number of changes to keep of each key. */
@@ -76,8 +96,8 @@ export class Copier {
   }
 
   /**
-   * Returns the span in which all changes of a key are saved. It is fresher than the cursor, which is written only now and then.
-   * Unsaved versions of other keys do not shorten it.
+   * Returns the range of revisions in which all changes of a key are saved. This is fresher than the cursor, which is
+   * written only now and then. Unsaved versions of other keys do not shorten the range.
    */
   copiedOf(key: string): Span {
     const id = idOf(key)
@@ -90,7 +110,10 @@ export class Copier {
     return this.#rest.length > 0 ? this.#rest[0]!.revision - 1 : this.#reading.position
   }
 
-  /** Reads from the cursor on, or from `after` if that is later. */
+  /**
+   * Starts a new reading of the log. It continues from the cursor, or from `after` if that is later. In the second case
+   * changes may have been skipped, so `#seenAfter` becomes `after`.
+   */
   #open(after: Revision): void {
     const cursor = this.#table.cursor(this.prefix)
     const start = cursor !== undefined && cursor.through >= after ? cursor : { after, through: after }
@@ -103,6 +126,7 @@ export class Copier {
     this.#read()
   }
 
+  /** Moves changes from the log to the queue until the queue is full. Calls itself again when the log has more. */
   readonly #read = (): void => {
     const reading = this.#reading
     try {
@@ -119,7 +143,9 @@ export class Copier {
       }
     } catch (error) {
       if (this.#ctx.signal.aborted || (ConcordError.is(error) && error.code === 'STOPPED')) return
-      // Retention, a compaction or a restore has made a gap. After any other error the rest of the log is unreadable.
+      // `COMPACTED` means that the log no longer has the next changes, because of their age or size, a call of
+      // `compactHistory`, or a restore. Continue after that gap. After any other error, treat the changes that are in
+      // the log now as unreadable, and continue after the newest one.
       const oldest = ConcordError.is(error) && error.code === 'COMPACTED' && error.details?.['oldest']
       const isGap = typeof oldest === 'number' && oldest > reading.position
       if (!isGap) this.#ctx.log.warn({ err: error }, 'keep: the change log could not be read')
@@ -128,16 +154,17 @@ export class Copier {
     }
   }
 
-  /** Splits a batch into one for each kept key. */
+  /** Splits a batch into one batch for each key under the prefix. Skips the special keys that carry `db.publish`. */
   #byKey({ revision, clusterTime, wallTime, changes: all }: ChangeBatch): ChangeBatch[] {
     const own = all.filter(({ key }) => key.startsWith(this.prefix) && channelOfKey(key) === undefined)
-    // A touch whose value the change log has omitted cannot become a version. It leaves a gap in its key's history.
+    // A touch renews a key's TTL. If the log has omitted the key's value, the touch cannot become a version. It is
+    // skipped, which leaves a gap in the key's history.
     const whole = own.filter(({ type, valueBytes }) => type !== 'touch' || valueBytes > 0)
     const groups = Map.groupBy(whole, ({ key }) => key).values()
     return Array.from(groups, (changes) => ({ revision, clusterTime, wallTime, changes }))
   }
 
-  /** @param batch the changes of one key. */
+  /** Adds the changes of one key to the queue. Only the last `#count` changes of the key stay queued. */
   #enqueue(batch: ChangeBatch): void {
     if (!this.hasUnsaved) this.#savedThrough = batch.revision - 1
     const id = idOf(batch.changes[0]!.key)
@@ -148,14 +175,19 @@ export class Copier {
     this.#owner.wake()
   }
 
-  /** Sets aside what `save` will write, unless the last round has failed. Returns whether there is anything. */
+  /**
+   * Sets the queue aside for `save`. If the last round has not been saved yet, that round stays instead. Returns
+   * whether there is anything to save, which may be only the cursor.
+   */
   beginRound(): boolean {
     const cursor = this.#table.cursor(this.prefix)
-    // This node may be waiting for changes that a snapshot has skipped, and that another member has copied.
+    // If another member has copied further than this one has read, jump ahead to the cursor. This node may have caught
+    // up by installing a snapshot of the data, and may still be waiting for the changes that it skipped in that way.
     if (cursor !== undefined && cursor.through > this.#position) this.#open(cursor.through)
     if (this.#round !== undefined) return true
     const { recorded } = this.#ctx.changes.range
-    // Writing a cursor takes a revision, which must not make the next write of it due.
+    // Writing the cursor uses up a revision, so the cursor is behind again at once. That must not cause the next write.
+    // So being behind counts only if the log has recorded a change since the last round.
     const isDue = this.#isOld(cursor) || (recorded > this.#recorded && this.#isBehind(cursor))
     if (this.#queue.size === 0 && !isDue) return false
     this.#recorded = recorded
@@ -177,7 +209,7 @@ export class Copier {
     return behind >= CURSOR_DUE.revisions || (behind > 0 && changes.left(through) < CURSOR_DUE.left)
   }
 
-  /** Writes the versions of the round that no other member has written. Rejects like a write, and can then be repeated. */
+  /** Writes the round's versions that no other member has written. Rejects like a write, and can then be repeated. */
   async save(): Promise<void> {
     const round = this.#round
     if (round === undefined) return
@@ -186,7 +218,8 @@ export class Copier {
     try {
       await this.#write(round)
     } catch (error) {
-      // `limits.valueBytes` has been lowered since a value was written. The next attempt goes on without it.
+      // If `limits.valueBytes` has been lowered since a value was written, its copy is refused. Drop the versions whose
+      // value or description exceeds the new limit, so that the next attempt can succeed.
       const limit = ConcordError.is(error) && error.code === 'VALUE_TOO_LARGE' && error.details?.['maxBytes']
       if (typeof limit === 'number')
         this.#leaveOut(
@@ -200,6 +233,7 @@ export class Copier {
     this.#savedThrough = round.through
   }
 
+  /** Writes a round and the cursor. Skips each key whose newest version the cursor shows to be copied already. */
   #write({ versions, through }: Round): Promise<void> {
     const table = this.#table
     const copied = table.cursor(this.prefix)
@@ -209,9 +243,12 @@ export class Copier {
     return table.update(
       {
         ids,
-        // The revisions before a restore may be those of another store.
+        // Merge the new versions with the stored ones, and keep the last `#count` changes. Drop the new versions from
+        // before the last restore of a backup, because the restored table may come from another store.
         versions: (id, stored) =>
           retained(merged(stored, retained(versions.get(id)!, table.restoredAt)), 0, this.#count),
+        // Extend the cursor by the range that this copier has seen. Leave it alone if there are no versions to write
+        // and it is not due, or if the whole round is from before a restore.
         cursor: () => {
           const cursor = table.cursor(this.prefix)
           const isDue = this.#isOld(cursor) || ((cursor?.through ?? 0) < through && this.#isBehind(cursor))
@@ -224,6 +261,10 @@ export class Copier {
     )
   }
 
+  /**
+   * Removes the versions that are too large from a round, and reports the loss. Raises `#seenAfter`, because this
+   * copier has now missed those changes.
+   */
   #leaveOut({ versions }: Round, isTooLarge: (version: Version) => boolean): void {
     for (const [id, ofKey] of versions) {
       const newest = ofKey.find(isTooLarge)
@@ -241,7 +282,7 @@ export class Copier {
   }
 }
 
-/** Returns the union of two spans if they touch, and otherwise the later one. */
+/** Returns the union of two ranges of revisions if no gap lies between them, and otherwise the later range. */
 function joined(a: Span, b: Span): Span {
   const [earlier, later] = a.through <= b.through ? [a, b] : [b, a]
   const after = later.after <= earlier.through ? Math.min(a.after, b.after) : later.after

@@ -1,9 +1,16 @@
 /**
- * The option `keep`: the last changes of some keys are copied into the replicated state, where other traffic cannot displace them.
- * This class decides when a member copies and cleans up. Every member with the option does, since the leader may lack it; they
- * take turns, so all but the first usually find the work done.
+ * Runs the option `keep`, which preserves the last changes of the keys under chosen prefixes.
  *
- * A slice could copy within the write itself, but it would slow down all writes, and its new version would prevent a rollback.
+ * A key's history normally comes from the node's change log, where writes to other keys soon displace it. With `keep`,
+ * a `Copier` for each prefix reads that log, and saves each state of a key as a "version" in a replicated "table". This
+ * class decides when the copiers save, and when old versions are removed. One such pass is a "round".
+ *
+ * Every member (node of the cluster) that has the option runs rounds, because the leader may lack the option. To avoid
+ * doing the work twice, members take turns: the leader saves at once, the next member waits 500 ms, the third 1 s, and
+ * so on. So all but the first usually find the work done.
+ *
+ * Versions could instead be saved by the replicated state machine, as part of each write. But that would slow down all
+ * writes. It would also change the rules that all members apply, which would prevent the rollback of an upgrade.
  */
 import { isTransient, retry } from '../../../engine/helpers/retry.ts'
 import { untilBeat } from '../../../core/base/time.ts'
@@ -25,26 +32,37 @@ import { VersionTable } from './table.ts'
 
 /** The least time between two rounds, which bounds the writes for a busy key. */
 const PAUSE_MS = 100
+/** How often an idle member checks for work, and how long it pauses after a failed round. */
 const CHECK_MS = 1000
-/** Time between two checks on a member without the option. It only looks for versions that other members, or earlier starts, have left. */
+/**
+ * Replaces `CHECK_MS` for the checks of a member without the option. Such a member only cleans up the versions that
+ * other members have saved, or that it saved itself when it had the option.
+ */
 const CHECK_WHILE_OFF_MS = 60_000
+/** A member waits this long for each member that is ahead of it, but for at most `MAX_TURNS` members. */
 const TURN_MS = 500
 const MAX_TURNS = 10
+/** How often a member removes the versions of keys that were deleted long ago, and of prefixes that nobody keeps. */
 const CLEANUP_MS = 3_600_000
+/** How long a closing node may take to save its waiting versions. */
 const DRAIN_MS = 1000
+/** How long `erase` retries. */
 const ERASE_MS = 15_000
-/** How long `doctor` reports that versions were lost. */
+/** How long `concord doctor` reports that versions were lost. */
 const LOSS_REPORTED_MS = 86_400_000
 
 export class KeptVersions {
   readonly table: VersionTable
   readonly #ctx: Context
   readonly #warnings: LogThrottle
+  /** Lets only one round, erasure or final save of this member write to the table at a time. */
   readonly #writes = new OneAtATime()
   /** Aborts the writes that a closing node would otherwise wait for. */
   readonly #givenUp = new AbortController()
   #copiers: readonly Copier[] = []
+  /** Ends the idle wait in `#run`. */
   #wake: (() => void) | undefined
+  /** The monotonic time of the last hourly cleanup, or of the start. */
   #cleanedMs: number
   #failure: string | undefined
   #loss: { readonly reason: string; readonly atMs: number } | undefined
@@ -60,6 +78,7 @@ export class KeptVersions {
       makeRoom: () => this.#makeRoom(),
     }
     ctx.onReady(() => {
+      // Skip a prefix that a shorter one covers. With `app/` and `app/flags/`, only `app/` gets a copier.
       this.#copiers = [...new Set(prefixes)]
         .filter((prefix) => !prefixes.some((other) => other !== prefix && prefix.startsWith(other)))
         .map((prefix) => new Copier(ctx, this.table, prefix, versions, owner))
@@ -69,17 +88,22 @@ export class KeptVersions {
     if (prefixes.length > 0) ctx.onDrain(() => this.#drain())
   }
 
-  /** Why this member cannot save versions now, or has lost some lately. Names no key. */
+  /** Why this member cannot save versions now, or has lost some lately. The text names no key. */
   get trouble(): string | undefined {
     const loss = this.#loss
     const isRecent = loss !== undefined && this.#ctx.clock.monotonicMs() - loss.atMs < LOSS_REPORTED_MS
     return this.#failure ?? (isRecent ? loss.reason : undefined)
   }
 
-  /** Returns the versions of a key, which are valid in this turn of the event loop; undefined if the store keeps none. */
+  /**
+   * Returns a reader for the versions of a key, or undefined if the store has never saved any versions. The reader is
+   * valid only in this turn of the event loop.
+   */
   of(key: Key): KeptKey | undefined {
     const { table } = this
     if (!table.exists) return undefined
+    // To find gaps in the history, the reader needs the ranges of revisions in which no change of the key was missed.
+    // The table stores such a range for each prefix, called its cursor. This member's copiers may know fresher ones.
     const cursors = table
       .prefixes()
       .flatMap((prefix) => (key.startsWith(prefix) && table.cursor(prefix)) || [])
@@ -92,7 +116,10 @@ export class KeptVersions {
     return this.table.exists || this.#copiers.length > 0
   }
 
-  /** Erases the changes up to a revision that this node has reached. Rejects like a write. */
+  /**
+   * Erases the saved changes up to the revision `through`, for `db.compactHistory`. This node must have reached that
+   * revision. Rejects like a write.
+   */
   async erase(through: Revision, signal: AbortSignal): Promise<void> {
     const { clock } = this.#ctx
     await retry(clock, { deadlineMs: clock.monotonicMs() + ERASE_MS, signal }, () =>
@@ -104,6 +131,7 @@ export class KeptVersions {
     return this.#copiers.some(({ hasUnsaved }) => hasUnsaved)
   }
 
+  /** Runs rounds until the plugin closes. While nothing is unsaved, it waits for a copier's call or the next check. */
   async #run(): Promise<never> {
     const { clock, signal } = this.#ctx
     for (let checkMs = CHECK_MS; ;) {
@@ -130,13 +158,15 @@ export class KeptVersions {
     const { table } = this
     const due = this.#copiers.filter((copier) => copier.beginRound())
     const isCleanupDue = clock.monotonicMs() - this.#cleanedMs >= CLEANUP_MS
+    // `erased < compacted` means that `compactHistory` has hidden versions which are still stored.
     const needsCleanup = table.exists && (isCleanupDue || table.state.erased < table.state.compacted)
     if (due.length === 0 && !needsCleanup) return false
     const turn = this.#turn()
     if (turn > 0) await sleep(clock, turn * TURN_MS, { signal, keepAlive: false })
     if (!this.#ctx.figures().raft.isReady) return true
     await this.#writes.run('', signal, async () => {
-      // The member that took the call of `compactHistory` may have crashed, or may not know of kept versions.
+      // Finish any compaction. The member that took the call of `compactHistory` normally erases the versions itself,
+      // but it may have crashed, or may not know of kept versions.
       await eraseCompacted(table)
       if (isCleanupDue) {
         await removeAbandoned(
@@ -153,7 +183,10 @@ export class KeptVersions {
     return true
   }
 
-  /** Returns this member's place in the order of copying: 0 for the leader, or on PostgreSQL for the first process. */
+  /**
+   * Returns this member's place in the order of saving, from 0. The leader is first. If the store runs on PostgreSQL,
+   * the first process in the list of members is first.
+   */
   #turn(): number {
     const { members } = this.#ctx.figures()
     const ordered = members.toSorted((a, b) => Number(b.isLeader) - Number(a.isLeader))
@@ -163,18 +196,24 @@ export class KeptVersions {
     )
   }
 
+  /** Evicts versions if the table exceeds its memory limit, and reports that as a loss. */
   async #makeRoom(): Promise<void> {
     if (this.table.state.bytes <= this.table.maxBytes) return
     await evict(this.table)
     this.#lost('versions were evicted, because they filled their share of the memory quota')
   }
 
-  /** Saves the waiting versions before the node closes. What is not saved in time is left to another member, or to the next start. */
+  /**
+   * Saves the waiting versions before the node closes. What is not saved in time is left to another member, or to the
+   * next start.
+   */
   async #drain(): Promise<void> {
     const { clock, signal } = this.#ctx
     const saving = this.#writes.run('', signal, async () => {
       if (!this.#ctx.figures().raft.isReady) return
-      // A copier without versions saves its cursor, too: if the log has dropped that position, the next start may have to assume a gap.
+      // Finish each copier's current round, and then save what it has read since. A copier without versions may still
+      // save its cursor, the position from which the next start reads. If the change log has dropped that position by
+      // then, the next start may have to assume a gap.
       for (const copier of this.#copiers) {
         await copier.save()
         if (copier.beginRound()) await copier.save()
@@ -190,6 +229,7 @@ export class KeptVersions {
     if (this.#warnings.add() > 0) this.#ctx.log.warn(`keep: ${reason}`)
   }
 
+  /** Records and logs an error of saving, unless the error is temporary or the node is closing. */
   #failed(err: unknown): void {
     const code = ConcordError.is(err) ? err.code : 'INTERNAL'
     if (this.#ctx.signal.aborted || this.#givenUp.signal.aborted || code === 'STOPPED' || isTransient(err))

@@ -1,6 +1,19 @@
 /**
- * The kept versions in the plugin's replicated keys; docs/internals/kept-versions.md has the format. Every transaction compares
- * and writes the record `STATE`, so a member that has planned on an outdated state writes nothing, and plans again.
+ * Stores the history that the option `keep` preserves, in such a way that several members (nodes of the cluster) can
+ * write it at once.
+ *
+ * A "version" is the state of a user's key after one write, and is numbered by that write's revision. The "table" of
+ * all versions consists of these records in `ctx.space`, the plugin's own replicated keys:
+ *
+ * - `kept/versions/ID/REVISION` describes a version, and `kept/values/ID/REVISION` holds its value. `ID` stands for the
+ *   user's key (see `idOf`).
+ * - `kept/cursors/PREFIX` is a "cursor", which says how far the changes under a prefix have been copied here.
+ * - `kept/state` holds four numbers: the three fields of `State`, and the revision at which `kept/origin` was written.
+ * - `kept/origin` reveals that a backup has been restored.
+ *
+ * To change the table, a member "plans" a transaction: it compares its local copy of the records with what they should
+ * be. Every transaction checks that `kept/state` is unchanged, and writes it. So if another member has written first,
+ * the transaction writes nothing, and the member plans again. docs/internals/kept-versions.md has more on the format.
  */
 import { createHash } from 'node:crypto'
 import {
@@ -16,18 +29,23 @@ import { MAX_PREFIX_CHARACTERS } from '../options.ts'
 import { retained, type Version, weightOf } from './versions.ts'
 
 const STATE = 'kept/state'
-/** The key that reveals a restore: it is written once, so only a restore changes its revision. */
+/**
+ * This record is written only once, so only a restore changes its revision. `STATE` remembers the first revision. If
+ * the two differ, the table has come from a backup.
+ */
 const ORIGIN = 'kept/origin'
 const CURSORS = 'kept/cursors/'
 const VERSIONS = 'kept/versions/'
 const VALUES = 'kept/values/'
 const HASH_CHARACTERS = 22
 const DIGITS = 16
-/** A transaction takes no further version at this size. */
+/** Once a transaction adds this many bytes, further versions go into the next one. */
 const TXN_BYTES = 512 * 1024
 /** The fewest operations that a transaction must allow: the two records of a version, a cursor and the state. */
 const MIN_OPERATIONS = 4
+/** Long loops yield to the event loop after this time. */
 const SLICE_MS = 2
+/** The table may use these shares of the store's memory quota and of its heap quota, whichever is less. */
 const SHARE = { ofQuota: 1 / 32, ofHeapQuota: 1 / 8 } as const
 
 type Write = TxnRequest['success'][number]
@@ -38,29 +56,33 @@ export interface Span {
   readonly through: Revision
 }
 
-/** The span in which all changes of a prefix have been copied. */
+/** The range of revisions in which all changes under a prefix have been copied into the table. */
 export interface Cursor extends Span {
   /** When it was written, in ms since 1970 UTC. */
   readonly time: number
 }
 
 interface State {
-  /** The weight of all versions. */
+  /** The estimated memory of all versions. */
   readonly bytes: number
-  /** The revision up to which no change may be read or added. */
+  /** `compactHistory` has hidden the changes up to this revision. They may no longer be read or added. */
   readonly compacted: Revision
-  /** The revision up to which all changes have been erased. */
+  /** The hidden changes up to this revision have also been removed from the table. */
   readonly erased: Revision
 }
 
 /** A change of the table. Its functions are called again whenever another member has written first. */
 export interface Update {
+  /** The ids of the keys to visit. */
   readonly ids?: readonly string[]
-  /** The versions that a key should have. Those that `compactHistory` has deleted are left out in any case. */
+  /**
+   * Returns the versions that a key should have, newest first. By default they are the stored ones. Versions that
+   * `compactHistory` has hidden are removed in any case.
+   */
   readonly versions?: (id: string, stored: readonly Version[]) => readonly Version[]
-  /** A cursor to write with the last versions; null deletes it. */
+  /** Returns a cursor to write in the update's last transaction. A cursor of null deletes the prefix's cursor. */
   readonly cursor?: () => readonly [prefix: string, cursor: Cursor | null] | undefined
-  /** Revisions of the state to raise with the last versions. */
+  /** New values for `compacted` and `erased`, written in the update's last transaction. Lower values are ignored. */
   readonly raised?: Partial<Omit<State, 'bytes'>> | undefined
 }
 
@@ -71,8 +93,8 @@ interface Step {
 }
 
 /**
- * Returns the id of a key in the table: its hash, and enough of its start to match prefixes. The whole key may be too long to be
- * part of another key.
+ * Returns the id of a key in the table. The whole key may be too long to be part of a record's name. So the id is a
+ * hash of the key, followed by enough of the key's start to match any prefix that `keep` allows.
  */
 export const idOf = (key: Key): string =>
   createHash('sha256').update(key).digest('base64url').slice(0, HASH_CHARACTERS) +
@@ -80,7 +102,10 @@ export const idOf = (key: Key): string =>
 
 export const hasPrefix = (id: string, prefix: string): boolean => id.startsWith(prefix, HASH_CHARACTERS)
 
-/** Pads a number to a fixed length. Names then sort by revision, and the state never grows, so it can be written at the memory quota. */
+/**
+ * Pads a number to a fixed length. The names of records then sort by revision. Also, `STATE` never grows, so it can be
+ * written even when the store has reached its memory quota.
+ */
 const padded = (number: number): string => String(number).padStart(DIGITS, '0')
 const nameOf = (id: string, revision: Revision): string => `${id}/${padded(revision)}`
 
@@ -106,7 +131,7 @@ export class VersionTable {
     return { bytes, compacted: Math.max(compacted, this.#ctx.changes.range.compacted), erased }
   }
 
-  /** The revision at which a restore has replaced the table; 0: none has. */
+  /** The revision at which the restore of a backup last replaced the table, or 0 if none has. */
   get restoredAt(): Revision {
     const revision = this.#ctx.space.local.revision(ORIGIN)
     return revision === this.#createdAt ? 0 : revision
@@ -118,7 +143,10 @@ export class VersionTable {
     return Number(local.get<string[]>(STATE)?.[3]) || local.revision(ORIGIN)
   }
 
-  /** The bound of `state.bytes`. It ignores the volume: a disk that is full for a moment must not delete versions. */
+  /**
+   * The limit for `state.bytes`. It ignores the disk's quota, because a disk that is full for a moment must not cause
+   * versions to be deleted.
+   */
   get maxBytes(): number {
     const { quotaBytes, memoryQuotaBytes = quotaBytes, heapQuotaBytes } = this.#ctx.space.local.memory().store
     return Math.floor(Math.min(memoryQuotaBytes * SHARE.ofQuota, heapQuotaBytes * SHARE.ofHeapQuota))
@@ -141,17 +169,18 @@ export class VersionTable {
       if (next === undefined) return
       const id = next.key.slice(VERSIONS.length, -DIGITS - 1)
       yield id
+      // Skip the other versions of this key.
       after = VERSIONS + nameOf(id, Number.MAX_SAFE_INTEGER)
       if (slice.isOver) await slice.next()
     }
   }
 
-  /** Returns the versions of a key, without those that `compactHistory` has deleted, even if they are not erased yet. */
+  /** Returns the versions of a key, newest first. Leaves out those that `compactHistory` has hidden. */
   versions(id: string): Version[] {
     return retained(this.#stored(id), this.state.compacted)
   }
 
-  /** Returns the value of a version as it is stored, before the `read` taps. */
+  /** Returns the value of a version as it is stored. The `read` hooks of plugins have not been applied to it. */
   value(id: string, revision: Revision): unknown {
     return this.#ctx.space.local.get(VALUES + nameOf(id, revision))
   }
@@ -164,7 +193,7 @@ export class VersionTable {
   /**
    * Applies an update in as many transactions as it needs. Rejects like a write, and can then be repeated.
    *
-   * @param makeRoom awaited after each transaction that completes a key.
+   * @param makeRoom evicts versions if the table is too large. Awaited after each transaction that completes a key.
    */
   async update(update: Update, makeRoom?: () => Promise<void>): Promise<void> {
     const slice = new TimeSlice(this.#ctx.clock, SLICE_MS)
@@ -176,13 +205,15 @@ export class VersionTable {
         steps.push({ writes: [writeOf(CURSORS + cursor[0], cursor[1])], addedBytes: 0 })
       const raised = isLast ? update.raised : undefined
       if (steps.length > 0 || raised !== undefined) {
-        // `ORIGIN` gets a transaction of its own, so that no backup has versions without `#createdAt`.
+        // Write `ORIGIN` first, in a transaction of its own, because its revision is known only afterwards. The next
+        // transaction then stores that revision in `STATE`. So every backup that has versions also has that revision.
         if (!this.exists) {
           await this.#commit([{ writes: [writeOf(ORIGIN, {})], addedBytes: 0 }])
           continue
         }
         if (!(await this.#commit(steps, raised))) continue
-        // An eviction may remove what was just written of an incomplete key, so it must not follow every such write.
+        // Make room only if this transaction has completed a key. An eviction in the middle of a key could remove the
+        // versions just written, and the next plan would write them again.
         if (next > from) await makeRoom?.()
       }
       if (isLast) return
@@ -190,7 +221,10 @@ export class VersionTable {
     }
   }
 
-  /** The steps of one transaction, and the index of the first key that they do not complete. */
+  /**
+   * Plans one transaction for the keys from `ids[from]` on. Returns its steps, and as `next` the index of the first key
+   * that these steps do not complete.
+   */
   #plan({ ids = [], versions }: Update, from: number, slice: TimeSlice): { steps: Step[]; next: number } {
     const { compacted } = this.state
     const steps: Step[] = []
@@ -200,6 +234,7 @@ export class VersionTable {
       const id = ids[next]!
       const stored = this.#stored(id)
       for (const step of stepsBetween(id, stored, retained(versions?.(id, stored) ?? stored, compacted))) {
+        // Each step takes up to two operations. `MIN_OPERATIONS` leaves room for this step, a cursor and the state.
         if (bytes >= TXN_BYTES || 2 * steps.length + MIN_OPERATIONS > this.#maxOperations)
           return { steps, next }
         steps.push(step)
@@ -210,8 +245,8 @@ export class VersionTable {
   }
 
   /**
-   * Writes the steps in one transaction, or returns false if they have to be planned again. Must be called in the turn of the
-   * event loop in which they were planned.
+   * Writes the steps in one transaction, or returns false if they have to be planned again. Must be called in the turn
+   * of the event loop in which they were planned. Otherwise it could check against a newer `STATE` than the plan saw.
    */
   async #commit(
     steps: readonly Step[],
@@ -239,12 +274,15 @@ export class VersionTable {
   }
 }
 
+/** Returns the operation that puts a record, or deletes it if `record` is null. */
 const writeOf = (key: Key, record: object | null): Write =>
   record === null ? { op: 'delete', key } : { op: 'put', key, value: record as Value }
 
 /**
- * Yields the steps from `stored` to `wanted`. Deletions precede writes, and both go from old to new, so that the history
- * has no unnoticed hole between two transactions.
+ * Yields the steps that turn a key's `stored` versions into the `wanted` ones. Both lists are ordered newest first.
+ *
+ * The steps may be spread over several transactions, and readers can see the table between them. Deletions come before
+ * writes, and both go from old to new, so that the history has no unnoticed hole meanwhile.
  */
 function* stepsBetween(id: string, stored: readonly Version[], wanted: readonly Version[]): Generator<Step> {
   const staying = new Set(wanted.map(({ revision }) => revision))
@@ -256,6 +294,7 @@ function* stepsBetween(id: string, stored: readonly Version[], wanted: readonly 
   const known = new Map(stored.map((version) => [version.revision, version]))
   for (const { encoded, ...version } of wanted.toReversed()) {
     const before = known.get(version.revision)
+    // A stored version is written again only if it gains or loses `change`, the description of the write that made it.
     if (before !== undefined && before.change?.type === version.change?.type) continue
     const name = nameOf(id, version.revision)
     const writes = [writeOf(VERSIONS + name, version)]

@@ -1,12 +1,25 @@
-/** The kept versions of one key, and the rules for which of them stay. Lists of versions are ordered newest first. */
+/**
+ * Decides which past states of a key are preserved by the option `keep`. These are pure functions on lists of versions.
+ *
+ * A "version" is the state of one key after a write, and is numbered by that write's revision. Lists of versions are
+ * ordered newest first. A version normally has a `change`, which describes the write that made it. But to undo the
+ * oldest kept change, the value before that change is needed too. That value is kept as a version without `change`.
+ *
+ * For example, a key was written at the revisions 10, 20, 30 and 40, and two changes are to be kept. The list then has
+ * the versions 40 and 30 with their changes, and the version 20 with only its value.
+ */
 import type { ChangeBatch, LoggedChange, Revision, Value } from '../../../engine/plugin.ts'
 import { factsOf } from '../history/facts.ts'
 import type { HistoryChange } from '../history/types.ts'
 
+/** Describes a write with the fields that `db.history` shows, such as its type and time, and with two more. */
 export interface KeptChange extends Omit<HistoryChange, 'revision' | 'value'> {
   /** The revision of the key before this change; 0 if the key was absent. */
   readonly previousRevision: Revision
-  /** The revision after which the copying member had seen every change, up to this one. */
+  /**
+   * The node that saved this change had missed no change between the revision `seenAfter` and this change. A change
+   * that creates a key has no previous revision, so readers need this field to rule out a gap before it.
+   */
   readonly seenAfter: Revision
 }
 
@@ -16,21 +29,24 @@ export interface Version {
   /** Size of the value as it is stored; 0 if the key was deleted or has expired. */
   readonly bytes: number
   readonly uncompressedBytes: number
-  /** The change that made this version. Absent if only the value is kept, which allows the next change to be undone. */
+  /** The write that made this version. Absent if only the value is kept, so that the next change can be undone. */
   readonly change?: KeptChange
   /** The encoded value, in a version that has yet to be saved. */
   readonly encoded?: Value | undefined
 }
 
-/** A change whose values can be read without decoding them. A value that is written in that form stays compressed. */
+/**
+ * A change from the node's log of recent changes, whose values can be read without decoding them. A compressed value
+ * that is copied in this form stays compressed.
+ */
 interface EncodedChange extends LoggedChange {
   stored(field: 'value' | 'previous'): Value | undefined
 }
 
 /**
- * The version that a batch has made, and the value that it replaced.
+ * Returns the version that a write has made. If the key had a value before, a version with that value follows.
  *
- * @param batch the changes of one key.
+ * @param batch the changes that one revision made to one key. A transaction may change a key several times.
  */
 export function versionsIn(batch: ChangeBatch, seenAfter: Revision): Version[] {
   const first = batch.changes[0] as EncodedChange
@@ -53,7 +69,10 @@ export function versionsIn(batch: ChangeBatch, seenAfter: Revision): Version[] {
   return [made, replaced]
 }
 
-/** Merges two lists into one with each revision once. A version of `known` is replaced only by one that adds its change. */
+/**
+ * Merges two lists into one that has each revision once. If both have a revision, the version in `known` wins, unless
+ * it has only a value and the version in `added` has a `change`.
+ */
 export function merged(known: readonly Version[], added: readonly Version[]): Version[] {
   const all = new Map(known.map((version) => [version.revision, version]))
   for (const version of added) {
@@ -64,7 +83,10 @@ export function merged(known: readonly Version[], added: readonly Version[]): Ve
   return [...all.values()].sort((a, b) => b.revision - a.revision)
 }
 
-/** The last `count` changes after the revision `after`, and the values that they replaced. */
+/**
+ * Returns the last `count` changes after the revision `after`, and the values that they replaced. A version that stays
+ * only for its value loses its `change`.
+ */
 export function retained(versions: readonly Version[], after: Revision, count = Infinity): Version[] {
   const kept: Version[] = []
   let changes = 0
@@ -78,12 +100,13 @@ export function retained(versions: readonly Version[], after: Revision, count = 
   return kept
 }
 
+/** Whether the key was deleted or has expired in this version. */
 export const isRemoval = ({ bytes }: Version): boolean => bytes === 0
 
-/** Estimated memory of the two records of a version, without their names and the value. */
+/** A version is stored as two records, its description and its value. This estimates their fixed cost in memory. */
 const RECORD_BYTES = 400
 
-/** The memory that a version is charged with. `id` is that of its key. */
+/** Estimates the memory of a stored version. `id` stands for its key, and is part of the names of both records. */
 export const weightOf = (id: string, { bytes }: Version): number => RECORD_BYTES + 2 * id.length + bytes
 
 export const totalWeightOf = (id: string, versions: readonly Version[]): number =>

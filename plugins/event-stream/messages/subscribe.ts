@@ -1,4 +1,14 @@
-/** `db.subscribe`: checks the call, fixes the position at which the subscription starts, and adds it to the streams of its caller. */
+/**
+ * Implements `db.subscribe`, which calls a handler for each message that is published on a channel, or on any channel
+ * with a prefix. This code runs in the caller's process.
+ *
+ * Messages are ordered by revision, the store's counter of writes. `subscribe` asks the node for the current revision
+ * before it resolves. Unless the option `after` names another start, the subscription begins after that revision. So it
+ * gets the messages that are published after `await db.subscribe(...)`, even if its stream opens a little later.
+ *
+ * A `Subscriber` queues the messages of one subscription, and runs the handler. It has no stream of its own. It joins a
+ * `Hub`, which shares streams from the node among the subscriptions that have the same store and credentials.
+ */
 import { lifetimeOf } from '../../../engine/helpers/lifetime.ts'
 import { ON_STORE_CLOSE, type StoreCloseSource } from '../../../engine/private-interfaces/store-close.ts'
 import {
@@ -34,11 +44,14 @@ export async function subscribe(
     throw invalidArgument('handler', handler, 'a function', { prefix: 'subscribe' })
   checkOptions(options, 'subscribe')
   const { after, onMissed, onError, ...call } = options
+  // `call` has the options that any call takes: `timeoutMs`, `signal` and `token`.
   const store = ctx.store.with(call)
+  // Get the current revision. This call also checks that the caller may read the channel.
   const newest = await pubsubOf(store).position({
     [pattern.isPrefix ? 'prefix' : 'channel']: pattern.name,
     after,
   })
+  // `lifetime` aborts when the store closes, or when the caller's signal aborts.
   const lifetime = lifetimeOf({ ...ctx, store })
   lifetime.signal.throwIfAborted()
 
@@ -51,6 +64,7 @@ export async function subscribe(
   )
   const close = (): void => subscriber.end()
   addAbortListener(lifetime.signal, close)
+  // However the subscription ends, abort `lifetime`. That removes its listeners from the longer-lived signals.
   subscriber.onEnd = () => lifetime.abort()
   hub.add(subscriber, newest)
   return {
@@ -62,10 +76,12 @@ export async function subscribe(
     },
     close: async () => close(),
     [Symbol.asyncDispose]: async () => close(),
+    // A hidden property with which an adapter, such as the one for Socket.IO, registers last calls for `db.close()`.
     [ON_STORE_CLOSE]: ctx.onClose,
   }
 }
 
+/** Checks the argument `channel`, which is either the name of a channel or `{ prefix }`. */
 function patternOf(given: unknown): ChannelPattern {
   if (typeof given !== 'object' || given === null || Array.isArray(given))
     return { name: checkChannel('subscribe', 'channel', given), isPrefix: false }

@@ -1,6 +1,14 @@
 /**
- * The OpenAPI document and the page that displays it. The page comes from the package `swagger-ui-dist` on this
- * machine: it makes no requests to other hosts, and its security policy prevents them.
+ * The routes with which people and tools can explore a node's HTTP API. They need no token.
+ *
+ * - `/api/v1/openapi.json` and `/openapi.json` return the OpenAPI document, which describes the routes.
+ * - `/api/docs` is a page that displays the document with Swagger UI. `/api/docs/:file` serves its scripts and styles.
+ *
+ * Swagger UI comes from the optional package `swagger-ui-dist` on the node's machine. The page makes no requests to
+ * other hosts, and its content security policy forbids them.
+ *
+ * A proxy or an application may serve the API below any path, such as `/store/api/docs`. So the page and the document
+ * use relative URLs.
  */
 import { readFile } from 'node:fs/promises'
 import * as nodeModule from 'node:module'
@@ -10,16 +18,18 @@ import { answer, type Route, type RouteCall } from '../../../engine/plugin.ts'
 import { HttpError } from '../problem.ts'
 import { object } from '../routes/schemas.ts'
 
+/** The heading under which the document lists these routes. */
 const TAG = 'Health'
 const POLICY =
   "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; font-src 'self'; connect-src 'self'; frame-ancestors 'none'; base-uri 'none'"
 
+/** The files of `swagger-ui-dist` that are served, with their media types. No other file of the package is served. */
 const FILES: Readonly<Record<string, string>> = {
   'swagger-ui.css': 'text/css; charset=utf-8',
   'swagger-ui-bundle.js': 'text/javascript; charset=utf-8',
 }
 
-/** @param files where the files of the page are, relative to its own URL. */
+/** @param files the directory of the page's scripts and styles, as a URL relative to the page. */
 const pageWith = (files: string): string => `<!doctype html>
 <html lang="en">
   <head>
@@ -36,7 +46,7 @@ const pageWith = (files: string): string => `<!doctype html>
 </html>
 `
 
-/** The page may be served below any path, so the script finds the document by its own URL. */
+/** The script `start.js`, which starts Swagger UI. It finds the document relative to the script's own URL. */
 const START = `const url = new URL('../v1/openapi.json', document.currentScript.src).href
 SwaggerUIBundle({ url, dom_id: '#ui', deepLinking: true, validatorUrl: null })
 `
@@ -61,7 +71,10 @@ function packageDir(): string {
   )
 }
 
-/** Resolved from this file, or from the working directory if this file is part of a bundle. */
+/**
+ * Returns the directory of `swagger-ui-dist`, or undefined if it is not installed. Looks for the package from this
+ * file, and then from the working directory, because this file may be part of a bundle that lives elsewhere.
+ */
 function findPackage(): string | undefined {
   for (const from of [import.meta.url, pathToFileURL(join(process.cwd(), 'package.json'))]) {
     try {
@@ -75,7 +88,7 @@ function findPackage(): string | undefined {
 
 async function file({ params }: RouteCall): Promise<unknown> {
   const name = params['file']!
-  // `/api/docs/`, as some proxies and people write it.
+  // Some proxies and people write `/api/docs/`, with a final slash. Serve the page there too.
   if (name === '') return html('')
   if (name === 'start.js') return page('text/javascript; charset=utf-8', START)
   const type = Object.hasOwn(FILES, name) ? FILES[name] : undefined
@@ -84,13 +97,17 @@ async function file({ params }: RouteCall): Promise<unknown> {
 }
 
 function html(files: string): unknown {
+  // Throws `NOT_FOUND` if the package is missing, because the page would stay blank without it.
   packageDir()
   return page('text/html; charset=utf-8', pageWith(files))
 }
 
 /**
- * @param document the OpenAPI document for a root of the API, which is relative to the URL of the document; called when
- *   all routes are known.
+ * Returns the routes. A route's `path` is below `/api/v1`, unless the route has `atRoot`.
+ *
+ * @param document returns the OpenAPI document as JSON. `root` is the server's root URL relative to the document, such
+ *   as `../..` for `/api/v1/openapi.json`. It is called for each request, when all routes are known.
+ * @param withPage whether to serve the page as well as the document.
  */
 export function docsRoutes(document: (root: string) => string, withPage: boolean): readonly Route[] {
   const common = { method: 'GET', tag: TAG, permission: 'public', query: object({}) } as const

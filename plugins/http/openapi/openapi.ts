@@ -1,4 +1,14 @@
-/** Generates the OpenAPI 3.1 document from the routes and from the schemas that validate their requests. */
+/**
+ * Generates the OpenAPI 3.1 document of the HTTP API. Each route declares JSON schemas for its path parameters, query
+ * and body. Requests are validated against those same schemas (validation.ts), so the document need not be kept in step
+ * by hand.
+ *
+ * Each route becomes one OpenAPI "operation". This file adds what routes have in common and do not declare themselves:
+ *
+ * - The "envelope" around a successful JSON response, which is `{ status: 'ok', data }`.
+ * - The usual error responses, such as 400 and 503, and the two formats of their bodies.
+ * - The two ways to send a token.
+ */
 import type { JsonSchema, OfferedRoute, Route, RouteResponse } from '../../../engine/plugin.ts'
 import { EVENTS } from '../routes/event-source.ts'
 import { propertiesOf } from '../routes/field-places.ts'
@@ -8,6 +18,7 @@ import { exactObject, object } from '../routes/schemas.ts'
 
 type Json = Record<string, unknown>
 
+/** Returns the document for the routes that plugins have offered. `version` becomes its `info.version`. */
 export function openapi(offered: readonly OfferedRoute[], version: string): Json {
   const paths: Record<string, Json> = {}
   for (const { route } of offered) {
@@ -34,17 +45,20 @@ export function openapi(offered: readonly OfferedRoute[], version: string): Json
   }
 }
 
-/** `/kv/:key` as `/api/v1/kv/{key}`. */
+/** Returns a route's full path in OpenAPI's notation. For example, `/kv/:key` becomes `/api/v1/kv/{key}`. */
 export function pathOf(route: Route): string {
   return urlOf(route).replaceAll(/:(\w+)/g, '{$1}')
 }
 
 function operationOf(route: Route): Json {
+  // Some routes leave the check of permissions to the store. `needs` then names the permission that the store checks.
   const { method, summary, description, tag, permission, needs = permission } = route
   const words = pathOf(route)
     .split(/\W+/)
     .filter((word) => word !== '' && word !== 'api' && word !== 'v1')
   const operation: Json = {
+    // `GET /api/v1/kv/{key}` gets the id `get-kv-key`. The suffix `-root` marks a route outside `/api/v1`, which could
+    // otherwise get the same id as one inside.
     operationId: [method.toLowerCase(), ...words].join('-') + (route.atRoot === true ? '-root' : ''),
     summary,
     ...(description !== undefined && { description }),
@@ -59,8 +73,10 @@ function operationOf(route: Route): Json {
     : { ...operation, requestBody: bodyOf(route) }
 }
 
+/** Lists the parameters in a route's path, query and headers. Example values come from the route's first example. */
 function parametersOf({ params, query, headers, examples = [] }: Route): Json[] {
   const [first] = examples
+  // Makes one parameter of each property of an object schema.
   const of = (
     schema: JsonSchema | undefined,
     where: string,
@@ -77,6 +93,7 @@ function parametersOf({ params, query, headers, examples = [] }: Route): Json[] 
       }),
     )
   const fromHeaders = Object.entries(headers ?? {}).map(([name, { description, schema }]) => ({
+    // `if-match` becomes `If-Match`.
     name: name.replaceAll(/(^|-)(\w)/g, (_, dash: string, letter: string) => dash + letter.toUpperCase()),
     in: 'header',
     required: false,
@@ -86,6 +103,10 @@ function parametersOf({ params, query, headers, examples = [] }: Route): Json[] 
   return [...of(params, 'path', first?.params), ...of(query, 'query', first?.query), ...fromHeaders]
 }
 
+/**
+ * Describes the request body. A route with `hasStream` takes an upload of bytes. Other routes take JSON, and also the
+ * media types in `bodyTypes`. A JSON body is required only if its schema has a required field.
+ */
 function bodyOf({ body, bodyTypes = [], hasStream, examples = [] }: Route): Json {
   if (hasStream === true) return { required: true, content: { 'application/octet-stream': {} } }
   const shown = examples.filter((example) => example.body !== undefined)
@@ -108,6 +129,11 @@ function responsesOf(route: Route): Json {
   return { ...Object.fromEntries(own), ...commonResponses(route) }
 }
 
+/**
+ * Describes one response that a route declares. Its body is normally JSON: the envelope, or an error from status 400
+ * on. If `raw` is set, the body has that media type and no envelope. An empty `raw` means that there is no body, as in
+ * a 304. `streams` lists the media types in which the route can send an endless stream instead.
+ */
 function responseOf(
   status: number,
   { description, schema, raw, streams = [], headers }: RouteResponse,
@@ -128,17 +154,23 @@ function responseOf(
   return { ...base, content }
 }
 
+/** The media types in which a `GET` below `/kv` can return a bare value, without the envelope. */
 const rawValues = { 'application/octet-stream': { schema: {} }, 'text/plain': { schema: { type: 'string' } } }
 
+/** Returns the schema of `{ status: 'ok', data }`. The listing `GET /kv` also has the field `page`, for paging. */
 function envelopeOf(data: JsonSchema | undefined, { path, method }: Route): Json {
   const page = path === '/kv' && method === 'GET' ? { page: { $ref: '#/components/schemas/Page' } } : {}
   const properties = { status: { const: 'ok' }, ...(data !== undefined && { data }), ...page }
-  // If the schema accepts anything, the response may also have no data.
+  // `data` is required unless its schema is missing or empty. An empty schema accepts anything, even no data.
   const isThere = Object.keys(data ?? {}).length > 0
   return object(properties, isThere ? ['status', 'data'] : ['status'])
 }
 
-/** Responses that every route can return in addition to its own. */
+/**
+ * Returns the responses that a route can give besides those that it declares. Some depend on the route's features. For
+ * example, 409 is added only if the route takes a `guard`, which makes a write depend on another key. If the route
+ * declares a status itself, its own description wins.
+ */
 function commonResponses({ permission, responses, headers, query, body }: Route): Json {
   const all: Record<number, string> = {
     ...(responses[200]?.streams?.includes(EVENTS) && {
@@ -172,6 +204,7 @@ function commonResponses({ permission, responses, headers, query, body }: Route)
   )
 }
 
+/** The two formats of an error's body: Concord's own, and the standard "problem details". */
 const refusal = {
   'application/json': { schema: { $ref: '#/components/schemas/Error' } },
   'application/problem+json': { schema: { $ref: '#/components/schemas/Problem' } },
