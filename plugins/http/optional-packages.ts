@@ -1,11 +1,15 @@
 /**
- * Packages that only this plugin needs. They are optional peer dependencies of Concord, loaded during the setup of
- * the plugin if the options require them. If a package is missing or has an incompatible version, the error says what
- * to install.
+ * Loads the npm packages that the plugin `http` needs: fastify, and its plugins for CORS and rate limits if the options
+ * ask for them. An application that serves no HTTP should not have to install these packages. So they are optional peer
+ * dependencies of Concord, and are imported while the plugin is set up. If a package is missing or has an incompatible
+ * version, the error says what to install.
  *
- * package.json accepts any version of them, because npm would otherwise refuse to install Concord in an application
- * that uses another version of fastify. Each import has its own `try`, by which bundlers recognize that the package
- * may be missing.
+ * The versions are checked here, and package.json accepts any version. Otherwise npm would refuse to install Concord in
+ * an application that uses another version of fastify, even if that application leaves this plugin off.
+ *
+ * The three loaders look alike, but each import needs its own `try`. That is how bundlers recognize that the package
+ * may be missing. In each `catch`, `missingPackage` turns "module not found" into an error that names the `npm install`
+ * command, and returns any other error unchanged.
  */
 import type cors from '@fastify/cors'
 import type rateLimit from '@fastify/rate-limit'
@@ -13,6 +17,7 @@ import type { fastify } from 'fastify'
 import { ConcordError, missingPackage, type NeededPackage } from '../../engine/plugin.ts'
 import type { HttpConfig } from './options.ts'
 
+/** The loaded peer dependencies. `cors` and `rateLimit` are present if the options turn these features on. */
 export interface Peers {
   readonly fastify: typeof fastify
   readonly cors?: typeof cors
@@ -20,14 +25,17 @@ export interface Peers {
 }
 
 /**
- * The first version of fastify whose router accepts the options that this plugin uses, and the supported major
- * version.
+ * The oldest supported fastify. From 5.5 on, its router accepts the options that this plugin uses. Later minor versions
+ * are supported too, but no other major version.
  */
 const FASTIFY = { major: 5, minor: 5 } as const
 
 const FASTIFY_RANGE = `^${FASTIFY.major}.${FASTIFY.minor}.0`
 
-/** The plugins of fastify support its version 5 from their version 10 on. */
+/**
+ * Declares which packages these options need, without loading them. `for` names the feature that needs a package. The
+ * two `@fastify/` packages must have version 10 or later, because they support fastify 5 from then on.
+ */
 export const packages = ({ corsOrigins, rateLimit, docs }: HttpConfig): NeededPackage[] => [
   { name: 'fastify', version: FASTIFY_RANGE },
   ...(corsOrigins.length > 0
@@ -50,12 +58,16 @@ function noCompiler(): never {
   throw new Error('a route has given fastify a schema, but openapi/validation.ts checks the requests')
 }
 
-/** Options of fastify. By default each instance loads compilers of schemas, which take longer to load than fastify itself. */
+/**
+ * Options that keep fastify from loading its schema compilers, which take longer to load than fastify itself. The
+ * compilers are not needed, because this plugin validates requests with its own code.
+ */
 export const WITHOUT_COMPILERS = {
   schemaController: { compilersFactory: { buildValidator: noCompiler, buildSerializer: noCompiler } },
 }
 
 async function loadFastify(): Promise<typeof fastify> {
+  // `user` names what needs the package, for the error message.
   const user = 'plugin "http"'
   try {
     const found = await import('fastify')
@@ -88,7 +100,11 @@ async function loadRateLimit(): Promise<typeof rateLimit> {
   }
 }
 
-/** @throws `PLUGIN_FAILED` - the plugin does not support this version. */
+/**
+ * Checks the version of the installed fastify.
+ *
+ * @throws `PLUGIN_FAILED` - the plugin `http` does not support this version.
+ */
 export function checkFastify(user: string, version: string): void {
   const [major, minor = 0] = version.split('.').map(Number)
   if (major === FASTIFY.major && minor >= FASTIFY.minor) return
@@ -98,7 +114,11 @@ export function checkFastify(user: string, version: string): void {
   )
 }
 
-/** Plugins of fastify declare the versions that they support, such as `5.x`. */
+/**
+ * Throws if a plugin of fastify was made for another major version of fastify. Such a plugin declares the versions that
+ * it supports, such as `5.x`, under the symbol `plugin-meta`. If there is no declaration, or it has another form, such
+ * as `>=4`, the plugin is accepted.
+ */
 function checkFastifyRange(user: string, name: string, plugin: object): void {
   const about = (plugin as Record<symbol, { readonly fastify?: string } | undefined>)[
     Symbol.for('plugin-meta')

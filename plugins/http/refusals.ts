@@ -1,6 +1,13 @@
 /**
- * Sends errors: as a status with an error body, or as events to a browser's `EventSource`. Also decides when a
- * connection is closed after a response.
+ * Sends the response to an HTTP request that has failed. `sendError` first converts the error to a `Problem`, which
+ * holds what the client may learn: the status, a code, a message and the outcome. The outcome `not-applied` promises
+ * that the request has changed nothing, and `unknown` says that it may have.
+ *
+ * Normally the problem is sent as an error status with a JSON body. A browser's `EventSource` needs another form,
+ * because an error status makes it stop reconnecting for good, even if the error is temporary. So it gets the status
+ * 200 and a stream with one event, which describes the error.
+ *
+ * The file also decides whether a response gets `Connection: close`, for errors and successes alike.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { AbortError, ConcordError, type Log } from '../../engine/plugin.ts'
@@ -14,19 +21,24 @@ import type { RequestEvents } from './request-events.ts'
 import { acceptedOf, authenticationHint } from './routes/route-call.ts'
 import { isStopped } from './server/stopped-servers.ts'
 
+/** The parts of the node's HTTP server that this file uses. */
 export interface RefusalOwner {
   readonly log: Log
   readonly config: HttpConfig
   /** Aborts when the node accepts no more requests. */
   readonly signal: AbortSignal
+  /** Reports refused requests to telemetry. */
   readonly requestEvents: RequestEvents
+  /** Knows which connections were accepted beyond the limit on open connections. */
   readonly connections: ConnectionLimit
 }
 
 /**
- * The requests that may have changed something, whatever their error says. Suppose that a route makes two puts, and the
- * second is refused with `OVERLOADED`. That error has the outcome `not-applied`, so the client would repeat the request,
- * and with it the first put.
+ * The requests that may have changed something, whatever their error says. server/app.ts adds them, and `sendError`
+ * reports their outcome as `unknown`.
+ *
+ * Suppose that a route makes two puts, and the second is refused with `OVERLOADED`. That error has the outcome
+ * `not-applied`. If it were passed on unchanged, the client would repeat the request, and with it the first put.
  */
 export const mayHaveWritten = new WeakSet<FastifyRequest>()
 
@@ -43,12 +55,16 @@ export function sendError(
   const message = hint === undefined ? problem.message : `${problem.message}. ${hint}`
   // While the node closes, the next request of the client should go to another node.
   if (owner.signal.aborted || isLastResponse(request, reply, owner)) closeAfterResponse(request, reply)
+  // A redirect (307) is sent as it is, because an `EventSource` follows it.
   if (isForEvents(request) && problem.status !== 307)
     return sendLastEvent(request, reply, { ...problem, message })
   return sendProblem(request, reply, { ...problem, message })
 }
 
-/** For requests that arrive while the node starts, before it has routes. */
+/**
+ * Responds to a request that arrives while the node starts, before fastify has its routes. The client is told to try
+ * again: with the status 503, or with an event if it accepts `text/event-stream`.
+ */
 export function sendNotReady({ headers }: IncomingMessage, response: ServerResponse): void {
   if (acceptedOf(headers, [EVENTS]) === undefined) {
     response.writeHead(503, { 'retry-after': '1' }).end()
@@ -58,17 +74,24 @@ export function sendNotReady({ headers }: IncomingMessage, response: ServerRespo
   response.writeHead(200, { 'content-type': EVENTS, 'cache-control': 'no-store' }).end(lastEventOf(problem))
 }
 
+/**
+ * Sends an error to an `EventSource`, as the only event of a stream. The client reconnects when the stream ends, even
+ * after a permanent error. So the event for a permanent error has a special id, which the client sends back in
+ * `Last-Event-ID`. `hasReceivedEnd` recognizes that id, and the status 204 then makes the client stop.
+ */
 function sendLastEvent(request: FastifyRequest, reply: FastifyReply, problem: Problem): FastifyReply {
   if (hasReceivedEnd(request)) return reply.code(204).send()
   reply.code(200).type(EVENTS).header('cache-control', 'no-store')
-  // As bytes: for text, the server would add a charset to the type, and some proxies recognize only the plain type.
+  // Send bytes, because for a string fastify would add a charset to the content type. Some proxies recognize an event
+  // stream only by the plain type.
   return reply.send(Buffer.from(lastEventOf(problem)))
 }
 
-/** Data that the server stores with a route. */
+/** Our own data about a route, which fastify keeps in the route's `config`. */
 export interface RouteConfig {
+  /** Whether the route can respond with server-sent events. */
   readonly hasEvents?: boolean | undefined
-  /** Method and path as they are declared; undefined for public ones. */
+  /** The declared method and path, such as `GET /kv/:key`. Undefined for a public route, which needs no token. */
   readonly name?: string | undefined
 }
 
@@ -85,23 +108,30 @@ export const isForEvents = (request: FastifyRequest): boolean =>
 
 export const hasEvents = (request: FastifyRequest): boolean => configOf(request)?.hasEvents === true
 
-/** What the client may learn about an error. */
+/** Converts an error to what the client may learn about it. An unexpected error is also logged. */
 export const toClientProblem = ({ log }: Pick<RefusalOwner, 'log'>, error: unknown): Problem =>
   problemOf(error instanceof AbortError ? errorOfAbort(error) : error) ?? unexpected(log, error)
 
-/** Either the node is closing or the client has disconnected: nothing else aborts a call over HTTP. */
+/**
+ * Converts the error of an aborted call to an error with a code, and keeps its outcome. Over HTTP, a call is aborted
+ * because the node is closing or the client has disconnected. The reason for the abort (`cause`) is used if it is a
+ * `ConcordError` with the right outcome. Otherwise the code is `STOPPED`.
+ */
 function errorOfAbort({ cause, outcome }: AbortError): ConcordError {
   if (ConcordError.is(cause) && cause.outcome === outcome) return cause
   return new ConcordError('STOPPED', 'the request was canceled before it ended', { outcome })
 }
 
-/** The details are only in the log of the node, not in the response. */
+/** Logs an unexpected error. The client gets a general "internal error" without the details. */
 function unexpected(log: Log, error: unknown): Problem {
   log.error({ err: error }, 'unhandled error in a request')
   return INTERNAL_ERROR
 }
 
-/** Whether the connection is closed after this response. */
+/**
+ * Whether the connection should be closed after this response. That is so if the server has stopped listening, if the
+ * connection is beyond the limit on open connections, or if the client is still sending a body that may be large.
+ */
 const isLastResponse = (
   request: FastifyRequest,
   reply: FastifyReply,
@@ -109,17 +139,23 @@ const isLastResponse = (
 ): boolean =>
   isStopped(reply.raw) || connections.isExceededBy(request.raw) || hasLargeUnreadBody(request, config)
 
-/** Called before a response is sent: announces to the client that its connection will be closed. */
+/** Adds `Connection: close` if this is the connection's last response. Call it before a route's result is sent. */
 export function announceClose(request: FastifyRequest, reply: FastifyReply, owner: RefusalOwner): void {
   if (isLastResponse(request, reply, owner)) closeAfterResponse(request, reply)
 }
 
-/** HTTP/2, which an application's server may use, has no such header, and some browsers refuse a response with it. */
+/**
+ * Sets `Connection: close`, except over HTTP/2, which is possible if the API is mounted in the application's own
+ * server. HTTP/2 has no such header, and some browsers refuse a response that contains it.
+ */
 function closeAfterResponse({ raw }: FastifyRequest, reply: FastifyReply): void {
   if (raw.httpVersionMajor < 2) reply.header('connection', 'close')
 }
 
-/** A body that no route reads, and that is too long to be discarded: the connection is closed instead. */
+/**
+ * Whether the request's body has not fully arrived, and is either longer than `bodyBytes` or of unknown length. To use
+ * the connection again, the server would have to receive and discard the whole body. It closes the connection instead.
+ */
 function hasLargeUnreadBody({ raw, headers }: FastifyRequest, { bodyBytes }: HttpConfig): boolean {
   if (raw.complete) return false
   return headers['transfer-encoding'] !== undefined || Number(headers['content-length'] ?? 0) > bodyBytes

@@ -1,4 +1,16 @@
-/** Telemetry of requests: their spans, their sizes, and refusals before they became calls of the store. */
+/**
+ * Reports HTTP requests to telemetry, from which metrics and traces are made. Each call of the store, such as `get` or
+ * `put`, already reports itself. This file adds what only the HTTP server can see.
+ *
+ * `RequestEvents` emits three events. An event's `isWanted` is true while it has a listener.
+ *
+ * - `request.limited`: a limit, such as the rate limit, has turned a client away.
+ * - `request.refused`: a request had invalid input, and was refused before it called the store.
+ * - `request.answered`: a response has been sent. The event has the sizes of the request's body and of the response.
+ *
+ * `RequestSpans` gives requests their tracing spans. Public routes, such as health probes, need no token. They get no
+ * spans, and no `request.refused` or `request.answered`.
+ */
 import type { FastifyReply, FastifyRequest, onRequestHookHandler } from 'fastify'
 import type {
   ErrorCode,
@@ -14,6 +26,7 @@ import { tokenOf, type Call } from './routes/route-call.ts'
 import type { TokenIdOf } from './server/client-key.ts'
 import { whenClosed } from './server/response-close.ts'
 
+/** The HTTP layer's error codes for invalid input. The store does not use them. */
 const REQUEST_CODES: Readonly<Record<RequestCode, true>> = {
   INVALID_REQUEST: true,
   PAYLOAD_TOO_LARGE: true,
@@ -26,12 +39,15 @@ export class RequestEvents {
   readonly #limited: TelemetryEvent<TelemetryEvents['request.limited']>
   readonly #answered: TelemetryEvent<TelemetryEvents['request.answered']>
   readonly #refused: TelemetryEvent<TelemetryEvents['request.refused']>
+  /** The responses whose size is reported by `stream`, and which `answered` must therefore skip. */
   readonly #streams = new WeakSet<FastifyReply['raw']>()
   readonly #idOf: TokenIdOf | undefined
-  /** Requests that reached their route. Their calls of the store emit their own events. */
+  /**
+   * The `Call` of each request that has reached its route's handler. It tells whether the handler has used the store.
+   */
   readonly #calls = new WeakMap<FastifyRequest, Call>()
 
-  /** @param idOf undefined: the plugin `auth` is off. */
+  /** @param idOf looks up the id of a token. Undefined if the plugin `auth` is off. */
   constructor(telemetry: Pick<PluginTelemetry, 'event'>, idOf: TokenIdOf | undefined) {
     this.#idOf = idOf
     this.#refused = telemetry.event('request.refused')
@@ -43,12 +59,20 @@ export class RequestEvents {
     if (this.#limited.isWanted) this.#limited.emit({ reason })
   }
 
-  /** Notes that the request reached its route. Not for routes of operations, which emit call events themselves. */
+  /**
+   * Notes that the request has reached its route's handler. Do not call it for a route that is generated from an
+   * operation, which is a plugin's method that can be called remotely. An operation reports its own failures.
+   */
   handled(request: FastifyRequest, call: Call): void {
     if (this.#refused.isWanted) this.#calls.set(request, call)
   }
 
-  /** @param route undefined: the request matches no route, or a public one. */
+  /**
+   * Called when a request gets an error response. Emits `request.refused` if invalid input was refused before a call of
+   * the store.
+   *
+   * @param route the method and path of the route. Undefined if the request matches no route, or a public one.
+   */
   refused(request: FastifyRequest, route: string | undefined, code: string): void {
     if (route === undefined || !this.#refused.isWanted || !this.#isBeforeCall(request, code)) return
     const token = this.#idOf && tokenOf(request.headers)
@@ -57,13 +81,21 @@ export class RequestEvents {
     this.#refused.emit({ route, code: code as ErrorCode | RequestCode, actor })
   }
 
-  /** The events of calls report what the store refuses, and a token that is refused before the route's function runs. */
+  /**
+   * Whether this error is about invalid input that the store has not seen. A code such as `INVALID_VALUE` can come from
+   * the handler or from the store, so it counts only if the handler has not touched `call.store`. What the store
+   * refuses is reported by the events of calls. Those events also report a token that is refused before the handler
+   * runs.
+   */
   #isBeforeCall(request: FastifyRequest, code: string): boolean {
     if (Object.hasOwn(REQUEST_CODES, code)) return true
     return INPUT_CODES.test(code) && this.#calls.get(request)?.hasStore === false
   }
 
-  /** Measures a streaming response when it closes: its length is unknown before, and the client may end it. */
+  /**
+   * Emits `request.answered` for a streamed response when it closes. Its length is not known earlier, and the client
+   * may end it at any time. So the size is the number of bytes that were written to the socket in the meantime.
+   */
   stream({ body, raw: { socket } }: FastifyRequest, { raw }: FastifyReply): void {
     if (!this.#answered.isWanted) return
     const before = socket.bytesWritten
@@ -73,12 +105,12 @@ export class RequestEvents {
     })
   }
 
-  /** Whether the size of a response has a listener now. */
+  /** Whether `request.answered` has a listener now. */
   get wantsAnswers(): boolean {
     return this.#answered.isWanted
   }
 
-  /** Measures a response that has been sent, unless `stream` does. */
+  /** Emits `request.answered` for a response that has been sent, unless it was passed to `stream`. */
   answered({ body, method }: FastifyRequest, reply: FastifyReply): void {
     if (this.#streams.has(reply.raw)) return
     const sentBytes = method === 'HEAD' ? 0 : Number(reply.getHeader('content-length') ?? 0)
@@ -89,7 +121,9 @@ export class RequestEvents {
 const lengthOf = (body: unknown): number => (Buffer.isBuffer(body) ? body.length : 0)
 
 /**
- * Traces HTTP requests: from their headers to the end of the response, or to its first byte for a streaming response.
+ * Keeps a tracing span for each HTTP request. The span begins when the request's headers have arrived, and ends when
+ * the response closes. An open-ended stream may last very long, so the server calls `end` as soon as such a stream
+ * opens.
  */
 export class RequestSpans {
   readonly #tracer: Tracer | undefined
@@ -99,14 +133,17 @@ export class RequestSpans {
     this.#tracer = tracer
   }
 
-  /** For the hook `onRequest` of a route; not for `public` routes, which serve probes and scrapes. */
+  /**
+   * Returns the fastify `onRequest` hooks that begin the spans of a route's requests. The list is empty if there is no
+   * tracer. Not used for public routes, which serve health probes and scrapes of metrics.
+   */
   begin(route: string): onRequestHookHandler[] {
     const tracer = this.#tracer
     if (tracer === undefined) return []
     return [
       (request, reply, done) => {
         const { method, headers, ip, protocol: scheme, socket } = request
-        // A closed socket has no address.
+        // `ip` is missing if the socket is closed. `unmapped` turns `::ffff:10.0.0.1` into `10.0.0.1`.
         const clientAddress = ip && unmapped(ip)
         const port = socket.localPort
         const span = tracer.request({ method, route, headers, scheme, clientAddress, port })
@@ -121,12 +158,16 @@ export class RequestSpans {
     ]
   }
 
-  /** The body of a request arrives outside of the async context in which the request began. */
+  /**
+   * Runs `work` with the request's span as the current span, so that spans begun by `work` become its children. The
+   * span must be set explicitly, because the body arrives outside of the async context in which the request began.
+   */
   run<R>(request: FastifyRequest, work: () => R): R {
     const span = this.#tracer && this.#requests.get(request)
     return span === undefined ? work() : span.run(work)
   }
 
+  /** Ends the request's span, unless it has ended already. `status` is undefined if no response was sent. */
   end(request: FastifyRequest, status: number | undefined): void {
     const span = this.#requests.get(request)
     this.#requests.delete(request)

@@ -1,4 +1,15 @@
-/** Routes for many keys in one call: a write is one atomic change of the store, a read is a consistent snapshot. */
+/**
+ * The routes below `/kv/bulk`, with which an HTTP client sets, reads, touches or deletes many keys in one request. To
+ * touch a key means to give it a new TTL. Each handler makes one call of the store. So a write is one atomic change,
+ * and a read sees all keys at the same revision. The revision is the store's change counter. The routes that set and
+ * read keys report it in the header `Concord-Revision`.
+ *
+ * The handlers come first, and then the routes with their JSON schemas. A request has been validated against these
+ * schemas before its handler runs, so the handlers can cast `call.body`.
+ *
+ * Three of the responses are objects with one field for each key, such as `{"b":"ok","7":"ok"}`. They are built from a
+ * `Map` as JSON text, which keeps the order of the request. A JavaScript object would put "7" first.
+ */
 import {
   answer,
   type Entry,
@@ -32,6 +43,7 @@ const TAG = 'Bulk Operations'
 
 interface PutOperation {
   readonly key: string
+  /** The value in its JSON form, in which a date, for example, is `{"$date": …}`. `fromJson` converts it. */
   readonly value: unknown
   readonly ttl?: number | null
 }
@@ -44,6 +56,7 @@ async function bulkPut(call: RouteCall): Promise<unknown> {
     value: fromJson(value) as Value,
     ttl: seconds ?? undefined,
   }))
+  // `writeOptionsOf` passes on the header `Idempotency-Key`, and the condition in the query parameter `guard`.
   const results = await call.store.putMany(items, writeOptionsOf(call))
   return allDone(items, results.at(-1)!.revision)
 }
@@ -61,6 +74,8 @@ async function bulkTouch(call: RouteCall): Promise<unknown> {
 async function bulkGet(call: RouteCall): Promise<unknown> {
   const { keys, with_ttl: withTtl = false } = call.body as { keys: readonly string[]; with_ttl?: boolean }
   notEmpty(keys, 'Keys')
+  // The read writes its revision into `moment`, because `notingRevision` puts that object into its options.
+  // `call.memory.options` makes the read count its values against the node's memory budget for reads.
   const moment: { revision: Revision | undefined } = { revision: undefined }
   const found = await getManyAsEntries(call.store, keys, notingRevision(call.memory.options, moment))
   const entries = new Map(keys.map((at, place) => [at, found[place]]))
@@ -70,6 +85,7 @@ async function bulkGet(call: RouteCall): Promise<unknown> {
   })
 }
 
+/** Returns the JSON text of one key's result in a bulk read. */
 function foundText(entry: Entry | undefined, withTtl: boolean): string {
   if (entry === undefined) return '{"status":"error","error":"not_found"}'
   const seconds = withTtl ? `,"ttl":${JSON.stringify(entry.ttl)}` : ''
@@ -83,6 +99,7 @@ async function bulkDelete(call: RouteCall): Promise<unknown> {
   return keys.map((at, place) => ({ key: at, status: 'ok', deleted: results[place]!.deleted }))
 }
 
+/** Builds the response to a bulk put: `"ok"` for each key. `made` is the revision that the write has created. */
 function allDone(items: readonly { readonly key: string }[], made: number): unknown {
   const json = jsonObject(new Map(items.map(({ key: at }) => [at, '"ok"'] as const)))
   return answer({ headers: { 'concord-revision': String(made) }, json })
@@ -105,6 +122,7 @@ const operations = (properties: Record<string, unknown>, required: readonly stri
       description: 'The list can have at most `limits.batch` items (500 by default).',
     },
   })
+/** Describes a response that has one field for each key. `schema` is the schema of such a field. */
 const byKey = (description: string, schema: unknown) => ({
   description,
   schema: { type: 'object', additionalProperties: schema },
@@ -112,6 +130,7 @@ const byKey = (description: string, schema: unknown) => ({
 })
 const okText = { const: 'ok' }
 
+// With the permission `store`, the route checks no permission itself. The store checks the calls of the handler.
 const common = { method: 'POST', tag: TAG, permission: 'store' } as const
 
 export const bulkRoutes: readonly Route[] = [

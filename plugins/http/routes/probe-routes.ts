@@ -1,7 +1,16 @@
 /**
- * Probes for load balancers and orchestrators: liveness, startup, readiness, and the health of the cluster. They are
- * public. `livez` never depends on a quorum: otherwise the loss of a quorum would make an orchestrator kill all
- * nodes.
+ * The health probes, by which a load balancer or an orchestrator such as Kubernetes decides whether to send requests to
+ * this node, or to restart it. They need no token. A probe responds with 200 for yes, and 503 for no.
+ *
+ * - `/livez`: is the process alive? It always says yes. If it depended on the other nodes, the loss of the cluster's
+ *   majority would make an orchestrator kill the remaining nodes too.
+ * - `/startupz`: has the node read its stored data?
+ * - `/readyz` and `/ready`: can the node serve requests? It can if all checks in `readiness` pass.
+ * - `/health`: does the node know a leader, and is it not shutting down? The response is JSON, and lists the members.
+ *
+ * The nodes of a cluster elect a leader, which orders the writes. A node can instead keep its data in PostgreSQL. In
+ * that case `status.leader` is set while the database responds, and the probes speak of the database instead of a
+ * leader.
  */
 import { answer, type Route, type RouteCall, type Status, type JsonSchema } from '../../../engine/plugin.ts'
 import { object } from './schemas.ts'
@@ -9,19 +18,26 @@ import { object } from './schemas.ts'
 const TAG = 'Health'
 const PROBE = Symbol('probe')
 
-/** Whether a route is one of `probeRoutes`. The tag cannot tell, because the API document and the metrics have it too. */
+/**
+ * Whether a route is one of `probeRoutes`, which carry the symbol `PROBE`. The tag "Health" cannot tell, because the
+ * routes for the OpenAPI document and for the metrics have that tag too.
+ */
 export const isProbe = (route: Route): boolean => PROBE in route
 
 /** The node's own state, which the probes check without a token. */
 export interface NodeHealth {
-  /** The node's status; undefined until it has recovered. Rejects if the node refuses calls. */
+  /** The node's status, or undefined while the node is still starting. Rejects if the node refuses calls. */
   status(): Promise<Status | undefined>
+  /** Whether the node has begun to shut down. */
   readonly isDraining: boolean
 }
 
 interface Check {
   readonly name: string
-  /** Also excludes the check, so that one probe fits every kind of storage. */
+  /**
+   * A second name by which the query parameter `exclude` can skip the check. So `exclude=leader` also skips the check
+   * `database`, and the same probe URL works with and without PostgreSQL.
+   */
   readonly alias?: string
   readonly ok: boolean
   readonly text: string
@@ -30,15 +46,18 @@ interface Check {
 const isOnPostgres = (known: Status | Error | undefined): boolean =>
   !(known instanceof Error) && known?.storage.kind === 'postgres'
 
+/** Runs the checks of `/readyz`. `started` must come first, because `/startupz` uses only the first check. */
 async function readiness(node: NodeHealth): Promise<Check[]> {
   const known = await node.status().catch((error: unknown) => error as Error)
   const checks = [
     { name: 'started', ok: known !== undefined, text: 'the log and the snapshot have been read' },
     { name: 'serving', ok: !node.isDraining, text: 'the node is not shutting down' },
   ]
-  // Such a node refuses `status`, on which the other checks depend.
+  // The node refuses calls, including `status`. The remaining checks need the status, so they are left out.
   if (known instanceof Error) return [...checks, { name: 'open', ok: false, text: known.message }]
-  // Name the state only if the check of the leader does not explain it.
+  // If the node is not ready, add the reason to the text of the check `applied`. `readiness` names the node's state,
+  // and `waitsFor` says what a lagging node is waiting for. Without a leader, nothing is added, because the failed
+  // check `leader` already gives the reason.
   const cause = known?.readiness === 'lagging' ? `, waits for ${known.waitsFor}` : ''
   const state =
     known?.ready === false && known.leader != null ? ` (readiness: ${known.readiness}${cause})` : ''
@@ -56,7 +75,11 @@ async function readiness(node: NodeHealth): Promise<Check[]> {
   ]
 }
 
-/** The format of Kubernetes: `ok`, or one line per check with `verbose`; excluded checks are skipped. */
+/**
+ * Builds a probe's plain-text response, in the style of Kubernetes. The body is `ok`, or the names of the failed
+ * checks. With `?verbose`, it has one line for each check, such as `[+] leader: a leader is known`. The checks that are
+ * named in `?exclude=` are left out, and cannot fail the probe.
+ */
 function probeAnswer(checks: readonly Check[], { query }: RouteCall): unknown {
   const excluded = [query['exclude'] ?? []].flat().flatMap((names) => String(names).split(','))
   const included = checks.filter(
@@ -76,6 +99,9 @@ const text = (status: number, body: string) =>
     raw: { type: 'text/plain; charset=utf-8', body },
   })
 
+/**
+ * Builds the response of `/health`. Unlike `/readyz`, it does not ask whether the node has caught up with the leader.
+ */
 async function health(node: NodeHealth, now: () => number): Promise<unknown> {
   const timestamp = new Date(now()).toISOString()
   const known = await node.status().catch((error: unknown) => error as Error)
@@ -187,6 +213,7 @@ export function probeRoutes(node: NodeHealth, now: () => number): readonly Route
       responses: { 200: plain, 503: no },
       handle: ready,
     },
+    // A route with `atRoot` is served at its plain path. Any other route is served below `/api/v1`.
     { ...healthy, path: '/health', atRoot: true, summary: 'The same as /api/v1/health' },
     { ...healthy, path: '/health', summary: 'Is the cluster healthy?', examples: [{ summary: 'Health' }] },
   ].map((route) => ({ ...route, [PROBE]: true }))

@@ -1,4 +1,16 @@
-/** The call object for a route's function. Expensive parts are created on first use. */
+/**
+ * Defines `Call`, the object that a route's handler gets for one HTTP request. It has the validated input, and hides
+ * fastify from the handler. It also offers three things that cost time to create, and are therefore created on first
+ * use:
+ *
+ * - `store` is the store, set up with the caller's token and with the request's timeout and consistency.
+ * - `memory` counts the bytes that the response holds. All reads of a node share one memory budget, so that large
+ *   results and slow clients cannot exhaust its memory. A response that waits for its client to read is "parked". If
+ *   other calls are waiting for room in the budget, the node may end a parked response.
+ * - Three abort signals tell the handler when to stop.
+ *
+ * The functions at the end of the file read the headers that hold media types and tokens.
+ */
 import { isUint8Array } from 'node:util/types'
 import type { ResponseMemory, RouteCall, Store, StoreDefaults } from '../../../engine/plugin.ts'
 import type { FastifyRequest } from 'fastify'
@@ -9,31 +21,39 @@ import type { ValidatedParams } from '../openapi/validation.ts'
 import { whenClosed } from '../server/response-close.ts'
 import type { RequestSignals } from './request-signals.ts'
 
+/** The parts of the node's HTTP server that all calls share. */
 export interface CallOwner {
   readonly store: Store
-  /** True if the plugin `auth` is on. While it is off, the store ignores a token, and warns once. */
+  /** True if the plugin `auth` is on. While it is off, the store ignores a token, and warns about it once. */
   readonly hasAuth: boolean
-  /** They abort when the node accepts no more requests. */
+  /** Creates abort controllers that abort when the node begins to close, and accepts no more requests. */
   readonly signals: RequestSignals
-  /** They abort some time after `signals`, when the node no longer waits for results. */
+  /** Creates abort controllers that abort a little later, when the closing node no longer waits for results. */
   readonly lateSignals: RequestSignals
+  /** Aborts a controller when the HTTP server of its response has stopped listening. */
   readonly stoppedServers: StoppedServers
-  /** The memory of the response to a request. */
+  /** Creates the object that counts the response's bytes against the budget for reads. */
   memoryFor(request: FastifyRequest): ResponseMemory
 }
 
-/** A response of which the socket has this much left is counted, whatever its route has read. */
+/**
+ * A response with at least this many unsent bytes counts against the budget, even if its handler has counted nothing.
+ */
 const UNSENT_BYTES = 16 * 1024
 
 export class Call implements RouteCall {
   readonly params: RouteCall['params']
   readonly query: RouteCall['query']
   readonly headers: RouteCall['headers']
+  /** The parsed JSON body. Undefined if the request has no body, or if the body is in `bytes` or `stream`. */
   readonly body: unknown
+  /** The unparsed body, if it has a media type other than JSON that the route accepts. */
   readonly bytes: Uint8Array | undefined
+  /** The body, if the route takes it as a stream. */
   readonly stream: AsyncIterable<Uint8Array> | undefined
   readonly contentType: string
   readonly token: string | undefined
+  /** Who the caller is, if the route itself requires a permission. */
   readonly actor: string | undefined
   readonly #owner: CallOwner
   readonly #request: FastifyRequest
@@ -67,7 +87,7 @@ export class Call implements RouteCall {
     this.#response = response
   }
 
-  /** Whether the route's function has accessed `store`. */
+  /** Whether the route's handler has accessed `store`. */
   get hasStore(): boolean {
     return this.#store !== undefined
   }
@@ -80,6 +100,8 @@ export class Call implements RouteCall {
   #storeWithDefaults(): Store {
     const { store, hasAuth } = this.#owner
     const { consistency, timeout_ms: timeoutMs } = this.query
+    // With `auth` on, a missing token becomes `''`, which is not valid. A call with no token at all would be taken for
+    // the application's own call.
     const token = hasAuth ? (this.token ?? '') : this.token
     if (token === undefined && consistency === undefined && timeoutMs === undefined) return store
     const defaults = {
@@ -96,7 +118,11 @@ export class Call implements RouteCall {
     return memory
   }
 
-  /** The whole response has been written: what the client has not read yet counts towards the read budget. */
+  /**
+   * Called after the whole response has been handed to Node.js, which buffers what it cannot send yet. Raises the
+   * counted memory to at least the size of that buffer, and parks the response. Does nothing if the buffer is small and
+   * the handler holds no memory.
+   */
   countUnsent(): void {
     const { writableLength: bytes } = this.#response
     if (bytes < UNSENT_BYTES && (this.#memory?.bytes ?? 0) === 0) return
@@ -104,9 +130,14 @@ export class Call implements RouteCall {
     this.memory.park(() => this.#response.destroy())
   }
 
-  /** The same for a response in parts, whose stream is paused while the client has to read. */
+  /**
+   * Does the job of `countUnsent` for a streamed response, and returns `stream`. The stream is paused when the client
+   * reads too slowly. At each pause, and at the end of the stream, the buffered bytes are counted and the response is
+   * parked. When the stream resumes, these bytes are released and the response is no longer parked.
+   */
   countWhilePaused(stream: Readable): Readable {
     let bytes = 0
+    // `hold` takes a difference, so pass it the change since the last count.
     const count = (unsentBytes: number): void => {
       this.memory.hold(unsentBytes - bytes)
       bytes = unsentBytes
@@ -122,11 +153,16 @@ export class Call implements RouteCall {
     return stream.on('pause', park).on('end', park).on('resume', resume)
   }
 
+  /** Aborts when the client disconnects, or the node begins to close. */
   get signal(): AbortSignal {
     this.#signal ??= this.#abortOnDisconnect(this.#owner.signals).signal
     return this.#signal
   }
 
+  /**
+   * The signal for an endless response. It aborts like `signal`, and also when the HTTP server stops listening. A
+   * closing server waits for all responses, so an endless one has to end then.
+   */
   get streamSignal(): AbortSignal {
     if (this.#streamSignal !== undefined) return this.#streamSignal
     const abort = this.#abortOnDisconnect(this.#owner.signals)
@@ -134,12 +170,19 @@ export class Call implements RouteCall {
     return (this.#streamSignal = abort.signal)
   }
 
+  /**
+   * The signal for work that ends by itself. It aborts like `signal`, but a closing node first gives the work some
+   * time.
+   */
   get resultSignal(): AbortSignal {
     this.#resultSignal ??= this.#abortOnDisconnect(this.#owner.lateSignals).signal
     return this.#resultSignal
   }
 
-  /** For this request only; its connection may have others. */
+  /**
+   * Creates a controller from `signals`, and also aborts it if the response closes before it has been sent in full. It
+   * watches the response instead of the connection, because one connection may carry several requests.
+   */
   #abortOnDisconnect(signals: RequestSignals): AbortController {
     const abort = signals.create()
     const response = this.#response
@@ -160,6 +203,7 @@ export function acceptedOf(headers: RouteCall['headers'], types: readonly string
   return named.map((range) => mediaType(range)).find((type) => types.includes(type))
 }
 
+/** Returns the media type without its parameters: `Text/Plain; charset=utf-8` becomes `text/plain`. */
 export function mediaType(header: string | undefined): string {
   return header === undefined ? '' : header.split(';', 1)[0]!.trim().toLowerCase()
 }
@@ -167,19 +211,23 @@ export function mediaType(header: string | undefined): string {
 const BEARER = /^bearer +(\S+)$/i
 
 /**
- * `Authorization: Bearer`, or `X-API-Key` for clients that cannot set the former. Another scheme is meant for another
- * recipient, such as a proxy, and is ignored.
+ * Returns the request's token, from `Authorization: Bearer TOKEN`, or else from `X-API-Key` for clients that cannot set
+ * that header. An `Authorization` header with another scheme is ignored, because it is meant for another recipient,
+ * such as a proxy.
  */
 export function tokenOf(headers: RouteCall['headers']): string | undefined {
   const authorization = headers['authorization'] as string | undefined
   const bearer = authorization === undefined ? null : BEARER.exec(authorization)
   if (bearer !== null) return bearer[1]
   const key = headers['x-api-key']
-  // Clients of the original Concord write `api_` before the token.
+  // Tokens begin with `sk_`. Clients written for the original Concord send them as `api_sk_…`, so drop that prefix.
   return typeof key === 'string' ? key.replace(/^api_(?=sk_)/, '') : undefined
 }
 
-/** For a request that was refused without a token: how to send one, or what is wrong with its header. */
+/**
+ * Returns advice to add to the error `UNAUTHORIZED`: how to send a token, or what is wrong with the header. Returns
+ * undefined if the request does have a token.
+ */
 export function authenticationHint(headers: RouteCall['headers']): string | undefined {
   if (tokenOf(headers) !== undefined) return undefined
   if (headers['authorization'] === undefined)

@@ -1,4 +1,15 @@
-/** `POST /txn`: compares revisions, and then applies one of two lists of operations as one change of the store. */
+/**
+ * The route `POST /txn`, with which an HTTP client changes several keys atomically, on condition that certain keys are
+ * still as the client last saw them.
+ *
+ * Each key has a revision, which is the value of the store's change counter at the key's last change, or 0 if the key
+ * is absent. The request's `compare` lists keys with their expected revisions. If all of them match, the store applies
+ * the operations in `success`, and otherwise those in `failure`. The comparison and the operations are one atomic step.
+ * For example, comparing `user/7` with revision 0 and putting it in `success` creates that key only if it is absent.
+ *
+ * `store.txn` does the work. This file converts the request and the result from and to JSON, and declares the schemas.
+ * The body has been validated against its schema before `transact` runs.
+ */
 import {
   answer,
   fromJson,
@@ -21,21 +32,31 @@ interface Body {
 async function transact(call: RouteCall): Promise<unknown> {
   const { compare = [], success, failure = [] } = call.body as Body
   const request = { compare, success: success.map(operationOf), failure: failure.map(operationOf) }
+  // `writeOptionsOf` passes on the header `Idempotency-Key`, and the condition in the query parameter `guard`.
+  // `call.memory.options` counts the values that are read against the node's memory budget for reads.
   const result = await call.store.txn(request, { ...writeOptionsOf(call), ...call.memory.options })
   return answer({ headers: { 'concord-revision': String(result.revision) }, json: resultText(result) })
 }
 
-/** In parts, because the entries that were read may be large. */
+/**
+ * Yields the result as JSON text, with one part for each operation, because the values that were read may be large. For
+ * example: `{"succeeded":false,"revision":8,"results":[{"entry":null}]}`. A `get` of an absent key gives `null`.
+ */
 function* resultText({ succeeded, revision: at, results }: TxnResult): Generator<string> {
   let before = `{"succeeded":${succeeded},"revision":${at},"results":[`
   for (const one of results) {
     yield before + JSON.stringify(toJson('entry' in one ? { entry: one.entry ?? null } : one))
     before = ','
   }
+  // Without results, the loop has not run, so `before` still holds the beginning of the text.
   yield results.length === 0 ? `${before}]}` : ']}'
 }
 
-/** Values of the store have their tagged JSON forms. */
+/**
+ * Converts an operation from the request to the form that the store takes. JSON lacks types such as dates and bigints,
+ * so the client writes them in forms such as `{"$bigint": "12"}`. `fromJson` converts these forms in the `value` of a
+ * put, and in the `by` of an increment.
+ */
 function operationOf(given: Record<string, unknown>): TxnOperation {
   const operation = { ...given }
   if ('value' in given) operation['value'] = fromJson(given['value'])
@@ -43,6 +64,7 @@ function operationOf(given: Record<string, unknown>): TxnOperation {
   return operation as unknown as TxnOperation
 }
 
+/** Returns the schema of one kind of operation. It has the fields `op` and `key`, and the fields in `more`. */
 const op = (name: string, more: Record<string, unknown>, required: readonly string[] = []) =>
   object({ op: { const: name }, key, ...more }, ['op', 'key', ...required])
 

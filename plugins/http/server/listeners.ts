@@ -1,6 +1,15 @@
 /**
- * The HTTP servers of the node: one for each address of `host`, since `localhost` usually has two. All of them have the
- * same limits and the same certificate.
+ * Creates, starts and closes the Node.js HTTP or HTTPS servers behind a node's HTTP API.
+ *
+ * Usually there is one server. But `localhost` often has two addresses, 127.0.0.1 and ::1, and a client may try either.
+ * So for that host, each address gets its own server, with the same port, limits, certificate and request handler.
+ * fastify calls `create` to get the first server, and `listen` adds the others.
+ *
+ * A node shuts its servers down in steps. `stop` refuses new connections, and `close` follows when the pending
+ * responses have been sent. `destroy` is the last step, and ends whatever is left.
+ *
+ * The file also responds to requests that never reach a route because they are malformed or too slow
+ * (`answerUnreadable`).
  */
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
@@ -19,7 +28,10 @@ import { isLingering, linger } from './lingering-close.ts'
 import { isConnectUpgrade } from './upgrade.ts'
 
 const HEADER_BYTES = 8 * 1024
-/** A request must arrive completely within these limits; they are checked every second. */
+/**
+ * A request's headers must arrive within `HEADERS_MS`, and the whole request within `REQUEST_MS`. Node.js checks both
+ * limits every second.
+ */
 const HEADERS_MS = 10_000
 const REQUEST_MS = 30_000
 
@@ -28,15 +40,19 @@ const LIMITS: ServerOptions & { readonly shouldUpgradeCallback: typeof isConnect
   headersTimeout: HEADERS_MS,
   requestTimeout: REQUEST_MS,
   connectionsCheckingInterval: 1000,
+  // Upgrade a connection only to Concord's own client protocol. A request for another protocol is an ordinary request.
   shouldUpgradeCallback: isConnectUpgrade,
 }
 
+/** What the creator of `Listeners` supplies. */
 export interface ListenersOwner {
   readonly config: HttpConfig
   /** The certificate to begin with. Undefined for plain HTTP. */
   readonly tls: TlsOptions | undefined
   readonly log: Log
+  /** Limits the open connections of all the servers together. */
   readonly connections: ConnectionLimit
+  /** Handles a server's `upgrade` event, by which a client asks to switch to Concord's own protocol. */
   readonly upgrade: (request: Parameters<RequestListener>[0], socket: Duplex, head: Buffer) => void
   /** Responds to what the server cannot read as a request. */
   readonly unreadable: (error: NodeJS.ErrnoException, socket: Socket) => void
@@ -45,7 +61,10 @@ export interface ListenersOwner {
 export class Listeners {
   readonly #owner: ListenersOwner
   readonly #servers: HttpServer[] = []
-  /** The TCP connections of the HTTPS servers, which know a connection only after its TLS handshake. */
+  /**
+   * The TCP sockets of the HTTPS servers, for `destroy`. An HTTPS server's `closeAllConnections` misses a socket whose
+   * TLS handshake has not finished.
+   */
   readonly #tcpSockets = new Set<Socket>()
   #handler: RequestListener | undefined
 
@@ -53,7 +72,7 @@ export class Listeners {
     this.#owner = owner
   }
 
-  /** Creates the first server: for fastify, which gives the function that handles its requests. */
+  /** Creates the first server. This is the `serverFactory` of fastify, which passes in its request handler. */
   readonly create = (handler: RequestListener): HttpServer => {
     this.#handler = handler
     return this.#add()
@@ -79,8 +98,10 @@ export class Listeners {
   }
 
   /**
-   * @param isShared whether workers of `node:cluster` may listen on the same port, which then share its connections.
-   * @returns the address of the first server. Rejects if that one cannot listen.
+   * Listens on the configured host and port.
+   *
+   * @param isShared whether workers of `node:cluster` may listen on the same port, and so share its connections.
+   * @returns the address of the first server. Rejects if the first server cannot listen.
    */
   async listen(isShared: boolean): Promise<AddressInfo> {
     const { host, port } = this.#owner.config
@@ -91,7 +112,11 @@ export class Listeners {
     return found
   }
 
-  /** A machine may lack one of the addresses of `localhost`: the node then serves the other one. */
+  /**
+   * Starts a server for each address of `localhost` other than `found`, where the first server listens. A failure does
+   * not stop the node, because the first server works. If the machine merely lacks the address, as when IPv6 is off,
+   * the failure is not even logged.
+   */
   async #listenToOthers(found: AddressInfo, isShared: boolean): Promise<void> {
     const all = await lookup('localhost', { all: true }).catch(() => [])
     for (const address of new Set(all.map((one) => one.address))) {
@@ -110,7 +135,11 @@ export class Listeners {
     for (const server of this.#servers) (server as HttpsServer).setSecureContext(options)
   }
 
-  /** Accepts no new connections. Avoids the servers' own `close`: see pending-responses.ts. */
+  /**
+   * Stops accepting connections, and leaves the open ones alone. It calls the `close` of `net.Server` (imported as
+   * `Listener`), because the `close` of `http.Server` also closes idle connections. A connection counts as idle once
+   * its response has been written, even if the client has not read all of it yet.
+   */
   stop(): void {
     for (const server of this.#servers) if (server.listening) Listener.prototype.close.call(server)
   }
@@ -134,7 +163,8 @@ export class Listeners {
 async function listening(server: HttpServer, place: ListenOptions): Promise<void> {
   server.listen(place)
   await once(server, 'listening')
-  // A failed `accept` loses one connection. Without a listener it would end the process.
+  // From now on, an error is a failed `accept`, which loses one connection. Ignore it, because an `error` event without
+  // a listener would end the process.
   server.on('error', () => undefined)
 }
 
@@ -145,11 +175,15 @@ const REASON: Readonly<Record<number, string>> = {
 }
 
 /**
- * Responds to malformed requests and to those that did not arrive in time. fastify does not see them, so the response
- * is written directly to the connection, in the usual error envelope, and closes it.
+ * Responds to a request that is malformed, or has not arrived in time. Node.js reports these with the event
+ * `clientError`, which has a socket but no response object. So the usual JSON error is written directly to the socket.
+ *
+ * The connection is then closed with `linger`, which ends our side and discards what the client still sends for a
+ * while. Closing it at once could reset the connection, and the client would lose the response.
  */
 export function answerUnreadable(error: NodeJS.ErrnoException, socket: Socket, clock: Clock): void {
-  // What follows a malformed request is malformed, too.
+  // Codes that begin with `HPE_` come from the HTTP parser. Whatever follows a malformed request fails to parse too.
+  // Ignore these errors on a lingering connection, which has had its last response already.
   if (isLingering(socket) && error.code?.startsWith('HPE_') === true) return
   if (error.code === 'ECONNRESET' || !socket.writable) return void socket.destroy()
   const problem = problemOf(errorFor(error.code))!

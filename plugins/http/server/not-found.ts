@@ -1,11 +1,22 @@
 /**
- * Responds to requests without a route: 405 with the allowed methods, or 404. For a key whose slashes must be encoded (see
- * key-paths.ts), the message shows the correct form.
+ * Builds a helpful error for an HTTP request that matches no route. There are three cases:
+ *
+ * - The path exists for other methods. The error is 405, with the allowed methods.
+ * - The path belongs to a built-in plugin that is off. The error is 404, and says how to turn the plugin on.
+ * - Otherwise the error is a plain 404. If the path is nearly right, the message suggests the correct one.
+ *
+ * Keys in paths cause mistakes of their own. A key may usually be written with plain slashes, as in
+ * `/kv/flags/checkout`, because key-paths.ts encodes them before routing. But `/kv/app/ttl` means the TTL of the key
+ * `app`, so the key `app/ttl` must be written `app%2Fttl`. If a path looks like such a mistake, the message shows the
+ * correct form.
  */
 import { API_BASE, ConcordError, type OfferedRoute, type Route, abridge } from '../../../engine/plugin.ts'
 import { HttpError } from '../problem.ts'
 
-/** @returns a function that creates the error for a method and a URL, as in the request line, that match no route. */
+/**
+ * @param offered all routes of the node, each with the name of the plugin that offers it.
+ * @returns a function that creates the error for a request's method and URL. The URL is a path with an optional query.
+ */
 export function notFoundIn(
   offered: readonly OfferedRoute[],
 ): (method: string, url: string) => HttpError | ConcordError {
@@ -26,7 +37,10 @@ export function notFoundIn(
   }
 }
 
-/** The built-in plugins that have routes, by the first step of their paths below `/api/v1`. */
+/**
+ * Maps the first segment of a path below `/api/v1` to the built-in plugin that serves it. The table is needed because a
+ * plugin that is off has registered no routes.
+ */
 export const OWNERS: Readonly<Record<string, string>> = {
   audit: 'audit-log',
   backups: 'backup',
@@ -64,7 +78,11 @@ const pluginNotEnabled = (path: string, plugin: string): ConcordError =>
     { details: { plugin } },
   )
 
-/** Suggests the route for a path that lacks its prefix, has a doubled slash, or is in upper case. */
+/**
+ * Returns a hint for a path whose prefix `/api/v1` is missing, incomplete or has a doubled slash, or whose beginning is
+ * in upper case. For example, `/KV/a` gives "did you mean /api/v1/kv/a?". A path that has nothing after the prefix is
+ * pointed to the OpenAPI document. Returns an empty string if there is no hint.
+ */
 function pathHint(path: string, patterns: readonly RoutePattern[]): string {
   const [, first = '', rest = ''] = /^\/*(?:api\/+)?(?:v1\/+)?([^/]*)(.*)$/i.exec(path) ?? []
   const meant = `${API_BASE}/${first.toLowerCase()}${rest}`
@@ -78,9 +96,10 @@ interface RoutePattern {
   readonly methods: readonly string[]
 }
 
-/** The path of a route on the server. */
+/** Returns a route's full path. It begins with `API_BASE`, which is `/api/v1`, unless the route has `atRoot`. */
 export const urlOf = ({ path, atRoot }: Route): string => (atRoot === true ? path : API_BASE + path)
 
+/** Turns each route's path into a regular expression, in which a parameter such as `:key` matches one segment. */
 function patternsOf(offered: readonly OfferedRoute[]): RoutePattern[] {
   return offered.map(({ route }) => {
     const steps = urlOf(route).replaceAll('.', '\\.').replaceAll(/:\w+/g, '[^/]*')
@@ -93,14 +112,22 @@ function patternsOf(offered: readonly OfferedRoute[]): RoutePattern[] {
 
 const SLASH = `; if the key ends like a route, or has a segment that is empty, . or .., write every / in it as %2F (${API_BASE}/kv/app%2Fttl), or pass it in the query (${API_BASE}/kv?key=app/ttl)`
 
-/** URL libraries remove the steps `.` and `..` from a path, also when they are percent-encoded. */
+/**
+ * The hint for the keys `.` and `..`. URL libraries remove such segments from a path, even if they are percent-encoded.
+ */
 export const DOTS = `; the keys . and .. cannot be written in a path, only in the query: ${API_BASE}/kv?key=..`
 
-/** What is left of `/kv/..`, and of `/kv/../touch` and `/kv/./touch`. */
+/**
+ * Whether the path may be what is left after the client's URL library has removed the key `.` or `..`. For example,
+ * `/api/v1/kv/../touch` arrives as `/api/v1/touch`, and `/api/v1/kv/./touch` as `/api/v1/kv/touch`.
+ */
 const mayHaveLostDots = (path: string): boolean =>
   [`${API_BASE}/`, `${API_BASE}/touch`, `${API_BASE}/ttl`, `${API_BASE}/kv/touch`].includes(path)
 
-/** A slash that is left was not taken as part of a key. For `/kv/a/ttl`, too, the client may have meant `a%2Fttl`. */
+/**
+ * Whether the path has a further slash after `/kv/`. The slashes that were taken as part of a key have been encoded by
+ * now, so this one was not. The client may still have meant it that way: with `/kv/a/ttl`, it may want the key `a/ttl`.
+ */
 const hasSlashInKey = (path: string): boolean => {
   const below = `${API_BASE}/kv/`
   return path.startsWith(below) && path.includes('/', below.length)
