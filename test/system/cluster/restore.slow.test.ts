@@ -87,7 +87,10 @@ suite('the state of a cluster', () => {
     const { cluster, service } = await filled(t)
     const reading = await cluster.settle(service.state.read())
     const kept: Uint8Array[] = []
-    for await (const chunk of reading) kept.push(chunk)
+    const keep = async (): Promise<void> => {
+      for await (const chunk of reading) kept.push(chunk)
+    }
+    await cluster.settle(keep())
     const { chunks } = await cluster.settle(service.take())
     assert.ok(kept.length > 1)
     assert.ok(Buffer.concat(kept).equals(Buffer.concat(chunks)))
