@@ -1,6 +1,16 @@
 /**
- * Estimates the memory of the state that a restore leads to, while its records are read, and refuses one that does not
- * fit. Once its command is in the log, every member has to carry it out, at every start until the next snapshot.
+ * Refuses a restore whose data would not fit into the members' memory, or onto their disks. This must happen before the
+ * restore's command is in the replicated log. After that, every member has to carry it out, and has to do so again at
+ * every start until its next snapshot.
+ *
+ * So while the backup is read, this file estimates the size of the result: the current data, minus what the restore
+ * replaces, plus the records read so far. For example, if a store of 100 MiB has 30 MiB under the restored prefix, and
+ * the backup has 50 MiB there, the result is 120 MiB. Each size is a `MemoryUse`, which counts all bytes, and also the
+ * part of them that is on V8's heap. Both numbers have a quota.
+ *
+ * The data consists of the application's keys (the "users' keys") and of "spaces", which hold the plugins' own keys. A
+ * plugin may exceed the quota by a small allowance, its "reserve". The check allows for the reserves, so that a full
+ * store can restore its own backup.
  */
 import { TimeSlice } from '../../../core/base/time.ts'
 import { MalformedError } from '../../../core/codec/bytes.ts'
@@ -33,11 +43,18 @@ import type { Clock } from '../../ports.ts'
 import { type Stager, stagedSizeOf } from './stager.ts'
 import type { CheckOptions } from './whole-state-types.ts'
 
+/**
+ * Says what is restored. `prefix` selects the application's keys: `''` selects all, and undefined selects none.
+ * `spaces` maps the names of the restored plugins to the ids of their spaces in the backup.
+ */
 interface Scope extends Pick<CheckOptions, 'prefix' | 'spaces'> {
   readonly clock: Clock
   /** Plugins whose data can be dropped, and so does not count against the quota. */
   readonly transient: readonly string[]
-  /** Absent if nothing is staged, as in a dry run: the size of the parts is then computed here. */
+  /**
+   * Uploads the backup to all members ("stages" it), and knows how many bytes that has taken. Absent if nothing is
+   * staged, as in a dry run. That number is then estimated here.
+   */
   readonly stager?: Pick<Stager, 'storedBytes'> | undefined
 }
 
@@ -45,10 +62,12 @@ interface Scope extends Pick<CheckOptions, 'prefix' | 'spaces'> {
 const SLICE_MS = 5
 
 /**
- * Passes the chunks of a state on.
+ * Yields the backup's chunks unchanged, and checks the size before it yields each one.
  *
- * @param isFirst the state is the first of a new cluster, so it only has to fit into the memory of the members.
- * @throws `MEMORY_FULL` - as soon as the records so far do not fit. `CORRUPTED` - the state's end is missing.
+ * @param kinds describes the keys that plugins keep among the application's keys. These have reserves too.
+ * @param isFirst the backup becomes the first data of a new cluster. It then only has to fit into the memory of the
+ *   members, even if the configured quota is lower.
+ * @throws `MEMORY_FULL` - as soon as the records so far do not fit. `CORRUPTED` - the backup's end is missing.
  */
 export async function* withinQuota(
   state: AsyncIterable<Uint8Array>,
@@ -61,11 +80,13 @@ export async function* withinQuota(
   const { machine } = log
   addUse(replaced, useOfSpaces(machine, Object.keys(scope.spaces ?? {})))
   const { memory } = log.status()
+  // `before` is all current data, and `lasting` is the part that is not transient. `after` is the estimate of the
+  // result, to which `size.add` adds the backup's records.
   const before = memoryUse(machine)
   const transient = useOfSpaces(machine, scope.transient)
   const lasting = addUse({ ...before }, transient, -1)
   const after = addUse({ ...lasting }, replaced, -1)
-  // A restore of all keys does not copy the transient spaces.
+  // A member restores into a copy of its data. The copy includes the transient spaces, unless all keys are restored.
   const copied = scope.prefix === '' ? noUse() : transient
   const size = new RestoredSize(machine, scope, kinds, after, isFirst)
   const kept = keptSpaces(machine, scope)
@@ -73,13 +94,15 @@ export async function* withinQuota(
   for await (const chunk of state) {
     stagedBytes = scope.stager?.storedBytes ?? stagedBytes + stagedSizeOf(chunk)
     size.add(chunk)
-    // The old state stays until its copy, which begins as large as it, has become the new state.
+    // During the restore, a member holds both the old data and the copy. The copy begins with the size `lasting` and
+    // ends with the size `after`, so the larger of the two counts.
     const peak = {
       bytes: before.bytes + copied.bytes + Math.max(lasting.bytes, after.bytes),
       heapBytes: before.heapBytes + copied.heapBytes + Math.max(lasting.heapBytes, after.heapBytes),
     }
     const grows = after.bytes > lasting.bytes || after.heapBytes > lasting.heapBytes
     const limits = (isFirst ? withLimitsOfHost : withReserves)(memory, [...kept, ...size.ofPlugins.values()])
+    // If the data does not grow, only the peak is checked, and not the size of the result.
     checkFits('this restore', limits, grows ? after : noUse(), peak)
     checkFitsVolume(memory, before.bytes + stagedBytes, Math.max(lasting.bytes, after.bytes))
     yield chunk
@@ -122,8 +145,9 @@ function keptSpaces(machine: Machine, { spaces = {}, transient }: Scope): Memory
   return [...uses.values()]
 }
 
+/** Parses the backup's chunks, and adds up the memory of the records that will be restored. */
 class RestoredSize {
-  /** The parts of the restored data that have a reserve. */
+  /** The size of the restored data that belongs to plugins, by the reserve that covers it. */
   readonly ofPlugins = new Map<Reserve, MemoryUse>()
   readonly #kinds: readonly DeclaredRecords[]
   readonly #use: MemoryUse
@@ -131,7 +155,7 @@ class RestoredSize {
   readonly #spaceIds: ReadonlySet<unknown>
   /** The indexes in which the restored keys get entries. */
   readonly #indexes: IndexDefinition[]
-  /** Whether an index of the backup counts in addition to those of the cluster. */
+  /** Whether the restore creates this index of the backup, and its entries therefore have to be counted. */
   readonly #addsIndex: (id: string) => boolean
   #parser: StateParser | undefined = new StateParser()
 
@@ -148,8 +172,8 @@ class RestoredSize {
     this.#prefix = prefix
     this.#spaceIds = new Set(Object.values(spaces))
     this.#indexes = countedIndexes(machine)
-    // Only a restore of all keys creates indexes. They must not prevent the recovery of a lost cluster, whose nodes can
-    // run without an index that they cannot hold.
+    // Only a restore of all keys creates indexes. They are not counted for a new cluster, because they must not prevent
+    // the recovery of a lost cluster. Its nodes can run without an index that they cannot hold.
     this.#addsIndex = (id) => prefix === '' && !isFirst && !machine.indexes.has(id)
   }
 
@@ -161,6 +185,7 @@ class RestoredSize {
     try {
       for (const record of this.#parser?.records(chunk) ?? []) {
         const { space, key, bytes } = record
+        // 'facts' are Concord's own records, such as the definitions of indexes. They come before all keys.
         if (space === 'users') this.#addUserKey(record)
         else if (this.#spaceIds.has(space)) this.#add(memoryUseOfRecord(key, bytes), space)
         else if (space === 'facts' && key.startsWith(INDEX) && this.#addsIndex(key.slice(INDEX.length)))
@@ -168,7 +193,7 @@ class RestoredSize {
       }
     } catch (error) {
       if (!(error instanceof MalformedError)) throw error
-      // The bytes are not a state: the restore reports that.
+      // The bytes are not a valid backup. Just stop counting, because the restore itself will report that.
       this.#parser = undefined
     }
   }

@@ -1,6 +1,15 @@
 /**
- * Derives the verb of an operation from its declaration: required fields are positional arguments, the others are flags.
- * The verb is an ordinary command that calls the method of the store, so command lines of other versions can run it too.
+ * Gives each operation of a plugin a subcommand of `concord`, so that the plugin's author need not write one. An
+ * operation is a method that a plugin adds to the store, with a declaration of its input fields. A subcommand is called
+ * a verb here.
+ *
+ * By default, required fields become positional arguments, and the other fields become flags. For example, an operation
+ * `tickets.close` with a required `id` and an optional `closedBy` becomes `concord tickets close <id> --closed-by
+ * NAME`. The field `verb` of the declaration can adjust that, and `verb: false` means that the operation has no verb.
+ *
+ * The result is an ordinary `PluginCommand`, just like a verb that a plugin writes by hand. Its `run` converts the
+ * words of the command line to an input, and calls the operation on the store. So a command line of another version
+ * needs no special support to run it.
  */
 import { secondsIn } from '../../../core/base/hints.ts'
 import { parseJsonOrText } from '../../../core/codec/tagged-json.ts'
@@ -10,7 +19,11 @@ import { type Field, type Operation, isRequired, kebab, remoteFields } from '../
 import { addPluginMethod, callPlugin, callWaitingMethod } from '../../calls/store-methods.ts'
 import { waitingMethodOf } from '../../calls/waiting-methods.ts'
 
-/** All verbs of a plugin, in the order of the help: a command that is named like an operation takes its position. */
+/**
+ * Returns all verbs of a plugin, hand-written and derived, in the order in which the help lists them. That is the order
+ * of the operations. A hand-written `audit export` takes the position of the operation `audit.export`. Hand-written
+ * verbs that match no operation come first.
+ */
 export function commandsOf({
   name,
   commands = [],
@@ -22,9 +35,11 @@ export function commandsOf({
   return [...written, ...derived].sort((a, b) => a.at - b.at).flatMap(({ command }) => command ?? [])
 }
 
+/** Returns the name of an operation's verb, or undefined if it has none. By default `a.doIt` becomes `a do-it`. */
 export const verbName = (name: string, { verb }: Operation): string | undefined =>
   verb === false ? undefined : (verb?.name ?? kebab(name).replace('.', ' '))
 
+/** The type of flag for each type of field. Lists and arbitrary values arrive as text, which `read` parses. */
 const FLAGS: Readonly<Record<Field['type'], CommandOption['type']>> = {
   string: 'string',
   number: 'number',
@@ -35,24 +50,30 @@ const FLAGS: Readonly<Record<Field['type'], CommandOption['type']>> = {
   value: 'string',
 }
 
+/** Derives the verb of one operation. Returns undefined if the operation has `verb: false`. */
 function verbOf(plugin: string, name: string, operation: Operation): PluginCommand | undefined {
   const { summary, verb = {}, stream = false } = operation
   if (verb === false) return undefined
+  // Leave out the fields that only a caller in the process of the node may pass.
   const input = remoteFields(operation.input)
   const fields = Object.entries(input)
+  // The positional arguments. Each is either the name of a field, or a complete declaration of an argument.
   const first = verb.arguments ?? fields.filter(([, field]) => isRequired(field)).map(([field]) => field)
   const placed = first.map((one, at) =>
     typeof one === 'string' ? argumentOf(one, input[one]!, at === first.length - 1) : one,
   )
   const isPlaced = (field: string): boolean => placed.some((argument) => argument.name === kebab(field))
-  // The rest has the same meaning in a command.
+  // `convert` builds input fields in the plugin's own way, and `show` transforms the result or each record of a stream.
+  // The other settings in `verb` mean the same in a `PluginCommand`, and are copied into it.
   const { show, input: convert, ...shared } = verb
   const run = (call: ClientCommandCall): unknown => {
+    // In the process of the command line, the store may not have a method for this operation yet.
     addPluginMethod(name, { plugin, isStream: stream })
     const converted = convert?.(call) ?? {}
     const others = fields.filter(([field]) => !Object.hasOwn(converted, field))
     const given = { ...inputOf(others, call), ...converted }
     const { store, signal, timeoutMs } = call
+    // With `--wait`, some built-in operations are replaced by a method that also waits for the work to end.
     const result =
       callWaitingMethod(store, name, { ...given, signal, timeoutMs }) ??
       callPlugin(store, name, { ...given, signal })
@@ -65,7 +86,8 @@ function verbOf(plugin: string, name: string, operation: Operation): PluginComma
     ...shared,
     name: verbName(name, operation)!,
     summary: verb.summary ?? summary,
-    // The operation checks the permissions that it declares, however it is called.
+    // `store` means that the verb demands no permission of its own. It needs none, because the operation checks the
+    // permissions that it declares, however it is called.
     permission: operation.access === 'public' ? 'public' : 'store',
     arguments: placed,
     options: {
@@ -77,8 +99,11 @@ function verbOf(plugin: string, name: string, operation: Operation): PluginComma
       ...(operation.requestId === true && { 'request-id': REQUEST_ID }),
     },
     run,
-    // A node of another version ignores flags that its own verb lacks, but refuses unknown fields of an input. A lost
-    // `--glob` would make `delete-where` delete more. A wait has to outlast the node that it began at.
+    // A verb normally runs on the node. In two cases, `runAtClient` makes it run in the command line instead:
+    // - The operation is `strict`, which means that its input selects records. A node of another version ignores flags
+    //   that its own verb lacks, and a lost `--glob` would make `delete-where` delete more. If the command line builds
+    //   the input, the node refuses the unknown field instead.
+    // - The operation supports `--wait`. The wait has to continue even if the node at which it began stops.
     ...((operation.strict !== undefined || waitingMethodOf(name)?.plugin === plugin) && { runAtClient: run }),
   }
 }
@@ -103,13 +128,17 @@ export interface DerivedOption extends CommandOption {
   readonly minimum?: 0 | undefined
 }
 
+/** Tells whether a field takes a list or a map, either by its own type or by its JSON Schema. */
 function holdsOf(field: Field): DerivedOption['holds'] {
   const { type, additionalProperties } = (field.type === 'value' && field.schema) || {}
   if (field.type === 'array' || type === 'array') return 'list'
   return type === 'object' && additionalProperties ? 'map' : undefined
 }
 
-/** A boolean that defaults to true takes a value, so that `--wide false` can turn it off. */
+/**
+ * Derives the flag for a field. A boolean flag normally takes no value. If the field defaults to true, the flag does
+ * take a value, so that `--wide false` can turn it off.
+ */
 const flagOf = (name: string, field: Field): DerivedOption => ({
   type: field.type === 'boolean' && field.default === true ? 'string' : FLAGS[field.type],
   summary: `${field.description ?? name}${field.type === 'array' ? (field.items.type === 'object' ? ', as a JSON array' : ', with commas or as JSON') : ''}`,
@@ -124,18 +153,23 @@ async function* shown(
   for await (const record of records) yield show(record as never)
 }
 
+/** Builds the operation's input from the arguments and flags that the user gave for these fields. */
 function inputOf(fields: readonly (readonly [string, Field])[], call: ClientCommandCall): object {
   const given: Record<string, unknown> = { requestId: call.options['request-id'] }
   for (const [name, field] of fields) {
     const found = call.arguments[kebab(name)] ?? call.options[kebab(name)]
-    // A variadic argument without words is an empty list.
+    // An argument that takes all remaining words is an empty list if there are none. That counts as not given.
     const isGiven = Array.isArray(found) ? found.length > 0 : found !== undefined
     if (isGiven) given[name] = read(field, found)
   }
   return given
 }
 
-/** Converts text of the command line: a list is comma-separated or JSON, a value is parsed as JSON if it is valid. */
+/**
+ * Converts what the user typed to the type of the field. A list is comma-separated or JSON. A field of the type `value`
+ * is parsed as JSON if it is valid JSON, and otherwise stays text. Invalid input does not throw here, because the
+ * operation checks its input anyway.
+ */
 function read(field: Field, found: unknown): unknown {
   if (field.type === 'array') {
     const items = Array.isArray(found) ? (found as unknown[]) : itemsIn(String(found))
