@@ -1,8 +1,14 @@
 /**
- * The attributes of spans: the current semantic conventions for databases and HTTP, and Concord's own. The older
- * names are added if `OTEL_SEMCONV_STABILITY_OPT_IN` contains `database/dup` or `http/dup`, as in instrumentations of
- * other libraries. Attributes never contain values of the store, tokens or error messages, and contain keys only if
- * the config allows it.
+ * Builds the attributes of the spans for store calls and HTTP requests. Tracing tools recognise a database call or a
+ * request by standard attribute names, which OpenTelemetry calls "semantic conventions". This file uses the current
+ * standard names, and adds Concord's own under `concord.`.
+ *
+ * Some standard names have changed: for example, `db.system` became `db.system.name`. If the environment variable
+ * `OTEL_SEMCONV_STABILITY_OPT_IN` contains `database/dup` or `http/dup`, spans get the old names as well, as in the
+ * instrumentations of other libraries.
+ *
+ * Spans leave the process, so attributes never contain values of the store, tokens or error messages. They contain
+ * keys only if `plugins.otel.keys` allows it.
  */
 import { createHash } from 'node:crypto'
 import type { Attributes } from '@opentelemetry/api'
@@ -16,7 +22,11 @@ export interface Conventions {
   responseAttributes(status: number | undefined): Attributes
 }
 
-/** @param optIn value of `OTEL_SEMCONV_STABILITY_OPT_IN`. */
+/**
+ * @param keys whether a call's key is left out (`none`), recorded as its SHA-256 hash (`hash`), or recorded as it is
+ *   (`plain`).
+ * @param optIn value of `OTEL_SEMCONV_STABILITY_OPT_IN`.
+ */
 export function conventionsFor(keys: OtelConfig['keys'], optIn = ''): Conventions {
   const wanted = new Set(optIn.split(',').map((word) => word.trim()))
   const hasOldDatabase = wanted.has('database/dup')
@@ -44,7 +54,7 @@ export function conventionsFor(keys: OtelConfig['keys'], optIn = ''): Convention
 
 const MANY = /^(put|get|delete|touch)Many$/
 
-/** `put`, `BATCH put`. */
+/** The operation's name in the style of the conventions: `put` stays `put`, and `putMany` becomes `BATCH put`. */
 export function operationName({ operation }: { readonly operation: string }): string {
   const [, one] = MANY.exec(operation) ?? []
   return one === undefined ? operation : `BATCH ${one}`
@@ -76,7 +86,10 @@ function concordAttributes(call: TelemetryEvents['call.finished'], allowed: Otel
 const keyAs = (allowed: 'hash' | 'plain', key: string): string =>
   allowed === 'plain' ? key : `sha256:${createHash('sha256').update(key).digest('hex')}`
 
-/** The path contains the key, so the attribute has the route instead. */
+/**
+ * The standard attributes of a request. `url.path` gets the route's pattern instead of the real path, because the
+ * real path may contain a key of the store.
+ */
 function httpAttributes({ method, route, scheme, headers, clientAddress, port }: RequestStart): Attributes {
   const agent = headers['user-agent']
   return {
@@ -90,7 +103,10 @@ function httpAttributes({ method, route, scheme, headers, clientAddress, port }:
   }
 }
 
-/** The address that the client used: behind a proxy, the server's own port is not meaningful. */
+/**
+ * The server's name and port as the client addressed them, taken from `Host`. Behind a proxy, the port on which the
+ * server listens is not meaningful, so `port` is used only if `Host` is missing or invalid.
+ */
 function serverAttributes(scheme: string, host: unknown, port: number | undefined): Attributes {
   const address = typeof host === 'string' ? URL.parse(`${scheme}://${host}`) : null
   if (address === null) return port === undefined ? {} : { 'server.port': port }

@@ -1,4 +1,15 @@
-/** Converts the config and the variables to options of the SDK: the endpoint and headers of exporters, and the resource. */
+/**
+ * Works out where spans and metrics are sent, and how their sender is named. `exportOptions` builds the options for
+ * an exporter, which is the object of the OpenTelemetry SDK that sends the data. `resourceOf` builds the "resource":
+ * the attributes, such as `service.name`, that say which process the data comes from.
+ *
+ * Settings come from the config (`plugins.otel`) and from the standard `OTEL_*` environment variables. The config
+ * wins. An invalid endpoint or header in the config is an error. An invalid variable only causes a warning: the
+ * `Variables` object logs it, and remembers to hide that variable from the exporter.
+ *
+ * A "signal" is a kind of data, either `traces` or `metrics`. The exporters are `otlp` (OpenTelemetry's protocol over
+ * HTTP), `otlp-grpc` (the same over gRPC) and `zipkin`.
+ */
 import { randomUUID } from 'node:crypto'
 import { validateHeaderName, validateHeaderValue } from 'node:http'
 import type { Resource } from '@opentelemetry/resources'
@@ -9,7 +20,10 @@ import { loadGrpc, type TracePackages } from './packages.ts'
 import { otlpSetting, parsePairs, type Signal, type Variables } from './variables.ts'
 
 /**
- * Completes a URL such as `http://collector:4318`: OTLP over HTTP has a path for each signal, Zipkin has one path.
+ * Adds the path that the exporter needs to the configured endpoint. For example, `http://collector:4318` becomes
+ * `http://collector:4318/v1/traces` for traces with `otlp`. An endpoint that already ends in `/v1/traces` works for
+ * metrics too, because that ending is replaced. Zipkin gets `/api/v2/spans` if the URL has no path. For gRPC the
+ * endpoint stays as it is.
  *
  * @throws `CONFIG_INVALID` - `endpoint` is not a valid URL.
  */
@@ -38,7 +52,10 @@ function checkHeaders(headers: Readonly<Record<string, string>>): void {
   }
 }
 
-/** Checks a variable with an endpoint. That of gRPC may lack a scheme. */
+/**
+ * Returns the URL in the variable `name`, or undefined if it is unset or invalid. For gRPC the URL may lack a scheme.
+ * `variables.secret` warns of an invalid value without logging it, because it may contain a password.
+ */
 function checkEndpoint(exporter: Exporter, name: string, variables: Variables): string | undefined {
   return variables.secret(name, 'a URL such as http://collector:4318', (text) => {
     const url = exporter === 'otlp-grpc' && !text.includes('://') ? `https://${text}` : text
@@ -46,7 +63,10 @@ function checkEndpoint(exporter: Exporter, name: string, variables: Variables): 
   })
 }
 
-/** Checks a variable with headers. gRPC allows fewer characters than HTTP. */
+/**
+ * Checks the `name=value` pairs of headers in the variable `name`. gRPC allows fewer characters than HTTP, and
+ * reserves names that end in `-bin` for binary values.
+ */
 function checkHeaderPairs(exporter: Exporter, name: string, variables: Variables): void {
   const [names, values] =
     exporter === 'otlp-grpc'
@@ -67,6 +87,8 @@ function otlpOptions(
   connections: Connections,
   variables: Variables,
 ): object {
+  // For traces, `read('TIMEOUT', ...)` tries `OTEL_EXPORTER_OTLP_TRACES_TIMEOUT`, and then
+  // `OTEL_EXPORTER_OTLP_TIMEOUT`.
   const read = <T>(setting: string, reader: (name: string) => T | undefined): T | undefined =>
     otlpSetting(signal, setting, reader)
   read('ENDPOINT', (name) => checkEndpoint(exporter, name, variables))
@@ -84,8 +106,10 @@ function otlpOptions(
 }
 
 /**
- * Options for an exporter of spans or metrics. Create it within `variables.withoutIgnored`.
+ * Returns the options for the constructor of an exporter of spans or metrics. Call that constructor within
+ * `variables.withoutIgnored`, which hides the invalid variables. Otherwise the exporter would read them itself.
  *
+ * @param connections records the sockets of an `otlp` exporter, so that they can be destroyed when the node closes.
  * @throws `CONFIG_INVALID` - `endpoint` is not a valid URL, or a header is invalid.
  */
 export async function exportOptions(
@@ -111,8 +135,9 @@ export async function exportOptions(
 }
 
 /**
- * The default of `service.instance.id`, by which a backend tells the writers of a metric apart. The nodes of a process share
- * their providers, and processes may share a `node.id`, so it is random, as the semantic conventions recommend.
+ * The default of `service.instance.id`, by which a monitoring system tells the writers of a metric apart. It is
+ * random, as OpenTelemetry recommends. The node's id would not do: all nodes of a process export together, and
+ * several processes may have the same `node.id`.
  */
 const INSTANCE_ID = randomUUID()
 

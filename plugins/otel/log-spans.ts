@@ -1,12 +1,21 @@
 /**
- * Spans for the steps of a write in the log: forwarding to the leader (`concord.raft.forward`), commit in a batch
- * with other writes (`concord.raft.batch`), storage on the disk of each follower (`concord.raft.replicate`) and of
- * the node itself (`concord.raft.fsync`), and application (`concord.raft.apply`). Each span is created shortly after
- * its step has ended, from an event of the node, and only if a write in it is recorded.
+ * Shows in a trace where a write has spent its time. Writes are gathered into batches, and each batch becomes one
+ * entry of the cluster's log. The entry is committed when a quorum (a majority of the voting nodes) has it on disk.
+ * Each step on that way gets a span:
  *
- * One step serves many writes. Its span belongs to the trace of the first write, with links to all of them. Each
- * other write has its own spans for forwarding and batch, with a link to the first one's, so that every trace is
- * complete.
+ *   concord.raft.forward     A follower sends the write to the leader.
+ *   concord.raft.batch       The leader waits until the entry is committed.
+ *   concord.raft.replicate   One follower stores the entry. This span is a child of the batch's span.
+ *   concord.raft.fsync       This node writes entries to its own disk.
+ *   concord.raft.apply       This node applies the entry to its data.
+ *
+ * The node emits an event when a step has ended, and this file creates the span shortly afterwards, with times in the
+ * past. A step gets a span only if it contains a traced write, which is a write whose call has a recorded span.
+ *
+ * One step serves many writes, but a span can belong to only one trace. Suppose that the traced writes A, B and C
+ * share a batch. The batch's span goes into A's trace, with links to A, B and C. B and C each get a copy in their own
+ * trace, with a link to the span in A's trace. Forwarding is treated in the same way. The other three steps get no
+ * copies.
  */
 import type { Attributes, Context as TraceContext, Link, SpanContext } from '@opentelemetry/api'
 import type { Clock, Context, TelemetryEvents, Timer } from '../../engine/plugin.ts'
@@ -17,23 +26,27 @@ import { hasProvider, type SpanSource } from './provider.ts'
 /** The SDK keeps at most this many links of a span. */
 const MAX_LINKS = 128
 /**
- * Maximum difference between the wall clock and its estimate, in milliseconds. A larger one means that the two clocks
- * have diverged: the machine was suspended, or the wall clock was set.
+ * How far the estimate in `#wallMs` may be from the wall clock before it is corrected, in milliseconds. A larger
+ * difference means that the machine was suspended, or that the wall clock was set.
  */
 const DRIFT_MS = 5
 
 interface Step {
   readonly name: string
   readonly durationMs: number
+  /** The traced writes in the step. Each is a W3C `traceparent` string, which has the ids of a trace and of a span. */
   readonly traces: readonly string[]
   readonly attributes: Attributes
   /** True if each write gets a span for this step in its own trace. */
   readonly isInEachTrace: boolean
-  /** Called with the span context when the span has been created. */
+  /** Called with the ids of the span in the first write's trace, when that span has been created. */
   readonly onSpan?: (span: SpanContext) => void
 }
 
-/** In whole microseconds: Zipkin rejects a whole report if one time has a fraction. */
+/**
+ * Converts a time to OpenTelemetry's format. It is rounded to whole microseconds, because Zipkin rejects a whole
+ * report if one time in it has a fraction of a microsecond.
+ */
 function timeOf(wallMs: number): [seconds: number, nanoseconds: number] {
   const micros = Math.round(wallMs * 1000)
   return [Math.floor(micros / 1e6), (micros % 1e6) * 1000]
@@ -48,7 +61,7 @@ export class LogSpans {
   readonly #deferred: DeferredWork
   /** Wall clock minus monotonic clock, in milliseconds. */
   #wallOffsetMs = 0
-  /** Entries from `#untracedFrom` to `#untracedTo` are on disk, and contain no recorded write. */
+  /** The log entries with indexes from `#untracedFrom` to `#untracedTo` are on disk, and contain no traced write. */
   #untracedFrom = 0
   #untracedTo = -1
 
@@ -65,6 +78,7 @@ export class LogSpans {
     })
   }
 
+  /** Subscribes to the node's events. They are ignored while the process has no tracer provider to record spans. */
   listen(ctx: Context): void {
     const { telemetry } = ctx
     ctx.onClose(this.#deferred.flush)
@@ -107,7 +121,13 @@ export class LogSpans {
     })
   }
 
-  /** Finding traces requires reading every command of an entry, so entries without any are remembered. */
+  /**
+   * Updates the range of untraced entries after a write to disk. An event computes its `traces` by reading every
+   * command of the entry. The range lets the listeners for an entry's later steps skip that work.
+   *
+   * If the new entries contain a traced write, the range becomes empty. Otherwise they extend the range, or start a
+   * new one if they do not adjoin it. For example, the untraced entries 8 and 9 turn the range 5 to 7 into 5 to 9.
+   */
   #appended(entries: number, lastIndex: number, traces: readonly string[]): void {
     if (entries === 0) return
     const first = lastIndex - entries + 1
@@ -121,6 +141,7 @@ export class LogSpans {
     return index >= this.#untracedFrom && index <= this.#untracedTo
   }
 
+  /** Notes the present time as the end of the step, and queues the creation of its spans. */
   #add(step: Step): void {
     if (step.traces.length === 0) return
     const endTime = this.#wallMs()
@@ -142,6 +163,7 @@ export class LogSpans {
     }
   }
 
+  /** Creates a finished span as a child of `parent`, and returns its ids. */
   #span(
     name: string,
     parent: SpanContext,
@@ -158,7 +180,10 @@ export class LogSpans {
     return span.spanContext()
   }
 
-  /** The wall clock with fractions of a millisecond: an entry is applied within a few microseconds. */
+  /**
+   * Estimates the wall clock to a fraction of a millisecond, by adding an offset to the finer monotonic clock. Whole
+   * milliseconds are too coarse, because an entry is applied within a few microseconds.
+   */
   #wallMs(): number {
     const monotonicMs = this.#clock.monotonicMs()
     const wallMs = this.#clock.wallMs()
@@ -173,6 +198,7 @@ const MAX_BATCHES = 256
 /** Maximum number of acknowledgements that wait for the commit of their entry. */
 const MAX_EARLY = 256
 
+/** A follower's confirmation that it has the entry `index` on disk. */
 interface Acknowledgement extends Pick<
   TelemetryEvents['log.replicate'],
   'follower' | 'index' | 'durationMs'
@@ -182,14 +208,15 @@ interface Acknowledgement extends Pick<
 }
 
 /**
- * Creates a child span of a batch for each follower, which ends when the follower has the batch on disk. The batch is
- * committed, and its span created, as soon as a quorum has it; slower followers get their spans later.
+ * Pairs each follower's acknowledgement with the span of its batch, which is to be the parent of the follower's span.
+ * Either can come first, because the batch's span is created only when a quorum has the entry. The acknowledgements
+ * that make up the quorum therefore wait in `#early`. Those of slower followers find the span in `#batches`.
  */
 class ReplicationSpans {
   readonly #add: (batch: SpanContext, acknowledged: Acknowledgement) => void
   /** Acknowledgements of entries that are not committed yet. */
   #early: Acknowledgement[] = []
-  /** By the index of the entry. */
+  /** The spans of the latest committed batches, by the index of their entry. */
   readonly #batches = new Map<number, SpanContext>()
 
   constructor(add: (batch: SpanContext, acknowledgement: Acknowledgement) => void) {

@@ -1,7 +1,10 @@
 /**
- * Records durations as metrics, in seconds, through the OpenTelemetry API. Each histogram specifies its bucket
- * boundaries: the defaults of the SDK are meant for milliseconds, so that all values would fall into the first
- * bucket.
+ * Records four durations as OpenTelemetry histograms: of store calls, of HTTP requests, of commits of log entries,
+ * and of writes of the log to disk. The durations of requests are measured here, by `timed`. The others come from the
+ * node's telemetry events.
+ *
+ * All values are in seconds. Each histogram therefore specifies its own bucket boundaries. The SDK's default
+ * boundaries are meant for milliseconds, so nearly all values would fall into one bucket.
  */
 import type { Histogram, Meter, MeterProvider } from '@opentelemetry/api'
 import type { Clock, Context, RequestStart, TelemetryEvents, Tracer } from '../../engine/plugin.ts'
@@ -9,7 +12,7 @@ import { operationName } from './conventions.ts'
 import { meterProviderInUse } from './meter-provider.ts'
 import type { Api } from './packages.ts'
 
-/** Recommended by the semantic conventions. */
+/** Bucket boundaries. Those for calls and requests are the ones that OpenTelemetry's conventions recommend. */
 const CALL_SECONDS = [0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1, 5, 10]
 const REQUEST_SECONDS = [0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10]
 const LOG_SECONDS = [0.0001, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1]
@@ -48,16 +51,21 @@ function instrumentsOf(meter: Meter): Instruments {
 }
 
 /**
- * Whether a plugin such as `prometheus` polls the state of the node or the cluster. On a node with little traffic, most
- * calls would be of this kind.
+ * Whether the call is a plugin's own request for the status of the node or the cluster, such as `prometheus` makes.
+ * These calls are not recorded, because on a node with little traffic they would outnumber the real ones.
  */
 const isPoll = ({ caller, actor, operation }: TelemetryEvents['call.finished']): boolean =>
   caller === 'plugin' && actor === undefined && /^(?:cluster\.)?status$/.test(operation)
 
+/** Starts recording calls, commits and writes of the log. Returns the function that records an HTTP request. */
 export function recordMetrics(api: Api, ctx: Context, version: string): RecordRequest {
   let provider: MeterProvider | undefined
   let instruments: Instruments
-  /** The application may register its provider after it has opened the store; earlier instruments never record. */
+  /**
+   * Returns the histograms of the meter provider that is in use now, and creates them anew if the provider has
+   * changed. The application may register its provider after it has opened the store, and histograms that were
+   * created before would never record to it.
+   */
   const current = (): Instruments => {
     const found = meterProviderInUse(api)
     if (found !== provider) {
@@ -68,7 +76,7 @@ export function recordMetrics(api: Api, ctx: Context, version: string): RecordRe
   }
   ctx.telemetry.on('call.finished', (call) => {
     const { code, durationMs, within } = call
-    // Counted as part of the operation that made this call.
+    // `within` is set if another operation made this call. That operation's duration already includes the call.
     if (within !== undefined || isPoll(call)) return
     current().calls.record(durationMs / 1000, {
       'db.system.name': 'concord',
@@ -89,7 +97,10 @@ export function recordMetrics(api: Api, ctx: Context, version: string): RecordRe
   }
 }
 
-/** Measures all requests, including those without a span. */
+/**
+ * Wraps the function that starts a request's span, so that the request's duration is recorded too. This also covers
+ * requests that are not traced, for which `startSpan` may return undefined.
+ */
 export const timed =
   (startSpan: Tracer['request'], record: RecordRequest, clock: Clock): Tracer['request'] =>
   (request) => {

@@ -1,4 +1,13 @@
-/** Creates the tracer provider from the config and the variables, with its sampler and exporters. */
+/**
+ * Sets up tracing for an application that has no OpenTelemetry SDK of its own. This file builds the SDK's "tracer
+ * provider", the object that records spans. The provider has a sampler, which decides which traces are recorded, and
+ * one or more exporters, which send the spans to a receiver. Each exporter has a queue, so that spans are sent in
+ * batches.
+ *
+ * The settings come from the config (`plugins.otel`) and from the standard `OTEL_*` environment variables.
+ * `Variables` reads those, and returns undefined for one that is unset or invalid. provider.ts decides whether this
+ * provider is needed, and shares it among the nodes of the process.
+ */
 import type { SpanExporter, SpanLimits, TracerProvider } from '@opentelemetry/sdk-trace'
 import type { Context } from '../../engine/plugin.ts'
 import { Connections, shutDown } from './connections.ts'
@@ -17,15 +26,19 @@ const MAX_QUEUED_SPANS = 8192
 
 export interface OwnProvider {
   readonly provider: TracerProvider
+  /** The settings from which the sampler was made. */
   readonly sampling: Sampling
+  /** Which formats of trace headers are used in HTTP requests: W3C, B3, both or neither. */
   readonly formats: Formats
   /** Exports remaining spans; never rejects. */
   readonly shutDown: () => Promise<void>
 }
 
 /**
- * @param exporters at least one, each with its packages.
- * @throws `CONFIG_INVALID` - as for `exportOptions`.
+ * Creates the provider, but does not register it with the OpenTelemetry API.
+ *
+ * @param exporters at least one, each with the npm packages that were loaded for it.
+ * @throws `CONFIG_INVALID` - the config's `endpoint` is not a valid URL, or one of its `headers` is invalid.
  */
 export async function createProvider(
   api: Api,
@@ -38,6 +51,7 @@ export async function createProvider(
   const connections = new Connections()
   const spanProcessors = []
   for (const [name, { exporter }] of exporters) {
+    // `exporter` is the module of the exporter. It is undefined for `stdout`, whose exporter is part of the SDK.
     const spans =
       exporter === undefined
         ? new sdk.ConsoleSpanExporter()
@@ -60,7 +74,10 @@ export async function createProvider(
   }
 }
 
-/** The defaults without a constant are those of the specification. */
+/**
+ * Options for an exporter's queue (BSP stands for "batch span processor"). The two named constants are Concord's own
+ * defaults. The other defaults are those of OpenTelemetry's specification.
+ */
 function batchOptions(variables: Variables): object {
   return {
     scheduledDelayMillis: variables.integer('OTEL_BSP_SCHEDULE_DELAY') ?? EXPORT_INTERVAL_MS,
@@ -70,7 +87,7 @@ function batchOptions(variables: Variables): object {
   }
 }
 
-/** The defaults are those of the specification. */
+/** Limits on the size of a span. The defaults are those of OpenTelemetry's specification. */
 function spanLimits(variables: Variables): SpanLimits {
   const attributes = variables.integer('OTEL_ATTRIBUTE_COUNT_LIMIT') ?? 128
   const length = variables.integer('OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT') ?? Infinity
@@ -86,6 +103,10 @@ function spanLimits(variables: Variables): SpanLimits {
 
 type ExporterClass = new (options: object) => SpanExporter
 
+/**
+ * Creates an exporter from its module, `found`. Its sockets or requests are recorded in `connections`, so that the
+ * shutdown can abort them. For `otlp`, the HTTP agent in the options does that. The others need `track`.
+ */
 async function exporterOf(
   name: Exporter,
   config: OtelConfig,
@@ -95,6 +116,7 @@ async function exporterOf(
 ): Promise<SpanExporter> {
   const options = await exportOptions(name, config, 'traces', connections, variables)
   const Class = name === 'zipkin' ? found.ZipkinExporter : found.OTLPTraceExporter
+  // The constructor reads the environment itself, so the invalid variables are hidden from it.
   const exporter = variables.withoutIgnored(() => new Class(options))
   if (name === 'zipkin') {
     return connections.track(exporter, 'requests', variables.timeout('OTEL_EXPORTER_ZIPKIN_TIMEOUT'))

@@ -1,8 +1,13 @@
 /**
- * Loads the packages of OpenTelemetry, which are optional peer dependencies of Concord. The plugin always needs the
- * API, and must share it with the application, so bundlers can see its import. The SDK and the exporters are loaded
- * only if the config names an exporter; their imports are hidden from bundlers, so that a build without these
- * packages succeeds without warnings.
+ * Loads OpenTelemetry's npm packages. They are optional peer dependencies of Concord, so any of them may be missing.
+ * A missing package becomes an error that says what to install.
+ *
+ * The plugin always needs `@opentelemetry/api`, and must share it with the application. That import is therefore
+ * written plainly, so that a bundler can see it.
+ *
+ * The SDK, which records spans and metrics, and the exporters, which send them to a receiver, are loaded only if the
+ * config or the `OTEL_*` environment variables select an exporter. Their imports are hidden from bundlers, so that a
+ * build without these packages succeeds without warnings.
  */
 import type * as Grpc from '@grpc/grpc-js'
 import type * as OfApi from '@opentelemetry/api'
@@ -24,7 +29,10 @@ export async function loadApi(): Promise<Api> {
   }
 }
 
-/** Packages that each exporter needs in addition to those in `SDK`; the second one is for metrics. */
+/**
+ * Each exporter's own packages: one for spans, needed in addition to `SDK`, and one for metrics, needed in addition
+ * to `METRICS`. `stdout` needs none, because its exporters are part of the SDK.
+ */
 const EXPORTERS: { readonly [E in Exporter]: readonly [spans?: string, metrics?: string] } = {
   none: [],
   stdout: [],
@@ -39,7 +47,10 @@ const SDK = [
 ] as const
 const METRICS = ['@opentelemetry/sdk-metrics', '@opentelemetry/resources'] as const
 
-/** What the config needs; the variables of OpenTelemetry never stop a node from starting. */
+/**
+ * Lists the packages that must be installed for this config, each with the setting that needs it. Packages that only
+ * environment variables ask for are not listed, because those variables must not stop a node from starting.
+ */
 export function packages({ exporter = 'none', metrics, headers }: OtelConfig): NeededPackage[] {
   const api = { name: '@opentelemetry/api', version: metrics === true ? '^1.3' : '^1' }
   if (exporter === 'none') return [api]
@@ -63,7 +74,11 @@ export interface TracePackages {
   readonly exporter: object | undefined
 }
 
-/** @throws `PLUGIN_FAILED` - a package is not installed; the message names all packages that the exporter needs. */
+/**
+ * Loads the packages for exporting spans.
+ *
+ * @throws `PLUGIN_FAILED` - a package is not installed; the message names all packages that the exporter needs.
+ */
 export async function loadSdk(exporter: Exporter): Promise<TracePackages> {
   const [spans] = EXPORTERS[exporter]
   const names = spans === undefined ? SDK : [...SDK, spans]
@@ -84,7 +99,11 @@ export interface MetricPackages {
   readonly exporter: object | undefined
 }
 
-/** @throws `PLUGIN_FAILED` - as for `loadSdk`. */
+/**
+ * Loads the packages for exporting metrics.
+ *
+ * @throws `PLUGIN_FAILED` - a package is not installed.
+ */
 export async function loadMetrics(exporter: Exporter): Promise<MetricPackages> {
   const [, metrics] = EXPORTERS[exporter]
   const names = metrics === undefined ? METRICS : [...METRICS, metrics]
@@ -99,6 +118,7 @@ export async function loadGrpc(): Promise<typeof Grpc> {
   return grpc as typeof Grpc
 }
 
+/** @param user the setting that needs the packages, for the error message. */
 async function loadAll(user: string, names: readonly string[]): Promise<object[]> {
   try {
     return await Promise.all(names.map(load))

@@ -1,13 +1,20 @@
 /**
- * Exports the metrics that plugins declare with `ctx.metrics`. Gauges are read at each collection. Counters and histograms
- * get each value at once, so that the provider still has them when it is flushed after the node has closed.
+ * Passes the metrics that plugins declare with `ctx.metrics` on to OpenTelemetry. Each metric gets an "instrument",
+ * OpenTelemetry's object for recording it, with the name `concord.<plugin>.<metric>`.
+ *
+ * Instruments belong to a meter provider, which collects their values at intervals and exports them. A gauge is read
+ * at each collection. Counters and histograms pass on each value at once, so that the provider still has the values
+ * if it is flushed after the node has closed.
+ *
+ * The provider can change, because the application may register its own after it has opened the store. All
+ * instruments are then created again on the new provider.
  */
 import type { Attributes, Meter, MeterProvider, ObservableResult } from '@opentelemetry/api'
 import type { Context, DeclaredMetric, Timer } from '../../engine/plugin.ts'
 import type { Api } from './packages.ts'
 import { meterProviderInUse } from './meter-provider.ts'
 
-/** OpenTelemetry writes units in UCUM, where other words are annotations in braces. */
+/** The codes of units in UCUM, the standard that OpenTelemetry uses. Any other unit goes in braces, as in `{keys}`. */
 const UNITS = new Map([
   ['seconds', 's'],
   ['milliseconds', 'ms'],
@@ -17,26 +24,34 @@ const UNITS = new Map([
   ['percent', '%'],
 ])
 
-/** The API has no event for a provider that the application registers after it has opened the store. */
+/**
+ * Time between checks for a new provider. OpenTelemetry's API has no event for that. Counters and histograms check
+ * with each value, but a gauge is read only by the provider that already has it, so gauges need a timer.
+ */
 const PROVIDER_CHECK_MS = 1000
 
 const unitOf = ({ unit }: DeclaredMetric): string =>
   unit === undefined ? '' : (UNITS.get(unit) ?? `{${unit}}`)
 
-/** Returns a function that takes the gauges off the provider, which may outlive the node. */
+/**
+ * Starts passing on the metrics. Returns a function that stops the timer and removes the gauges' callbacks, which is
+ * needed because the provider may outlive the node.
+ */
 export function exportPluginMetrics(api: Api, ctx: Context, version: string): () => void {
-  // Nodes in one process share the provider.
+  // Each value is labelled with the node's id, because the nodes of one process share the provider.
   const node = { 'concord.node': ctx.node.id }
   const recorders = new Map<DeclaredMetric, (value: number, attributes: Attributes) => void>()
   const removeCallbacks: (() => void)[] = []
   let provider: MeterProvider | undefined
   let timer: Timer | undefined
 
+  // `subscribe` returns the list of declared metrics, and calls back with each value of a counter or histogram.
   const metrics = ctx.metrics.subscribe((metric, value, labels) => {
     followProvider()
     recorders.get(metric)!(value, { ...labels, ...node })
   })
 
+  /** Creates all instruments on the provider that is in use now, unless that has been done already. */
   function followProvider(): void {
     const found = meterProviderInUse(api)
     if (found === provider) return

@@ -1,6 +1,14 @@
 /**
- * Reads and writes trace contexts in headers: W3C `traceparent` and `tracestate`, and B3, which is only read. This is
- * implemented here so that HTTP requests are traced even if the application has registered no propagator.
+ * Lets Concord's spans join the trace of their caller. The caller sends a "context" in its request headers: the id of
+ * the trace, the id of the caller's span, and whether the trace is "sampled", which means recorded. There are two
+ * formats:
+ *
+ *   W3C   `traceparent: 00-<trace id>-<span id>-01`, where 00 is the format's version and 01 means sampled.
+ *         An optional `tracestate` header carries data of tracing vendors.
+ *   B3    Zipkin's format: `b3: <trace id>-<span id>-1`, or one `x-b3-*` header for each field.
+ *
+ * This file reads both formats, and writes `traceparent`. OpenTelemetry normally leaves this work to a "propagator"
+ * that the application registers. Doing it here means that requests join their trace even without a propagator.
  */
 import { randomBytes } from 'node:crypto'
 import type { SpanContext } from '@opentelemetry/api'
@@ -8,6 +16,7 @@ import type { CallerTrace, RequestStart } from '../../engine/plugin.ts'
 import type { Api } from './packages.ts'
 import type { Variables } from './variables.ts'
 
+/** The bit in the flags of a context that says that the trace is recorded. */
 export const SAMPLED = 1
 
 const TRACEPARENT = /^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-.*)?$/
@@ -24,7 +33,11 @@ export interface Formats {
 
 const ALL_FORMATS: Formats = { w3c: true, b3: true }
 
-/** The formats in `OTEL_PROPAGATORS`; all if it is unset. Concord sends no requests that could carry baggage. */
+/**
+ * Returns the formats that the environment variable `OTEL_PROPAGATORS` names, or both if it is unset. The value
+ * `baggage` (application data that travels with a trace) is accepted but has no effect, because Concord sends no
+ * requests that could carry baggage.
+ */
 export function formatsOf(variables: Variables): Formats {
   const named = variables.listOf('OTEL_PROPAGATORS', ['tracecontext', 'baggage', 'b3', 'b3multi', 'none'])
   if (named === undefined) return ALL_FORMATS
@@ -34,7 +47,10 @@ export function formatsOf(variables: Variables): Formats {
 export const traceparentOf = ({ traceId, spanId, traceFlags }: SpanContext): string =>
   `00-${traceId}-${spanId}-${traceFlags.toString(16).padStart(2, '0')}`
 
-/** Undefined if the text is invalid. Later versions of the format may have more fields after the flags. */
+/**
+ * Parses a `traceparent` header. Returns undefined if it is invalid. The format forbids the version `ff`, and allows
+ * more fields after the flags only in versions after `00`.
+ */
 export function parseTraceparent(text: string): SpanContext | undefined {
   const [, version, traceId, spanId, flags, more] = TRACEPARENT.exec(text.trim()) ?? []
   if (traceId === undefined || spanId === undefined || flags === undefined) return undefined
@@ -42,7 +58,10 @@ export function parseTraceparent(text: string): SpanContext | undefined {
   return contextOf(traceId, spanId, (Number.parseInt(flags, 16) & SAMPLED) === SAMPLED)
 }
 
-/** The context for a new trace that is not recorded: its children learn this from their parent. */
+/**
+ * Creates the context of a new trace that is not sampled. Spans that start within it see that their parent is not
+ * recorded, and so need not decide again.
+ */
 export const unrecorded = (): SpanContext => ({
   traceId: randomBytes(16).toString('hex'),
   spanId: randomBytes(8).toString('hex'),
@@ -65,27 +84,37 @@ export function contextIn(
   return { ...found, traceState: api.createTraceState(text) }
 }
 
-/** Runs `work` in the trace of a client. An invalid context is ignored. */
+/**
+ * Runs `work` with the context that a client has sent, so that spans started by `work` join the trace of the client.
+ * If the context is invalid, `work` runs without it.
+ */
 export function withinTrace<R>(api: Api, { traceparent, tracestate }: CallerTrace, work: () => R): R {
   const caller = contextIn(api, { traceparent, tracestate })
   if (caller === undefined) return work()
   return api.context.with(api.trace.setSpanContext(api.context.active(), caller), work)
 }
 
-/** B3 uses one header, or one for each field. If the sampling field is missing, the request counts as sampled. */
+/**
+ * Reads a B3 context, from the single `b3` header or from the `x-b3-*` headers. If the sampling field is missing, the
+ * request counts as sampled.
+ */
 function b3In(headers: RequestStart['headers']): SpanContext | undefined {
   const single = one(headers['b3'])?.split('-')
   const traceId = single?.[0] ?? one(headers['x-b3-traceid'])
   const spanId = single?.[1] ?? one(headers['x-b3-spanid'])
-  // A caller without a trace can still request that none is recorded.
+  // A caller without a trace can still ask that nothing is recorded, by `b3: 0` or `x-b3-sampled: 0`. In the first
+  // case, the 0 has landed in `traceId`.
   if (spanId === undefined)
     return (traceId ?? one(headers['x-b3-sampled'])) === '0' ? unrecorded() : undefined
   if (traceId === undefined) return undefined
+  // `x-b3-flags: 1` and the sampling value `d` both mean "debug", which implies sampled.
   const sampled = one(headers['x-b3-flags']) === '1' ? 'd' : (single?.[2] ?? one(headers['x-b3-sampled']))
   const isSampled = sampled === undefined || ['1', 'd', 'true'].includes(sampled)
+  // B3 also allows trace ids of 16 hex digits, which are padded to 32.
   return contextOf(traceId.toLowerCase().padStart(32, '0'), spanId.toLowerCase(), isSampled)
 }
 
+/** Builds a caller's context. Returns undefined if an id is malformed or all zeros, which marks an invalid id. */
 function contextOf(traceId: string, spanId: string, isSampled: boolean): SpanContext | undefined {
   if (!TRACE_ID.test(traceId) || !SPAN_ID.test(spanId)) return undefined
   if (/^0+$/.test(traceId) || /^0+$/.test(spanId)) return undefined

@@ -1,11 +1,14 @@
 /**
- * Selects the tracer provider. The OpenTelemetry API supports one per process. If the application has one, Concord
- * uses it and registers nothing. Otherwise it creates one from the config and the variables, which all nodes of the
- * process share, and which is shut down with the last of them. The context manager remains until the process ends,
- * because each additional `AsyncLocalStorage` would slow the process down.
+ * Decides where Concord's spans go. Spans are recorded by a "tracer provider", and a process can register only one
+ * with the OpenTelemetry API. If the application has registered one, Concord uses it and registers nothing.
  *
- * A provider that only variables ask for is not registered with the API: they may be meant for an SDK that the
- * application starts later, which could then not register its own.
+ * Otherwise Concord creates its own provider, if the config or the `OTEL_*` environment variables select an exporter
+ * (the object that sends spans to a receiver). All nodes of the process share that provider, and the last one to
+ * close shuts it down.
+ *
+ * Concord registers its provider with the API only if the config names the exporter. If only the variables do,
+ * Concord uses the provider without registering it. The variables may be meant for an SDK that the application starts
+ * later, and which could then not register its own provider.
  */
 import type { Tracer } from '@opentelemetry/api'
 import type { Context, Log } from '../../engine/plugin.ts'
@@ -17,9 +20,11 @@ import { SAMPLED } from './propagation.ts'
 import type { Variables } from './variables.ts'
 
 interface Shared extends OwnProvider {
+  /** The number of open nodes that use the provider. */
   users: number
 }
 
+/** Concord's own provider, if this process has one. */
 let shared: Shared | undefined
 
 const OTHER_API_VERSION =
@@ -27,11 +32,15 @@ const OTHER_API_VERSION =
 
 /** One node's use of the provider that was created here. */
 export interface ProviderUse extends Pick<OwnProvider, 'sampling' | 'formats'> {
-  /** With the last node, exports the remaining spans and shuts the provider down. */
+  /** Call it when the node closes. The last such call exports the remaining spans and shuts the provider down. */
   readonly release: () => Promise<void>
 }
 
-/** @returns undefined if Concord has no provider of its own. */
+/**
+ * Called once by each node. Creates Concord's own provider if one is needed, or counts the node as a further user.
+ *
+ * @returns undefined if the node does not use a provider of Concord's.
+ */
 export async function providerFor(
   api: Api,
   config: OtelConfig,
@@ -43,7 +52,8 @@ export async function providerFor(
     return undefined
   }
   const isOfApplication = shared === undefined && hasRegistered(api)
-  // The application's SDK reads the variables, and may know more values.
+  // If the application has a provider, leave the variables to its SDK. That SDK may know exporters that Concord does
+  // not know, so reading the variables here could cause false warnings.
   const chosen = isOfApplication ? [config.exporter ?? 'none'] : spanExporters(config, variables)
   warnOfUnused(config, chosen, ctx.log)
   if (shared === undefined) {
@@ -51,11 +61,14 @@ export async function providerFor(
     const [packages] = exporters.values()
     if (packages === undefined) {
       const isTurnedOff = !isOfApplication && variables.text('OTEL_TRACES_EXPORTER')?.toLowerCase() === 'none'
-      // The application may register its own provider after it has opened the store.
+      // Concord has no exporter to create. Log where the spans go, but only when the node is ready, because the
+      // application may still register its own provider.
       if (!isTurnedOff) ctx.onReady(() => report(api, config, ctx.log))
       return undefined
     }
     const made = await createProvider(api, config, exporters, variables, ctx)
+    // No usable provider was registered above. If the API still refuses this one, the likely cause is that another
+    // version of the API package has registered itself in the process.
     if (config.exporter !== undefined && !api.trace.setGlobalTracerProvider(made.provider)) {
       await made.shutDown()
       ctx.log.warn(OTHER_API_VERSION)
@@ -69,7 +82,10 @@ export async function providerFor(
   return { sampling: own.sampling, formats: own.formats, release: () => release(api, own) }
 }
 
-/** Otherwise a forgotten `exporter` would go unnoticed if the application has a provider. */
+/**
+ * Warns if the config has `endpoint` or `headers`, but no chosen exporter uses them. Without the warning, a forgotten
+ * `exporter` would go unnoticed if the application has a provider.
+ */
 function warnOfUnused({ endpoint, headers }: OtelConfig, chosen: readonly Exporter[], log: Log): void {
   if (chosen.some((exporter) => exporter !== 'none' && exporter !== 'stdout')) return
   const unused = Object.entries({ endpoint, headers }).flatMap(([name, set]) =>
@@ -82,12 +98,15 @@ function warnOfUnused({ endpoint, headers }: OtelConfig, chosen: readonly Export
 async function release(api: Api, own: Shared): Promise<void> {
   if (--own.users > 0) return
   shared = undefined
-  // The application may have replaced this provider with its own.
+  // Unregister the provider only if it is the registered one. The application may have replaced it with its own.
   if (delegateOf(api) === own.provider) api.trace.disable()
   await own.shutDown()
 }
 
-/** The API returns a proxy for the provider, even if there is none. */
+/**
+ * What `getTracerProvider` returns. It is normally a proxy, even if no provider is registered. The real provider
+ * behind the proxy is its "delegate". Without a delegate, `getDelegateTracer` returns undefined.
+ */
 interface MaybeProxy {
   getDelegate?(): object
   getDelegateTracer?(name: string): object | undefined
@@ -99,8 +118,11 @@ export const hasProvider = (api: Api): boolean => shared !== undefined || hasReg
 export type SpanSource = Pick<Tracer, 'startSpan'>
 
 /**
- * Starts each span with the provider of that moment. A tracer of the API would not notice a provider that is registered
- * later through another copy of the API, and `require` and `import` load different copies of one installed package.
+ * Returns an object that starts spans, and looks the provider up anew for each span. A registered provider wins over
+ * Concord's own.
+ *
+ * Keeping one tracer from the API would not be enough. `require` and `import` load different copies of one installed
+ * API package, and a tracer from one copy would not notice a provider that is registered later through the other.
  */
 export const spanSource = (api: Api, version: string): SpanSource => ({
   startSpan(name, options, context) {
@@ -125,6 +147,7 @@ function delegateOf(api: Api): object {
   return provider.getDelegate?.() ?? provider
 }
 
+/** Logs which provider of the application gets the spans, or warns that there is none. */
 function report(api: Api, { exporter = 'none' }: OtelConfig, log: Log): void {
   const found = providerOf(api)
   if (found === undefined) {
@@ -137,7 +160,13 @@ function report(api: Api, { exporter = 'none' }: OtelConfig, log: Log): void {
   log.info({ provider: found }, `spans go to the tracer provider of the application${ignored}`)
 }
 
-/** Does nothing if the application has registered a context manager. */
+/**
+ * Registers a context manager unless the process has one. A context manager keeps track of the current span across
+ * asynchronous calls. To find out whether there is one, this function sets a test value and tries to read it back.
+ *
+ * The manager remains until the process ends. Creating a new one for each provider would add an `AsyncLocalStorage`
+ * each time, and each would slow the process down.
+ */
 function ensureContextManager(api: Api, { asyncHooks }: TracePackages): void {
   const key = api.createContextKey('concord.otel.probe')
   const probe = api.ROOT_CONTEXT.setValue(key, SAMPLED)
@@ -148,8 +177,8 @@ function ensureContextManager(api: Api, { asyncHooks }: TracePackages): void {
 let lastSetup: Promise<unknown> = Promise.resolve()
 
 /**
- * The OpenTelemetry API supports one provider per process. Nodes that open at the same time therefore check for it
- * one after the other: the first one creates it, and the others find it.
+ * Runs `work` after all earlier calls have finished. Nodes set up their providers through it. Otherwise two nodes
+ * that open at the same time could both find no provider, and both create one.
  */
 export function oneAtATime<T>(work: () => Promise<T>): Promise<T> {
   const done = lastSetup.then(work)

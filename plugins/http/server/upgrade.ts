@@ -1,7 +1,14 @@
 /**
- * Connections of client processes: `GET /api/v1/connect` with `Upgrade: concord-endpoint`, after which both sides use
- * the protocol of the node's local socket. A client that may not connect gets an HTTP error before the node allocates
- * anything for it. Every other upgrade request gets a response, too.
+ * Lets a Node.js client (`connect()`) reach the node through its HTTP port. As with a WebSocket, the client asks for
+ * an upgrade: it sends `GET /api/v1/connect` with `Upgrade: concord-endpoint`. This file checks the request and its
+ * token, responds with 101, and hands the socket to the node's "endpoint". That is the part of the node that serves
+ * clients in Concord's own protocol, as it does on the node's local socket.
+ *
+ * A client that may not connect gets an HTTP error before the endpoint allocates anything for it. Node.js gives an
+ * `upgrade` listener a bare socket, so this file writes its HTTP responses by hand.
+ *
+ * A request for another protocol, such as HTTP/2, is given back to the HTTP server as an ordinary request. If the
+ * server has another `upgrade` listener, the request is left to that listener instead.
  */
 import type { EventEmitter } from 'node:events'
 import { STATUS_CODES, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
@@ -23,7 +30,10 @@ import { tokenOf } from '../routes/route-call.ts'
 import { object, timeoutMs } from '../routes/schemas.ts'
 import type { ConnectionLimit } from './connection-limit.ts'
 
-/** An idle connection counts towards the limit, too, so its token is checked again after this time. */
+/**
+ * Time between checks of an open connection's token. Without them, an idle client whose token was revoked would keep
+ * one of the node's limited places for clients.
+ */
 const AUTHORIZED_AGAIN_MS = 60_000
 /** Maximum time for a client to read the response to its refused upgrade. */
 const ANSWER_MS = 10_000
@@ -32,7 +42,7 @@ const ACCEPTED = `HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpg
 const NO_UPGRADE =
   'the request has no Upgrade header: your own server needs server.on("upgrade", http.upgrade), and a proxy has to forward Upgrade'
 
-/** For requests to this path without an `Upgrade`. */
+/** The ordinary route for the same path. It gets the requests that lack `Upgrade`, and responds with 426. */
 export const connectRoute: Route = {
   method: 'GET',
   path: '/connect',
@@ -53,9 +63,9 @@ export const connectRoute: Route = {
 export interface UpgradesOwner {
   readonly clock: Clock
   readonly endpoint: EndpointPort
-  /** Undefined if the application's own servers have all connections. */
+  /** The limit on HTTP connections. Undefined if the API is served only through the application's own servers. */
   readonly connections?: ConnectionLimit | undefined
-  /** Called for each client that exceeds the limit of the endpoint. */
+  /** Called for each client that the endpoint refuses, for example because it has too many clients. */
   readonly refused: () => void
   readonly log: Log
   /** Aborts when the node accepts no more connections. */
@@ -64,7 +74,7 @@ export interface UpgradesOwner {
   authorize(token: string | undefined): Promise<unknown>
 }
 
-/** A request for another protocol, such as HTTP/2, is handled as an ordinary request. */
+/** Whether the request asks for Concord's protocol, and not for another one such as HTTP/2. */
 export const isConnectUpgrade = ({ headers }: IncomingMessage): boolean =>
   headers.upgrade?.toLowerCase() === CONNECT_PROTOCOL
 
@@ -84,7 +94,11 @@ export class Upgrades {
     this.#owner = owner
   }
 
-  /** For the `upgrade` event of a server. Never rejects. */
+  /**
+   * Handles a server's `upgrade` event. Never rejects.
+   *
+   * @param head the bytes after the request's headers that Node.js has already read from the socket.
+   */
   async take(request: IncomingMessage, socket: Socket, head: Buffer): Promise<void> {
     // In the application's own server, another listener may handle this upgrade.
     if (!isConnectUpgrade(request) && hasOtherListeners(socket)) return
@@ -101,6 +115,7 @@ export class Upgrades {
       }
       if (!isFirst) throw new HttpError('INVALID_REQUEST', NOT_FIRST)
       await this.#authorize(request)
+      // The client may have disconnected while its token was checked.
       if (!socket.writable) return void socket.destroy()
       this.#open(socket, head)
       this.#authorizeAgain(socket, tokenOf(request.headers))
@@ -128,6 +143,7 @@ export class Upgrades {
     for (const socket of [...this.#authorizing, ...this.#connections.keys()]) socket.destroy()
   }
 
+  /** Rejects if the request is malformed, if the node is stopping or has no room, or if the token is invalid. */
   async #authorize(request: IncomingMessage): Promise<void> {
     const { method, url = '', headers } = request
     const { signal } = this.#owner
@@ -145,10 +161,12 @@ export class Upgrades {
     if (this.#owner.connections?.isExceededBy(request) === true) throw this.#owner.connections.error()
     this.#checkLimit()
     await this.#withClientTimeout(url, this.#owner.authorize(tokenOf(headers)))
+    // Check again: during the wait, the node may have begun to stop, or other clients may have taken the last places.
     if (signal.aborted) throw new ConcordError('STOPPED', 'this node is being stopped')
     this.#checkLimit()
   }
 
+  /** Throws if the endpoint would refuse a new client now. */
   #checkLimit(): void {
     const { endpoint, refused } = this.#owner
     const { refusal } = endpoint
@@ -157,7 +175,10 @@ export class Upgrades {
     throw refusal.code === 'CANNOT_CONNECT' ? new ConcordError('OVERLOADED', refusal.message) : refusal
   }
 
-  /** Applies the client's `timeout_ms` to the checks before the upgrade. */
+  /**
+   * Waits for the check of the token, but at most for the `timeout_ms` in the URL's query, and then rejects with
+   * `NOT_READY`. A `timeout_ms` that is not positive, or is above `ANSWER_MS`, is ignored.
+   */
   async #withClientTimeout(url: string, authorized: Promise<unknown>): Promise<void> {
     const ms = Number(new URLSearchParams(url.split('?', 2)[1]).get('timeout_ms') ?? NaN)
     if (!(ms > 0 && ms <= ANSWER_MS)) return void (await authorized)
@@ -167,6 +188,7 @@ export class Upgrades {
     await withDeadline(this.#owner.clock, ms, authorized, onTimeout, { keepAlive: false })
   }
 
+  /** Responds with 101, and hands the socket to the endpoint, including the bytes that were already read. */
   #open(socket: Socket, head: Buffer): void {
     socket.write(ACCEPTED)
     if (head.length > 0) socket.unshift(head)
@@ -178,7 +200,10 @@ export class Upgrades {
     })
   }
 
-  /** Each call is authorized separately; this only closes connections whose token has become invalid. */
+  /**
+   * Checks the token at intervals, and closes the connection once the token is invalid. This only frees the
+   * connection. Access does not depend on it, because the endpoint authorizes each call separately.
+   */
   #authorizeAgain(socket: Socket, token: string | undefined): void {
     const connection = this.#connections.get(socket)
     if (connection === undefined) return
@@ -195,10 +220,13 @@ export class Upgrades {
 
 const NOT_AUTHORIZED_IN_TIME = 'this node waits for a leader or its database to check the token'
 
-/** Node.js has no public API for the response that currently uses a socket. */
+/** The private property in which Node.js keeps the response that currently uses a socket. It has no public API. */
 const CURRENT_RESPONSE = '_httpMessage'
 
-/** The client would mistake a 101 for a pending response, and the bytes after it for its body. */
+/**
+ * The error for an upgrade that was pipelined, that is, sent before an earlier request on the connection was
+ * answered. The client could mistake the 101 for that earlier response, and the bytes after it for its body.
+ */
 const NOT_FIRST = 'Upgrade: expected on a connection that does not wait for an earlier response'
 
 /** Waits until the responses to earlier requests on this connection are sent. Resolves with whether there were none. */
@@ -222,6 +250,7 @@ async function earlierResponses(
 const hasOtherListeners = (socket: Socket & { readonly server?: EventEmitter }): boolean =>
   (socket.server?.listenerCount('upgrade') ?? 0) > 1
 
+/** Writes an HTTP error response with a JSON body to the bare socket, and then closes the socket. */
 function sendError(socket: Socket, problem: Problem): void {
   if (!socket.writable) return void socket.destroy()
   const { status, body } = problemJson(problem, CONNECT_PATH)
@@ -240,13 +269,16 @@ function sendError(socket: Socket, problem: Problem): void {
   )
 }
 
-/** Hop-by-hop headers that offer the declined protocol. */
+/** The headers by which a client offers another protocol. `headOf` leaves them out. */
 const OFFER = new Set(['upgrade', 'connection', 'http2-settings'])
 
 /**
- * A server may ignore an upgrade (RFC 9110, 7.8): it then handles the request as an ordinary one, which clients that
- * offer HTTP/2 with every request rely on. Before 24.9 and 22.21, Node.js always hands such a connection to the
- * `upgrade` listeners. This returns it to the server, which reads the same request again without `Upgrade`.
+ * Has the HTTP server handle an upgrade request as an ordinary request. RFC 9110, 7.8 allows this, and clients that
+ * offer HTTP/2 with every request rely on it.
+ *
+ * Before 24.9 and 22.21, Node.js always hands such a connection to the `upgrade` listeners, and stops parsing it. So
+ * this function puts the request back into the socket's read buffer, without `Upgrade`. It then announces the socket
+ * to the server as a new connection, and the server parses the request again.
  *
  * @returns false if the server of the connection is not known.
  */
@@ -262,6 +294,7 @@ function declineUpgrade(
   return true
 }
 
+/** Rebuilds the request line and the headers, without the offer of an upgrade. `Connection: close` is kept. */
 function headOf({ method, url, httpVersion, rawHeaders, headers }: IncomingMessage): string {
   const lines = [`${method} ${url} HTTP/${httpVersion}`]
   for (let at = 0; at < rawHeaders.length; at += 2) {
