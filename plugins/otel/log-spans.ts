@@ -122,8 +122,8 @@ export class LogSpans {
   }
 
   /**
-   * Updates the range of untraced entries after a write to disk. An event computes its `traces` by reading every
-   * command of the entry. The range lets the listeners for an entry's later steps skip that work.
+   * Updates the range of untraced entries after a write to disk. The listeners for commit, replication and apply
+   * ignore the entries in this range, because those entries get no spans.
    *
    * If the new entries contain a traced write, the range becomes empty. Otherwise they extend the range, or start a
    * new one if they do not adjoin it. For example, the untraced entries 8 and 9 turn the range 5 to 7 into 5 to 9.
