@@ -1,19 +1,29 @@
 /**
- * Reads the environment variables of OpenTelemetry by the rules of its specification: an empty value is unset, case does
- * not matter in booleans and enums, and an invalid value causes a warning and is ignored. The SDK's packages read only
- * some of the variables themselves, and report invalid values to a logger that is off by default.
+ * Reads the `OTEL_*` environment variables with which operators configure OpenTelemetry. The packages of the
+ * OpenTelemetry SDK read only some of these variables themselves. They also report invalid values to a logger that is
+ * off by default, so an operator would not notice a typing error.
+ *
+ * This file follows the rules of the OpenTelemetry specification. An empty variable counts as unset, and case does not
+ * matter in booleans and enums. An invalid value is ignored, and a warning goes to the node's log.
  */
 import { readFileSync } from 'node:fs'
 import type { Log } from '../../engine/plugin.ts'
 
-/** Largest integer of the specification, and longest delay of a timer, in milliseconds. */
+/** The largest integer that the specification allows. It is also the longest delay of a Node.js timer, in ms. */
 const MAX_INTEGER = 2 ** 31 - 1
-/** A day stands for no time limit. gRPC rounds deadlines up, so one near the largest integer would overflow a timer. */
+/**
+ * One day, which is used as the timeout when a variable asks for no time limit. `MAX_INTEGER` would not do, because
+ * gRPC rounds deadlines up, and the rounded delay would be too long for a timer.
+ */
 const NO_LIMIT_MS = 86_400_000
 
+/** OpenTelemetry's word for a kind of telemetry data. */
 export type Signal = 'traces' | 'metrics'
 
-/** Reads a setting of OTLP exporters: the variable for one signal wins over the one for all. */
+/**
+ * Reads a setting for OTLP, the protocol that sends the data to a collector. The variable for one signal wins over the
+ * general one. For example, `OTEL_EXPORTER_OTLP_TRACES_TIMEOUT` wins over `OTEL_EXPORTER_OTLP_TIMEOUT`.
+ */
 export function otlpSetting<T>(
   signal: Signal,
   setting: string,
@@ -24,9 +34,13 @@ export function otlpSetting<T>(
   )
 }
 
-/** Each reader returns undefined if the variable is unset or invalid. */
+/**
+ * Has a method to read each type of variable. These methods return undefined if the variable is unset or invalid,
+ * except for `isTrue`, which returns false.
+ */
 export class Variables {
   readonly #log: Pick<Log, 'warn'>
+  /** The names of the variables that were found to be invalid. */
   readonly #ignored = new Set<string>()
   readonly #warnings = new Set<string>()
 
@@ -38,7 +52,12 @@ export class Variables {
     return process.env[name]?.trim() || undefined
   }
 
-  /** @param parse returns undefined for an invalid value. */
+  /**
+   * Reads a variable and converts its text with `parse`.
+   *
+   * @param expected describes the valid values, for the warning.
+   * @param parse returns undefined for an invalid value.
+   */
   parsed<T>(name: string, expected: string, parse: (text: string) => T | undefined): T | undefined {
     const text = this.text(name)
     if (text === undefined) return undefined
@@ -56,7 +75,10 @@ export class Variables {
     return this.parsed(name, anyOf(known), (text) => known.find((each) => each === text.toLowerCase()))
   }
 
-  /** The known items of a comma-separated list, each once; undefined if there are none. */
+  /**
+   * Reads a comma-separated list, and warns of each item that is not in `known`. Returns the other items without
+   * duplicates, in the order of `known`, or undefined if there are none.
+   */
   listOf<const T extends string>(name: string, known: readonly T[]): T[] | undefined {
     const items = new Set((this.text(name) ?? '').split(',').map((item) => item.trim().toLowerCase()))
     items.delete('')
@@ -76,7 +98,7 @@ export class Variables {
     )
   }
 
-  /** In milliseconds; 0 in the variable means no limit. */
+  /** Reads a timeout in milliseconds. The value 0 means "no limit", and gives one day. So does any longer timeout. */
   timeout(name: string): number | undefined {
     const found = this.integer(name)
     return found === undefined ? undefined : Math.min(found || NO_LIMIT_MS, NO_LIMIT_MS)
@@ -98,7 +120,7 @@ export class Variables {
     }
   }
 
-  /** Logs each text once: both signals read the variables that they share. */
+  /** Logs a warning, unless it was logged before. Traces and metrics share some variables, so those are read twice. */
   warn(text: string): void {
     if (this.#warnings.has(text)) return
     this.#warnings.add(text)
@@ -106,8 +128,9 @@ export class Variables {
   }
 
   /**
-   * Runs a constructor of the SDK while the invalid variables are unset: it would read them again, and use them or
-   * throw. They are restored before any other code runs.
+   * Removes the invalid variables from `process.env`, calls `create`, and puts them back. `create` should call a
+   * constructor of the SDK, which would otherwise read those variables again, and use them or throw. All this is
+   * synchronous, so no other code finds the variables missing.
    */
   withoutIgnored<R>(create: () => R): R {
     const hidden = [...this.#ignored].map((name) => [name, process.env[name]] as const)

@@ -1,6 +1,13 @@
 /**
- * Counts calls by operation, result and latency. All series are created before the first call, from the operations
- * that the node has; unknown values in events are counted in an existing series.
+ * Counts the calls to the store on this node, and measures their durations, for the Prometheus metrics. An operation is
+ * what a call asks for, such as `get` or `put`. The node announces each call in telemetry events, to which this file
+ * listens.
+ *
+ * Prometheus stores one time series for each combination of labels, so the combinations must not grow with what callers
+ * send. They are therefore set up before the first call, from the list of the node's operations. A call that fits none
+ * of them is counted in an existing series. For example, an unknown operation is counted as `other`.
+ *
+ * A stream, such as a watch, can stay open for hours. Its duration is therefore measured up to its first record.
  */
 import type { Context, KnownOperation, TelemetryEvents } from '../../engine/plugin.ts'
 import { ERROR_TYPES, type FailureCode } from './error-types.ts'
@@ -8,12 +15,15 @@ import { Exemplars, Sizes, Timings } from './histograms.ts'
 
 /** Number of operations with their own series; all others are counted as `OTHER`. */
 export const MAX_OPERATIONS = 150
-/** Also counts operations that this node does not have, such as those of plugins that are off. */
+/** The label for operations beyond that limit, and for those that this node lacks, as when their plugin is off. */
 export const OTHER = 'other'
 
 const CONSISTENCIES = ['leader', 'strong', 'eventual'] as const
 
-/** Calls of one operation that have the same labels except the outcome. */
+/**
+ * The durations of the calls that share an operation and its labels, such as all `get` calls with the consistency
+ * `strong`. `ok` is the histogram of the calls that succeeded, and `error` is that of the calls that failed.
+ */
 export interface CallKind {
   readonly operation: string
   /** Only for reads. */
@@ -26,6 +36,7 @@ export interface CallKind {
 
 /** Upper bounds of the buckets for the number of items in bulk calls. */
 const BATCH_BOUNDS = [1, 5, 10, 25, 50, 100, 250, 500] as const
+/** For each bulk operation, the telemetry event that reports how many items a call had. */
 const BATCHES = {
   putMany: 'api.put_many',
   getMany: 'api.get_many',
@@ -46,6 +57,10 @@ const kind = (operation: string, consistency?: string, hasTtl?: boolean): CallKi
   error: new Timings(),
 })
 
+/**
+ * Creates the kinds of an operation: one for each consistency of a read, two for `put` (without and with a TTL), and
+ * otherwise one. `#kindOf` relies on their order.
+ */
 function kindsOf({ name, hasConsistency }: KnownOperation): readonly CallKind[] {
   if (hasConsistency) return CONSISTENCIES.map((consistency) => kind(name, consistency))
   return name === 'put' ? [kind(name, undefined, false), kind(name, undefined, true)] : [kind(name)]
@@ -54,16 +69,24 @@ function kindsOf({ name, hasConsistency }: KnownOperation): readonly CallKind[] 
 export class Calls {
   readonly #byOperation: ReadonlyMap<string, readonly CallKind[]>
   readonly #other = [kind(OTHER)]
-  /** Open streams: these calls are counted at their first record, not at their end. */
+  /** The ids of the open streams that were counted at their first record, and must not be timed again at their end. */
   readonly #opened = new Set<number>()
+  /** The number of failed calls, by error code. */
   readonly failures = new Map(Object.keys(ERROR_TYPES).map((code) => [code as FailureCode, 0]))
   readonly batches: readonly Batches[]
+  /** Recent calls that were traced. They let a dashboard link from a histogram's bucket to a trace. */
   readonly exemplars = new Exemplars()
   readonly #clock: Context['clock']
   readonly #watchEnded: (code: FailureCode | 'OK') => void
-  /** Counts the calls that have ended and are not counted yet. */
+  /**
+   * Counts the calls that have ended but are not counted yet. `onLater` delivers their events with a short delay, so
+   * call this before you read the counts.
+   */
   readonly catchUp: () => void
-  /** Unfinished calls of this plugin itself, by operation: they are not counted. */
+  /**
+   * How many calls the Prometheus plugin itself has under way, by operation. It polls the node's status, and those
+   * calls should not appear in the metrics.
+   */
   readonly #own = new Map<string, number>()
 
   /** @param watchEnded called with the `call.finished` event of each watch. */
@@ -99,8 +122,8 @@ export class Calls {
   }
 
   /**
-   * Excludes the call that this plugin makes now: the next call of this operation by a plugin that ends is not
-   * counted.
+   * Keeps a call out of the metrics. The Prometheus plugin calls this just before it makes a call of its own. The call
+   * is not identified exactly: the next call of this operation that ends, and that any plugin made, is left out.
    */
   excludeNext(operation: string): void {
     this.catchUp()
@@ -116,7 +139,7 @@ export class Calls {
     const { call, operation, code, durationMs } = event
     const wasOpened = this.#opened.size > 0 && this.#opened.delete(call)
     if (event.caller === 'plugin' && this.#isOwn(operation)) return
-    // Counted as part of the operation that made this call.
+    // Another operation made this call as a part of its work. Only that outer operation is counted.
     if (event.within !== undefined) return
     if (code !== 'OK') this.#fail(code)
     if (event.records !== undefined && operation === 'watch') this.#watchEnded(code)
@@ -133,12 +156,14 @@ export class Calls {
     this.failures.set(code, (this.failures.get(code) ?? 0) + 1)
   }
 
+  /** Returns whether `excludeNext` has announced a call of this operation, and if so, uses up that announcement. */
   #isOwn(operation: string): boolean {
     const count = this.#own.get(operation) ?? 0
     if (count > 0) this.#own.set(operation, count - 1)
     return count > 0
   }
 
+  /** Finds the kind of a call by its position in the list from `kindsOf`. Falls back to the first kind in the list. */
   #kindOf(operation: string, consistency: string | undefined, hasTtl: boolean | undefined): CallKind {
     const kinds = this.#byOperation.get(operation) ?? this.#other
     if (consistency === 'strong') return kinds[1] ?? kinds[0]!

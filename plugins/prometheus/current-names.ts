@@ -1,6 +1,16 @@
-/** The families that `names: 'current'` exports, by group. docs/metrics.md has the same table; a test compares them. */
+/**
+ * Declares the name, type, help text and labels of Concord's own Prometheus metrics. Prometheus calls such a
+ * declaration, together with all its time series, a metric family. In each declaration below, the first argument is the
+ * name, the second is the help text, and any others are the names of labels. current-page.ts writes the values.
+ *
+ * These names are called "current" because the plugin can also export the names of the Elixir library that Concord
+ * descends from. They are exported if the option `names` is `current` or `both`.
+ *
+ * docs/metrics.md lists the same metrics, and a test compares the two lists.
+ */
 import { counter, gauge, histogram, summary } from './family.ts'
 
+/** Calls to the store, such as `get` and `put`. */
 export const calls = {
   duration: histogram(
     'concord_request_duration_seconds',
@@ -37,6 +47,11 @@ export const calls = {
   ),
 } as const
 
+/**
+ * Raft, the protocol by which the nodes agree on a log of writes. One node, the leader, appends entries to the log. An
+ * entry is committed once a quorum (a majority of the voting members) has stored it, and each node then applies the
+ * entry to its copy of the data. While the leader has a lease, it can answer reads without asking a quorum.
+ */
 export const raft = {
   hasLeader: gauge('concord_raft_has_leader', '1 while this node knows the leader, else 0.'),
   isReady: gauge('concord_raft_is_ready', '1 while this node is ready, as for /readyz, else 0.'),
@@ -70,6 +85,7 @@ export const raft = {
   ),
 } as const
 
+/** The members of the cluster as this node sees them, with one series for each member. */
 export const members = {
   reachable: gauge(
     'concord_member_reachable',
@@ -93,6 +109,7 @@ export const members = {
   ),
 } as const
 
+/** The data directory. "WAL" (write-ahead log) is the Raft log on disk, and a snapshot is a copy of all the data. */
 export const disk = {
   fsync: histogram(
     'concord_wal_fsync_duration_seconds',
@@ -123,6 +140,10 @@ export const disk = {
   ),
 } as const
 
+/**
+ * The data and its watches. The revision is a number that grows with each change. A watch streams changes to a reader,
+ * and can resume from an earlier revision as long as the node's history still has those changes.
+ */
 export const store = {
   keys: gauge('concord_keys', 'Number of user keys on this node, without those of plugins.'),
   revision: gauge('concord_revision', 'Revision of the last change applied on this node.'),
@@ -158,6 +179,7 @@ export const store = {
   ),
 } as const
 
+/** The health of this node. A "slice" is the part of a plugin that applies its commands on every node. */
 export const node = {
   eventLoop: summary(
     'concord_event_loop_delay_seconds',
@@ -190,6 +212,7 @@ export const node = {
   ),
 } as const
 
+/** Backups, TLS certificates and the audit log. Other plugins report these values. */
 export const safety = {
   backupTime: gauge(
     'concord_backup_last_success_timestamp_seconds',

@@ -1,4 +1,13 @@
-/** Writes the metric families of `names: 'current'`. */
+/**
+ * Writes the values of Concord's own metrics onto a page, which is the text that Prometheus fetches from `/metrics`.
+ * They are called the "current" metrics to tell them from those named after the Elixir library that Concord descends
+ * from. current-names.ts declares each metric with its help text.
+ *
+ * The exporter collects the data in `Sources`, and each function here writes one group of metrics from it.
+ * `page.family(…)` begins a metric, and the calls that follow add its samples. For example,
+ * `page.family(raft.members).add(3, 'role="voter"')` writes two header lines and `concord_raft_members{role="voter"}
+ * 3`. Times are kept in milliseconds, and are divided by 1000 because Prometheus expects seconds.
+ */
 import type { NodeFigures } from '../../engine/plugin.ts'
 import type { Calls } from './calls.ts'
 import type { Clients } from './clients.ts'
@@ -9,17 +18,30 @@ import type { NodeEvents, PluginEvents } from './node-events.ts'
 import { labelled, type Page } from './page.ts'
 import type { Timings } from './histograms.ts'
 
-/** The data for a page, all from one moment. */
+/**
+ * The data for one page. `calls`, `clients`, `events` and `safety` are live counters, which go on counting while the
+ * page is written. The other fields are read once, before the writing begins.
+ */
 export interface Sources {
+  /** The numbers that the node keeps about itself: its Raft state, its log, its keys and its memory. */
   readonly figures: NodeFigures
+  /** The durations and failures of calls to the store. */
   readonly calls: Calls
   /** Number of calls in progress, without those of this plugin. */
   readonly inFlight: number
+  /** The sizes of requests and responses, the refusals because of limits, and the reasons for which watches ended. */
   readonly clients: Clients
+  /** What was counted from the node's events, such as writes to the log and snapshots. */
   readonly events: NodeEvents
+  /** What other plugins reported about backups, certificates and the audit log. */
   readonly safety: PluginEvents
   readonly members: readonly MemberMetrics[]
+  /** The delay of the event loop, at several quantiles. */
   readonly eventLoop: readonly (readonly [quantile: number, seconds: number])[]
+  /**
+   * The number of open watches, the share of the change history that the slowest watch has left, the number of changes
+   * delivered, and the number of revisions by which the slowest watch is behind.
+   */
   readonly watches: {
     readonly watches: number
     readonly historyLeft: number
@@ -28,14 +50,14 @@ export interface Sources {
   }
   /** Names of the plugins that are on. */
   readonly plugins: readonly string[]
-  /** By reason. */
+  /** How often the node has failed and started again within its process, by reason. */
   readonly restarts: Readonly<Record<string, number>>
   readonly about: { readonly version: string; readonly nodeId: string; readonly clusterId: string }
 }
 
 const flag = (value: boolean): number => (value ? 1 : 0)
 
-/** Yields between series, where the event loop may run other work. */
+/** Writes all groups of metrics. Each `yield` is a point at which the caller may pause to let other work run. */
 export function* writeCurrent(page: Page, sources: Sources): Generator<void> {
   yield* writeCalls(page, sources)
   for (const write of [
@@ -78,7 +100,10 @@ function writeClients(page: Page, { clients }: Sources): void {
   for (const [reason, count] of clients.limited) page.add(count, labelled(['reason'], [reason]))
 }
 
-/** Combines timings that differ only in `hasTtl`. */
+/**
+ * Groups the durations of calls by their labels. Puts with and without a TTL are measured separately, but this page has
+ * no label for that, so both go into one histogram.
+ */
 function durations(calls: Calls): ReadonlyMap<string, readonly Timings[]> {
   const series = new Map<string, Timings[]>()
   for (const { operation, consistency, ok, error } of calls.all) {
@@ -115,7 +140,8 @@ function writeRaft(page: Page, { figures, events, members: all }: Sources): void
   page.add(all.length - voters.length, 'role="learner"')
   if (processes > 0) page.add(processes, 'role="process"')
   page.family(raft.failuresTolerated)
-  // Processes on PostgreSQL form no quorum.
+  // Writes need a majority of the voters. If 4 of 5 are reachable, the quorum is 3, so one more may fail. Members with
+  // the role `process` keep the log in PostgreSQL and do not vote, so there the metric has no value.
   if (processes === 0) page.add(reachable - quorum)
   page.family(raft.leaderChanges).add(leaderChanges)
   page.family(raft.proposals).add(proposals.applied, 'outcome="applied"')
@@ -148,6 +174,7 @@ function writeDisk(page: Page, { figures: { log, changes }, events }: Sources): 
   page.family(disk.written).add(events.writtenBytes)
   page.family(disk.used).add(log.diskBytes ?? 0, 'kind="log"')
   page.add(log.snapshotBytes ?? 0, 'kind="snapshot"')
+  // `diskBytes` is null if the node has no data directory. Its history of changes then takes no disk space either.
   page.add(log.diskBytes === null ? 0 : (changes?.bytes ?? 0), 'kind="changes"')
   page.family(disk.free).add(log.volumeFreeBytes ?? 0)
   page.family(disk.size).add(log.volumeBytes ?? 0)

@@ -1,6 +1,14 @@
 /**
- * The metrics of one node: counts events, polls other figures in the background, and writes a page on request. All
- * state belongs to the node, so another copy of this module in the process does not affect it.
+ * Collects the metrics of one node, and writes them as a page of text whenever Prometheus asks for them (a "scrape").
+ *
+ * A scrape should neither wait for other nodes nor hold up this one. So the numbers come from three places:
+ *
+ * - Counters and histograms are updated from the node's telemetry events as things happen.
+ * - Numbers that are slow to get, such as the status of the other members, are polled in the background.
+ * - Numbers that the node has at hand (`ctx.figures()`) are read during the scrape.
+ *
+ * Each node has its own `Exporter`, which holds all the state. So another node, or another copy of this module, in the
+ * same process does not affect the metrics.
  */
 import type { Context, DeclaredMetric, Status, Timer } from '../../engine/plugin.ts'
 import type { EventStream } from '../event-stream/index.ts'
@@ -20,10 +28,13 @@ import { writeSeed } from './seed-page.ts'
 /** Interval for polling figures that take too long for a scrape. */
 const POLL_MS = 10_000
 
-/** Delay of an additional poll after a start, or a change of the leader: until then, connections may be missing. */
+/**
+ * The delay of an extra poll after the node has started or the leader has changed. A poll at that very moment could
+ * find that the connections to other members are not open yet.
+ */
 const SETTLE_MS = 1000
 
-/** Number of samples written in one turn of the event loop, which takes a few hundred microseconds. */
+/** How many samples (lines with a value) are written between pauses. That many take a few hundred microseconds. */
 const SAMPLES_PER_TURN = 250
 
 const NO_WATCHES = { watches: 0, historyLeft: 1, changes: 0, lagRevisions: 0 }
@@ -34,13 +45,18 @@ export class Exporter {
   readonly #calls: Calls
   readonly #clients: Clients
   readonly #events: NodeEvents
+  /** What other plugins report about backups, certificates and the audit log. */
   readonly #safety: PluginEvents
+  /** The quantiles of the durations in the last five to ten minutes. */
   readonly #recent: RecentQuantiles
   readonly #members: MemberStates
   readonly #process = new ProcessMetrics()
   readonly #eventLoop: EventLoopDelay
+  /** The plugin that serves watches. Undefined if it is off. */
   readonly #watches: EventStream | undefined
+  /** The pending timer of each function that `#every` repeats. */
   readonly #timers = new Map<() => unknown, Timer>()
+  /** The metrics that other plugins have declared. */
   #pluginMetrics: readonly DeclaredMetric[]
   #earlyPoll: Timer | undefined
   #status: Pick<Status, 'version' | 'clusterId' | 'plugins'> = { version: '', clusterId: '', plugins: [] }
@@ -63,7 +79,7 @@ export class Exporter {
     ctx.telemetry.on('node.stall', ({ durationMs }) => this.#eventLoop.noteDelay(durationMs))
   }
 
-  /** Called when the node is ready. */
+  /** Starts the polls, and the timers that drop old measurements from the quantiles. Called when the node is ready. */
   async start(): Promise<void> {
     this.#pluginMetrics = withoutCollisions(this.#pluginMetrics, this.#ctx.log)
     await this.#pollStatus()
@@ -82,7 +98,12 @@ export class Exporter {
     this.#eventLoop.stop()
   }
 
-  /** Rejects with `NOT_READY` before the node is ready. */
+  /**
+   * Returns the page for one scrape. Rejects with `NOT_READY` before the node is ready.
+   *
+   * @param names `current` for Concord's own metric names, `seed` for those of the Elixir library that Concord descends
+   *   from, or `both`.
+   */
   async write(names: Names = this.#config.names, format: Format = 'text'): Promise<string> {
     this.#calls.catchUp()
     const figures = this.#ctx.figures()
@@ -90,7 +111,8 @@ export class Exporter {
     const sources: Sources = {
       figures,
       calls: this.#calls,
-      // Computed here, because a poll may begin or end while the page is written.
+      // Leaves out the calls that our polls have under way. Both numbers must be from the same moment, so they are
+      // subtracted here. Later, while the page is written, a poll may begin or end.
       inFlight: figures.calls.underWay - this.#calls.ownPending,
       clients: this.#clients,
       events: this.#events,
@@ -110,7 +132,11 @@ export class Exporter {
     return page.end()
   }
 
-  /** Writing a large page at once would block the event loop, and the other nodes could elect a new leader. */
+  /**
+   * Runs a generator that writes onto `page`, and lets other work run after about `SAMPLES_PER_TURN` samples. Writing a
+   * large page at once would block the event loop. If this node is the leader, the other nodes would then hear nothing
+   * from it, and could elect a new leader.
+   */
   async #writeInSteps(page: Page, writing: Generator<void>): Promise<void> {
     let written = page.samples
     for (const _ of writing) {
@@ -139,7 +165,10 @@ export class Exporter {
     await Promise.all([this.#isOnPostgres || this.#pollMembers(), this.#pollStatus(), this.#process.poll()])
   }
 
-  /** There, series of each process about all others would grow with the square of the fleet. */
+  /**
+   * Whether the store keeps its log in PostgreSQL. If so, the members are not polled and get no series of their own.
+   * Every process is a member there, so 100 processes that each report on all 100 would give 10,000 series per metric.
+   */
   get #isOnPostgres(): boolean {
     return this.#ctx.node.storage === 'postgres'
   }
@@ -148,12 +177,12 @@ export class Exporter {
     this.#calls.excludeNext('cluster.status')
     await this.#ctx.store.cluster.status().then(
       (members) => this.#members.update(members),
-      // The node refuses calls now: keep the last reports of the members.
+      // The node refuses calls at the moment, so the last reports of the members stay in use.
       () => undefined,
     )
   }
 
-  /** If the node refuses calls now, the next poll reads its status. */
+  /** Reads the node's status. If the node refuses the call, the last status stays in use until the next poll. */
   async #pollStatus(): Promise<void> {
     this.#calls.excludeNext('status')
     this.#status = await this.#ctx.store.status().catch(() => this.#status)

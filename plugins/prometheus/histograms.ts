@@ -1,34 +1,51 @@
-/** Histograms of durations and sizes, and the exemplars of their buckets. */
+/**
+ * Counts durations and sizes in histograms, for the Prometheus metrics.
+ *
+ * Durations are exported in two ways. A Prometheus histogram needs exact counts for a few wide buckets, such as "up to
+ * 1 ms". Quantiles, such as the median, need a much finer division. To serve both with one increment for each
+ * measurement, durations are counted in narrow ranges of whole microseconds, called slots. A bucket's count is the sum
+ * of its slots.
+ *
+ * The slots are laid out in two steps. First, each octave (the range from a power of 2 up to its double) is divided
+ * into 32 equal "plain" slots, so a slot is at most about 3 % wide. Below 64 µs, each microsecond has its own slot.
+ * Second, a plain slot that reaches across a bucket's bound is split in two. For example, the plain slot from 992 to
+ * 1007 µs contains the bound 1 ms, so it becomes the slots from 992 to 1000 and from 1001 to 1007.
+ */
 
 /** Upper bounds of the exported buckets, inclusive, in seconds. */
 export const BOUNDS = [
   0.00001, 0.00005, 0.0001, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10,
 ] as const
 
-/** Number of slots in an octave, as a power of 2. */
+/** An octave has `FINE` plain slots, which is 2 to the power of `FINE_BITS`. */
 const FINE_BITS = 5
 const FINE = 1 << FINE_BITS
 /** In microseconds. Longer durations, from 18 minutes on, are counted as this value. */
 const MAX_US = 2 ** 30 - 1
 
-/** The slot of a whole number of microseconds before the splits. */
+/** Returns the number of the plain slot for a whole number of microseconds. */
 function plainSlot(us: number): number {
   if (us < FINE) return us
+  // Octave 0 is 32 to 63 µs, octave 1 is 64 to 127 µs, and so on. The shift keeps the six highest bits of `us`, which
+  // give a number from 32 to 63. Each octave's slots are numbered 32 higher than those of the octave before.
   const octave = 31 - Math.clz32(us) - FINE_BITS
   return octave * FINE + (us >> octave)
 }
 
+/** The number of plain slots. */
 const PLAIN = plainSlot(MAX_US) + 1
 const BOUNDS_US = BOUNDS.map((seconds) => Math.round(seconds * 1e6))
 
-/** For each slot before the splits: its number after the splits, and the last microsecond of its first part. */
+/** For each plain slot, the number of the slot that it becomes. If it is split, this is its lower part. */
 const first = new Int32Array(PLAIN)
+/** For each plain slot that is split, the highest microsecond in its lower part. For the others, `MAX_US`. */
 const last = new Int32Array(PLAIN).fill(MAX_US)
 /** For each slot: the lowest and the highest number of microseconds in it. */
 const ranges: { readonly from: number; to: number }[] = []
+// Fills these three tables, going through the plain slots in ascending order.
 for (let plain = 0, from = 0; plain < PLAIN; plain++) {
   let to = from
-  // A slot of octave n contains 2^n numbers.
+  // A plain slot in octave n is 2^n microseconds wide.
   const octave = Math.max(0, (plain >> FINE_BITS) - 1)
   to = from + (1 << octave) - 1
   first[plain] = ranges.length
@@ -43,11 +60,7 @@ for (let plain = 0, from = 0; plain < PLAIN; plain++) {
 
 export const SLOTS = ranges.length
 
-/**
- * Maps a duration in ms to a slot. Slots are 1/32 of an octave wide (3 %), which is precise enough for quantiles. A slot
- * that contains the bound of an exported bucket is split there. So one counter per observation is enough for
- * quantiles and for exact buckets.
- */
+/** Returns the slot for a duration in milliseconds. The duration is rounded up to whole microseconds. */
 export function slotOf(ms: number): number {
   const us = ms > 0 ? (ms < MAX_US / 1000 ? Math.ceil(ms * 1000) : MAX_US) : 0
   const plain = plainSlot(us)
@@ -60,12 +73,12 @@ export const middleOf = (slot: number): number => {
   return Math.round((from + to) / 2)
 }
 
-/** For each exported bucket, the slot after its last one. */
+/** For each bucket, the number of the first slot that lies above the bucket's bound. */
 export const ENDS: readonly number[] = BOUNDS_US.map((us) => ranges.findIndex(({ from }) => from > us))
 
-/** Durations of one kind, from which a histogram and a summary are written. */
+/** A histogram of the durations of one kind of work, such as successful `get` calls. */
 export class Timings {
-  /** By slot; allocated at the first observation, because many kinds of calls never occur. */
+  /** The count in each slot. It is allocated at the first measurement, because many kinds of calls never occur. */
   counts: Float64Array | undefined
   sumMs = 0
   total = 0
@@ -78,20 +91,22 @@ export class Timings {
   }
 }
 
+/** One traced call, which is exported as an example of the calls in its bucket. */
 export interface Exemplar {
-  /** W3C traceparent. */
+  /** The ids of the call's trace and span, in the format of the W3C header `traceparent`. */
   readonly trace: string
+  /** The duration of the call. */
   readonly ms: number
-  /** In ms since 1970. */
+  /** When the call was counted, in ms since 1970. */
   readonly atMs: number
 }
 
 /**
- * For each bucket of a histogram of calls, the last call in it that belongs to a recorded trace. It leads from a slow
- * bucket to the trace of a slow call.
+ * Remembers the latest traced call in each bucket of each histogram. With these exemplars, a dashboard can link from a
+ * bucket of slow calls to the trace of one of those calls.
  */
 export class Exemplars {
-  /** By bucket; the last one is for durations above all bounds. */
+  /** For each histogram, the exemplar of each bucket. The last bucket is for durations above all bounds. */
   readonly #kept = new Map<Timings, (Exemplar | undefined)[]>()
 
   keep(timings: Timings, exemplar: Exemplar): void {

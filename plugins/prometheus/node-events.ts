@@ -1,27 +1,46 @@
-/** Counts telemetry events of the node and of other plugins. */
+/**
+ * Turns telemetry events into numbers that Prometheus can fetch. An event, such as "a snapshot was written", is gone
+ * once it has been emitted, but Prometheus asks only from time to time. So the two classes here listen to events, and
+ * keep totals, histograms of durations (`Timings`) and latest values in public fields. The code that writes the metrics
+ * reads those fields.
+ *
+ * `NodeEvents` listens to the node itself. Many of its events are about the log, through which every write passes as a
+ * command. A log entry holds one or more commands. It is written to disk, is committed once a majority of the voting
+ * nodes has it, and is then applied to the data. `PluginEvents` listens to other plugins.
+ */
 import type { Context } from '../../engine/plugin.ts'
 import { Timings } from './histograms.ts'
 
-/** Kinds of commands with their own series. */
+/** The kinds of commands that have their own series. A `slice` command is one that a plugin defines. */
 const COMMANDS = ['put', 'delete', 'touch', 'increment', 'batch', 'txn', 'expire', 'slice', 'other'] as const
 
 export class NodeEvents {
+  /** How long writes to the log took to become durable. */
   readonly fsync = new Timings()
+  /** How long entries took to be committed. Only the leader measures this. */
   readonly commit = new Timings()
+  /** How long entries took to be applied. */
   readonly apply = new Timings()
+  /** How long reads waited for the leader to confirm with a majority that it still leads. */
   readonly readIndex = new Timings()
-  /** By kind of command; each command counts with its share of the time for the whole entry. */
+  /**
+   * The time to apply a command, by its kind. Only whole entries are timed, so each command gets an equal share. If an
+   * entry with four commands takes 2 ms, each command counts with 0.5 ms.
+   */
   readonly applied: ReadonlyMap<string, Timings> = new Map(COMMANDS.map((kind) => [kind, new Timings()]))
   writtenBytes = 0
   expiredKeys = 0
+  /** How often the event loop was blocked for a long time. */
   stalls = 0
+  /** How often a comparison found that the nodes' data differed. */
   divergences = 0
+  /** Whether writes are refused because the disk is full. */
   isFull = false
   readonly snapshot = { createdBytes: 0, installedBytes: 0, createdAtMs: 0 }
-  /** By plugin. */
+  /** The number of errors that each plugin has thrown, by its name. */
   readonly pluginFailures = new Map<string, number>()
 
-  /** @param byKind whether to count commands by their kind. */
+  /** @param byKind whether to fill `applied`, which not every set of exported metrics needs. */
   constructor({ telemetry, clock }: Pick<Context, 'telemetry' | 'clock'>, byKind: boolean) {
     telemetry.on('log.append', ({ bytes, durationMs }) => {
       this.writtenBytes += bytes
@@ -31,6 +50,7 @@ export class NodeEvents {
     telemetry.on('read.confirmed', ({ durationMs }) => this.readIndex.observe(durationMs))
     telemetry.on('operation.apply', (event) => {
       const { durationMs, commands, replay } = event
+      // A restarted node applies the entries in its log again. Those are not measured.
       if (replay) return
       this.apply.observe(durationMs)
       if (!byKind || commands === 0) return
@@ -54,7 +74,7 @@ export class NodeEvents {
   }
 }
 
-/** Maximum number of backup targets with their own series; a config has only a few. */
+/** The most backup targets (places where backups are stored) that get their own series. A config has only a few. */
 const MAX_TARGETS = 20
 
 /** Collects events of other plugins about backups, certificates and the audit log. */
@@ -64,7 +84,7 @@ export class PluginEvents {
   /** When the first scheduled backup to each target was or is due since the node started, in ms since 1970. */
   readonly firstDue = new Map<string, number>()
   backupFailures = 0
-  /** Whether the backup of each target that was verified last is intact. */
+  /** For each target, whether the backup that was verified last is intact. */
   readonly verified = new Map<string, boolean>()
   /** When the certificate for each use expires, in ms since 1970. */
   readonly certificates = new Map<string, number>()
@@ -77,7 +97,8 @@ export class PluginEvents {
       if (result === 'error') this.backupFailures++
       else if (this.backups.has(target) || this.backups.size < MAX_TARGETS) {
         const known = this.backups.get(target) ?? 0
-        // A time in the future comes from a wall clock that was wrong.
+        // Keep the later of the two times, unless the stored time lies in the future. Then it came from a wall clock
+        // that was wrong, and keeping it would hide the real age of the backups.
         this.backups.set(target, known > clock.wallMs() ? endedAtMs : Math.max(endedAtMs, known))
       }
     })

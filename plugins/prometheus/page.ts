@@ -1,6 +1,14 @@
 /**
- * Writes metric families in a format for Prometheus: the text format 0.0.4, or OpenMetrics 1.0. They differ in the
- * names of counters in comments, in the format of bounds, and in the last line.
+ * Builds the text that Prometheus fetches from `/metrics`, here called a page. A page lists metric families. Each
+ * family has two header lines, followed by one line for each sample, which is a value with its labels:
+ *
+ *     # HELP concord_raft_members Number of members by role.
+ *     # TYPE concord_raft_members gauge
+ *     concord_raft_members{role="voter"} 3
+ *
+ * There are two formats: the Prometheus text format 0.0.4, and OpenMetrics 1.0. OpenMetrics leaves `_total` out of a
+ * counter's header lines, writes the bound 1 as `1.0`, and ends with `# EOF`. It also allows exemplars. An exemplar
+ * follows the count of a histogram's bucket, and names the trace of one call that fell into the bucket.
  */
 import type { Family } from './family.ts'
 import { BOUNDS, ENDS, type Exemplar, type Exemplars, type Timings } from './histograms.ts'
@@ -12,7 +20,7 @@ export const CONTENT_TYPES = {
   openmetrics: 'application/openmetrics-text; version=1.0.0; charset=utf-8',
 } as const satisfies Record<Format, string>
 
-/** Formats labels for the text between the braces; values can contain any characters. */
+/** Formats labels as they appear between the braces: `role="voter"`. Values are escaped, so any text is allowed. */
 export function labelled(names: readonly string[], values: readonly string[]): string {
   return names.map((name, at) => `${name}="${escaped(values[at]!)}"`).join(',')
 }
@@ -20,7 +28,7 @@ export function labelled(names: readonly string[], values: readonly string[]): s
 const escaped = (value: string): string =>
   value.replaceAll('\\', '\\\\').replaceAll('"', '\\"').replaceAll('\n', '\\n')
 
-/** A histogram with its own bounds. */
+/** A histogram that brings its own upper bounds, such as one of sizes. Histograms of durations all use `BOUNDS`. */
 interface Buckets {
   readonly bounds: readonly number[]
   /** By bucket, not cumulative; the last one is for values above the last bound. */
@@ -30,9 +38,10 @@ interface Buckets {
 
 export class Page {
   readonly #format: Format
-  /** The label `le` of each bucket. */
+  /** The upper bound of each bucket of durations, formatted for the label `le` ("less than or equal"). */
   readonly #bounds: readonly string[]
   #text = ''
+  /** The name of the family that is being written. */
   #name = ''
   /** Number of samples on the page. */
   samples = 0
@@ -53,13 +62,20 @@ export class Page {
     return this
   }
 
-  /** @param labels the result of `labelled`. */
+  /**
+   * Writes one sample of the current family.
+   *
+   * @param labels the result of `labelled`.
+   */
   add(value: number, labels = ''): this {
     this.#line('', labels, value)
     return this
   }
 
-  /** Writes one histogram of all these timings, in seconds. Only OpenMetrics supports exemplars. */
+  /**
+   * Adds up the durations in all of `timings`, and writes them as one histogram, in seconds. As Prometheus requires,
+   * each bucket's count includes the buckets below it. Exemplars are written only in the OpenMetrics format.
+   */
   histogram(timings: readonly Timings[], labels = '', exemplars?: Exemplars): this {
     const lead = labels === '' ? '' : `${labels},`
     const counts = cumulative(timings)
@@ -80,6 +96,7 @@ export class Page {
     return this
   }
 
+  /** Writes a histogram of sizes. Here too, each bucket's count includes the buckets below it. */
   sizes({ bounds, counts, sum }: Buckets, labels: string): this {
     const lead = labels === '' ? '' : `${labels},`
     let total = 0
@@ -94,6 +111,7 @@ export class Page {
     return this
   }
 
+  /** Writes the quantiles of a summary, with one sample for each. */
   quantiles(quantiles: readonly (readonly [quantile: number, value: number])[], labels = ''): this {
     const lead = labels === '' ? '' : `${labels},`
     for (const [quantile, value] of quantiles) {
@@ -102,7 +120,7 @@ export class Page {
     return this
   }
 
-  /** Sum and count of a summary, in addition to its quantiles. */
+  /** Writes the sum and the count of a summary. */
   totals(sum: number, count: number, labels = ''): this {
     this.#line('_sum', labels, sum)
     this.#line('_count', labels, count)
@@ -120,14 +138,17 @@ export class Page {
     this.#text += `${this.#name}${suffix}${braces} ${numberText(value)}${exemplarSuffix}\n`
   }
 
-  /** OpenMetrics requires a decimal point or an exponent in floats. */
+  /** Formats a bound or a quantile for a label. OpenMetrics requires a decimal point or an exponent there. */
   #float(value: number): string {
     const text = String(value)
     return this.#format === 'openmetrics' && !/[.e]/.test(text) ? `${text}.0` : text
   }
 }
 
-/** For each bound, the number of observations at or below it. */
+/**
+ * Returns, for each bound, how many durations were at or below it. `Timings` counts durations in ranges that are much
+ * narrower than the buckets, called slots. The slots before `ENDS[at]` are those within the bound `BOUNDS[at]`.
+ */
 function cumulative(timings: readonly Timings[]): Float64Array {
   const counts = new Float64Array(BOUNDS.length)
   for (const { counts: slots } of timings) {
@@ -143,6 +164,7 @@ function cumulative(timings: readonly Timings[]): Float64Array {
 }
 
 function exemplarText({ trace, ms, atMs }: Exemplar): string {
+  // `trace` is a W3C traceparent, which has the form `VERSION-TRACEID-SPANID-FLAGS`.
   const [, traceId, spanId] = trace.split('-')
   return ` # {trace_id="${traceId}",span_id="${spanId}"} ${ms / 1000} ${atMs / 1000}`
 }
@@ -151,8 +173,8 @@ const numberText = (value: number): string =>
   Number.isFinite(value) ? String(value) : value > 0 ? '+Inf' : value < 0 ? '-Inf' : 'NaN'
 
 /**
- * Selects the format by the `Accept` header. OpenMetrics is used only if the client names it, because other readers
- * know only the older text format.
+ * Selects the format from the `Accept` header. OpenMetrics is used if the client names it, and does not give
+ * `text/plain` a higher weight (`q=`). A wildcard is not enough, because such a client may know only the text format.
  */
 export function formatFor(accept: string | undefined): Format {
   let text = 0

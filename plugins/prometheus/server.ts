@@ -1,4 +1,13 @@
-/** The plugin's own HTTP server, which serves only `GET /metrics`. */
+/**
+ * A small HTTP server from which Prometheus fetches ("scrapes") a node's metrics. It has a port of its own, so the
+ * metrics are available even if the node does not serve Concord's HTTP API.
+ *
+ * The server answers only `GET` and `HEAD` for `/metrics`, and asks for no credentials. It gets the text of the metrics
+ * from a function that the plugin passes in. If that function fails, the response has the status 503.
+ *
+ * The query `?names=` chooses how the metrics are named: `current` for Concord's own names, `seed` for those of the
+ * Elixir library that Concord descends from, or `both`. Without the query, the plugin's config decides.
+ */
 import cluster from 'node:cluster'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -6,10 +15,10 @@ import { hostToBind } from '../../engine/helpers/address.ts'
 import { ConcordError } from '../../engine/plugin.ts'
 import { NAMES, type Names, type PrometheusConfig, wrongNames } from './options.ts'
 
-/** Maximum number of open connections: there are few scrapers, and they reuse their connections. */
+/** The most open connections. A low limit is enough, because there are few scrapers, and they reuse connections. */
 const MAX_CONNECTIONS = 64
 
-/** Writes a page with these names, in the format that the client accepts. */
+/** Returns the text of the metrics and its content type. `accept` is the request's `Accept` header. */
 type WritePage = (
   names: Names | undefined,
   accept: string | undefined,
@@ -30,7 +39,7 @@ export class MetricsServer {
   }
 
   /**
-   * Resolves with the URL of the metrics.
+   * Starts to listen, and resolves with the URL of the metrics.
    *
    * @throws `PLUGIN_FAILED` - the address cannot be used; the message names it.
    */
@@ -39,11 +48,12 @@ export class MetricsServer {
     const server = this.#server
     await new Promise<void>((resolve, reject) => {
       server.once('error', (error: NodeJS.ErrnoException) => reject(cannotListen(host, port, error)))
-      // Workers of `node:cluster` would share the port, and the counters of their nodes would alternate in each series.
+      // `exclusive` keeps the workers of `node:cluster` from sharing the port. Each worker's node has its own counters.
+      // With a shared port, scrapes would reach different workers, and a series would jump between their values.
       server.listen({ host: hostToBind(host), port, exclusive: true }, resolve)
     })
-    // If a connection cannot be accepted because there are no file descriptors left, the server and the process
-    // continue.
+    // Ignore errors from now on. The server emits one if it cannot accept a connection, for example because no file
+    // descriptors are left. Without a listener, that error would end the process.
     server.removeAllListeners('error').on('error', () => {})
     const { address, family, port: taken } = server.address() as AddressInfo
     return `http://${family === 'IPv6' ? `[${address}]` : address}:${taken}/metrics`
@@ -69,12 +79,13 @@ async function answer(request: IncomingMessage, response: ServerResponse, write:
   }
   const asked = new URLSearchParams(at < 0 ? '' : url.slice(at)).get('names') ?? undefined
   const names = NAMES.find((known) => known === asked)
+  // The two differ only if the query has an unknown value. Without the query, both are undefined.
   if (asked !== names) return send(response, 400, PLAIN, `${wrongNames(asked)}\n`)
   const { type, body } = await write(names, headers.accept)
   return send(response, 200, type, body, { 'cache-control': 'no-store' })
 }
 
-/** Node.js omits the body of a response to HEAD. */
+/** Sends a whole response. This also works for `HEAD`, because Node.js then leaves out the body. */
 function send(
   response: ServerResponse,
   status: number,
