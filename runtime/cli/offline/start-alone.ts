@@ -10,7 +10,7 @@ import { retryWhileBusy } from '../../../engine/helpers/busy-files.ts'
 import { inShell } from '../../../core/base/hints.ts'
 import type { StartedNode } from '../../../engine/plugin.ts'
 import { CONTROL } from '../../../engine/calls/internal.ts'
-import { type ResolvedConfig, filesIn } from '../../config/index.ts'
+import { type ResolvedConfig, filesIn, postgresIn } from '../../config/index.ts'
 import { pluginSwitch } from '../../config/load/environment.ts'
 import { openResolved } from '../../lifecycle/open.ts'
 import { type DirectoryContents, readDirectory } from '../../storage/file/check.ts'
@@ -32,13 +32,19 @@ type Started = StartedNode & { close(): Promise<void> }
 /**
  * @param plugin is turned on, if the config has it off.
  * @param isDryRun a directory without a node stays as it is: the node then runs in a temporary one.
- * @throws `USAGE` - the node is a member of a cluster, or its directory belongs to another user.
+ * @throws `USAGE` - the node is a member of a cluster, its directory belongs to another user, or the user has named a
+ *   directory and the config names PostgreSQL.
  */
 export async function startAlone(cli: Cli, plugin: string, isDryRun: boolean): Promise<Started> {
   const config = await configFor(cli, plugin)
   if (config.storage === 'memory')
     throw new CliError('USAGE', "the config has storage: 'memory'", '--data DIR')
   refuseDataWithPostgres(cli, config)
+  // `start` ignores this variable on PostgreSQL. But here the user has confirmed a change of the directory that it names.
+  if (cli.data !== undefined && postgresIn(config) !== undefined) {
+    const why = 'CONCORD_DATA_DIR names a directory, but the config has storage.postgres. Nothing was changed'
+    throw new CliError('USAGE', why, 'unset the variable to change the database, or name another config')
+  }
   const storage = filesIn(config)
   if (storage === undefined) return run(config, plugin, async () => undefined)
   const identity = await identityIn(storage.dir)

@@ -115,6 +115,19 @@ test('verbs reach a process of this machine by the config, also after another on
   assert.equal(await db.get('a'), 'kept')
 })
 
+test('a restore into the directory of CONCORD_DATA_DIR leaves the database of the config alone', async (t) => {
+  const config = configOf({ name: 'drill' }, { plugins: { backup: { dir: 'backups' } } })
+  const { cwd, run } = await project(t, config)
+  const db = await opened(t, { ...config, plugins: { backup: { dir: join(cwd, 'backups') } } })
+  const { name } = await db.backup.create()
+  await db.put('a', 'live')
+  const env = { CONCORD_DATA_DIR: 'drill' }
+  const { code, stderr } = await run(['backup', 'restore', join(cwd, 'backups', name), '--yes'], { env })
+  assert.equal(await db.get('a'), 'live')
+  assert.match(stderr, /CONCORD_DATA_DIR names a directory, but the config has storage.postgres/)
+  assert.equal(code, 2)
+})
+
 test('verbs for a data directory refuse, and doctor checks the database without a node', async (t) => {
   const { run } = await project(t, configOf({ schema: 'not yet' }))
   for (const args of [['fsck'], ['recover', '--yes']]) {
