@@ -1,7 +1,7 @@
 // `concord watch … -- command`, as processes.
 
 import assert from 'node:assert/strict'
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, realpathSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
 import type { Concord } from '../../../runtime/index.ts'
@@ -125,6 +125,15 @@ describe('concord watch with a command', { concurrency: 2 }, () => {
     )
     assert.equal(at.runs[0]!.data, join(at.cwd, 'data'), 'a concord that it calls asks the same node')
     assert.equal((await stopped(running)).code, 143)
+  })
+
+  test('the command gets paths that lead to the same node from any directory', async (t) => {
+    const at = await world(t)
+    await at.db.put('a', 1)
+    const args = ['watch', '--data', 'data', '--after', '0', '--', process.execPath, 'run.mjs', at.log]
+    launch(t, args, { cwd: at.cwd })
+    await until('the command has run', () => at.runs.length === 1)
+    assert.equal(at.runs[0]!.data, join(realpathSync(at.cwd), 'data'))
   })
 
   test('with --latest one run gets all changes since the last one', async (t) => {
