@@ -13,6 +13,9 @@ export interface Batch {
   readonly revision: number
   readonly mark?: string | undefined
   readonly changes?: readonly { readonly key?: unknown; readonly type?: unknown }[] | undefined
+  /** The records of `concord subscribe` have these two fields instead of `changes`. */
+  readonly messages?: readonly unknown[] | undefined
+  readonly isMissed?: true | undefined
   readonly snapshot?: 'begin' | 'part' | 'end' | undefined
   readonly leaderlessMs?: number | undefined
   readonly disconnectedMs?: number | undefined

@@ -170,6 +170,9 @@ function variablesOf(lines: readonly Line[]): Record<string, string> {
   }
 }
 
-/** An empty batch only reports the position of the watch. */
-const hasChanges = ({ batch: { changes, snapshot, leaderlessMs } }: Line): boolean =>
-  changes === undefined ? leaderlessMs === undefined : changes.length > 0 || snapshot !== undefined
+/** Whether the command runs for this batch. An empty batch only reports the position of the watch, unless messages were missed. */
+function hasChanges({ batch: { changes, messages, isMissed, snapshot, leaderlessMs } }: Line): boolean {
+  const items = changes ?? messages
+  if (items === undefined) return leaderlessMs === undefined
+  return items.length > 0 || snapshot !== undefined || isMissed === true
+}

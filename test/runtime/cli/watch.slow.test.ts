@@ -136,6 +136,16 @@ describe('concord watch with a command', { concurrency: 2 }, () => {
     assert.equal(at.runs[0]!.data, join(realpathSync(at.cwd), 'data'))
   })
 
+  test('`concord subscribe` runs the command only for messages', async (t) => {
+    const at = await world(t)
+    await at.db.publish('orders', 7)
+    const script = 'console.log(fs.readFileSync(0, "utf8")); process.exit(3)'
+    const args = ['subscribe', 'orders', '--after', '0', '--', process.execPath, '-e', script]
+    const { code, stdout } = await launch(t, args, { cwd: at.cwd }).ended
+    assert.equal(code, 3)
+    assert.partialDeepStrictEqual(JSON.parse(stdout), { messages: [{ message: 7 }] })
+  })
+
   test('with --latest one run gets all changes since the last one', async (t) => {
     const at = await world(t)
     const running = at.watch(['--latest', '--after', '0'], 'wait')
