@@ -144,7 +144,8 @@ function overridingValue(
 function whyOff(section: Section | undefined, values: Tree, lacking: Lacking): string | undefined {
   if (section === undefined) return undefined
   const found = valueAt(values, section.keys)
-  if (isPlainObject(found)) return undefined
+  // `true` turns a section on with its defaults, as in `storage.postgres.tls: true`.
+  if (isPlainObject(found) || (found === true && !section.optional)) return undefined
   const path = section.keys.join('.')
   if (found !== undefined) return `${path} is ${JSON.stringify(found)}`
   if (CHOOSE_THE_STORE.has(path)) return `the config has no "${path}"`

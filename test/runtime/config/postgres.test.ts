@@ -72,6 +72,16 @@ describe('storage.postgres', () => {
     )
   })
 
+  test('the variable of a TLS option applies if tls is true, and not if it is false', async (t) => {
+    const cwd = project(t, file({ storage }))
+    const tlsWith = async (CONCORD_STORAGE_POSTGRES_TLS: string): Promise<unknown> => {
+      const env = { CONCORD_STORAGE_POSTGRES_TLS, CONCORD_STORAGE_POSTGRES_TLS_CA: 'ca.pem' }
+      return postgresIn(await loadConfig({ cwd, env }))?.tls
+    }
+    assert.deepEqual(await tlsWith('true'), { ca: join(cwd, 'ca.pem'), verify: true })
+    assert.equal(await tlsWith('false'), false)
+  })
+
   test('options of files and of Raft cause warnings', async () => {
     const config = await resolveConfig({ storage: { ...storage, fsync: 'never' }, raft: { heartbeatMs: 20 } })
     assert.deepEqual(config.warnings, [
