@@ -30,3 +30,8 @@ export async function contained<R>(load: () => Promise<R>): Promise<R> {
     process.exit = exit
   }
 }
+
+/** Sends what is logged from now on to stderr. Stdout is for the data of the verb, and the config may log at any time. */
+export function logToStderr(): void {
+  console.log = console.info = console.debug = console.error
+}

@@ -10,6 +10,7 @@ const LINGER_MS = 200
 let exitsWithPipe = false
 /** Whether output has gone to a file or a device. */
 let hasFileOutput = false
+let waitsForWork = false
 
 /** Runs the command of this process. Reports an end of the process before that of `command`, and output that is lost. */
 export async function guardExit(command: () => Promise<number>): Promise<number> {
@@ -46,8 +47,14 @@ export async function outputFlushed(): Promise<void> {
     if (stream.writableLength > 0) await new Promise((resolve) => void stream.write('', resolve))
 }
 
+/** Turns `exitSoon` off, for a verb that may leave work behind on purpose. */
+export function waitForRemainingWork(): void {
+  waitsForWork = true
+}
+
 /** Ends the process although code of the config has left a timer or a connection open. */
 export async function exitSoon(): Promise<void> {
+  if (waitsForWork) return
   await outputFlushed()
   setTimeout(() => process.exit(), LINGER_MS).unref()
 }

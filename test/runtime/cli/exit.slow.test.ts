@@ -78,3 +78,31 @@ test('a verb that does not finish is an error, and a destructive one finishes wi
     assert.equal(code, 1)
   }
 })
+
+test('a timer of the config keeps no command alive, and what it logs stays out of the output', async (t) => {
+  const cwd = await projectWithNode(t)
+  const config = `
+    setInterval(() => {}, 1000)
+    process.on('exit', () => console.log('disconnected'))
+    export default { plugins: { 'event-stream': true } }`
+  await writeFile(join(cwd, 'concord.config.mjs'), config)
+  const history = await launch(t, ['history', 'large', '--timeout', '60s'], { cwd }).ended
+  assert.equal(JSON.parse(history.stdout).changes.length, 1)
+  assert.equal((await launch(t, ['help'], { cwd }).ended).code, 0)
+  assert.equal((await launch(t, ['nonsense'], { cwd }).ended).code, 2)
+})
+
+test("the verb of an application's plugin may finish work after it has returned", async (t) => {
+  const cwd = await temporary(t)
+  const config = `
+    import { definePlugin } from ${JSON.stringify(PLUGIN)}
+    const runStandalone = () => void setTimeout(console.log, 500, 'late')
+    const commands = [{ name: 'acme later', summary: 'Later', run() {}, runStandalone }]
+    const acme = definePlugin({ name: 'acme', version: '1.0.0', apiVersion: 1, setup() {}, commands })
+    export default { use: [acme], plugins: { acme: true } }`
+  await writeFile(join(cwd, 'concord.config.mjs'), config)
+  assert.partialDeepStrictEqual(await launch(t, ['acme', 'later'], { cwd }).ended, {
+    code: 0,
+    stdout: 'late\n',
+  })
+})
