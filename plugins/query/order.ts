@@ -1,4 +1,13 @@
-/** The order of a query, and positions in it, from which another query can continue. */
+/**
+ * Defines how a query sorts its matches, and how the next page of a query continues where the previous one ended.
+ *
+ * A scan of the store yields keys in ascending order, so that order needs no sorting. For any other order, `readOrder`
+ * turns the caller's option into a `Sorting`.
+ *
+ * A page ends at a "position", which the caller gets as text in `next` and passes back as `after`. In an order by key,
+ * the position is the last key. In an order by a field, the position needs both the field's value and the key, because
+ * several entries can have the same value. For a sort by age, it may be `{"by":36,"key":"user/ada"}`.
+ */
 import {
   compareKeys,
   fromJson,
@@ -25,24 +34,24 @@ export type Order =
 
 /** What determines the place of an entry in the order. */
 export interface SortPosition {
-  /** The field; undefined if it is missing, and in an order by key. */
+  /** The value of the sort field. It is undefined if the entry lacks the field, or if the order is by key. */
   readonly by: unknown
   readonly key: Key
 }
 
-/** Any order except that of the scan. */
+/** An order by a field, or the descending order of the keys. */
 export interface Sorting {
-  /** The path of a field; undefined: sort by key. */
+  /** The path of the sort field, such as `['address', 'city']`. Undefined means that the order is by key. */
   readonly names: readonly string[] | undefined
   readonly isDescending: boolean
-  /** Only entries after this place; undefined: all. */
+  /** The query returns only entries after this position. Undefined means that it starts at the beginning. */
   readonly start: SortPosition | undefined
 }
 
 const FORMS = '"ascending", "descending" or { by: path, direction }'
 
 /**
- * Undefined: the order of the scan.
+ * Validates a query's option `order`. Returns undefined for the ascending order of the keys, which needs no sorting.
  *
  * @param after a position, as `positionOf` returns it.
  * @throws `INVALID_ARGUMENT`
@@ -68,13 +77,17 @@ export function readOrder(order: unknown, after?: string): Sorting | undefined {
   }
 }
 
+/**
+ * Returns a negative number if `a` comes before `b`. Entries with equal sort fields are in ascending order of their
+ * keys, even if the sort is descending.
+ */
 export function comparePositions({ names, isDescending }: Sorting, a: SortPosition, b: SortPosition): number {
   const order = names === undefined ? compareKeys(a.key, b.key) : compareValues(a.by, b.by)
   if (order !== 0) return isDescending ? -order : order
   return compareKeys(a.key, b.key)
 }
 
-/** The order does not depend on the content of these. */
+/** An empty container of each type. Containers of one type sort as equal, whatever they contain. */
 const EMPTY: Readonly<Partial<Record<ValueType, unknown>>> = {
   array: [],
   set: new Set(),
@@ -82,13 +95,16 @@ const EMPTY: Readonly<Partial<Record<ValueType, unknown>>> = {
   object: {},
 }
 
-/** The field by which a value is sorted, without content that the order ignores. */
+/**
+ * Returns the field by which a value is sorted. A container is replaced by an empty one of its type, which sorts the
+ * same and keeps the position small.
+ */
 export function sortField(value: unknown, names: NonNullable<Sorting['names']>): unknown {
   const by = fieldAt(value, names)
   return EMPTY[typeOf(by)!] ?? by
 }
 
-/** The position after an entry, as text that every interface can pass on: its key, or JSON that also has the field. */
+/** Returns the position of an entry. It is text, so that it can also be passed over HTTP and on the command line. */
 export function positionOf({ key, value }: Entry, sorting: Sorting | undefined): string {
   if (sorting?.names === undefined) return key
   return JSON.stringify(toJson({ by: sortField(value, sorting.names), key }))

@@ -1,4 +1,10 @@
-/** Schemas of queries and indexes for the API document. */
+/**
+ * JSON Schemas for the inputs and results of the operations on queries and indexes. They describe the HTTP routes in
+ * the OpenAPI document. operations.ts and indexes/operations.ts attach them to the operations.
+ *
+ * `object` makes every field required. So a schema with an optional field first passes its required fields to `object`,
+ * and then replaces `properties` with a set that also has the optional field.
+ */
 import type { JsonSchema } from '../../engine/plugin.ts'
 
 const text = { type: 'string' } as const
@@ -13,6 +19,7 @@ export const object = (properties: Record<string, JsonSchema>): JsonSchema => ({
   required: Object.keys(properties),
 })
 
+/** The option `where`. The schema only gives examples, and where.ts checks the actual conditions. */
 export const filterSchema: JsonSchema = {
   type: 'object',
   examples: [
@@ -34,7 +41,7 @@ const aboutEntry = {
   ttl: { type: ['number', 'null'] },
 }
 
-/** With `values: false` an entry has no value. */
+/** An entry that a query has found. `value` is optional, because a query with `values: false` leaves it out. */
 export const entrySchema: JsonSchema = {
   ...object(aboutEntry),
   properties: { ...aboutEntry, value: {} },
@@ -46,6 +53,7 @@ const aboutPage = {
   revision: { ...number, description: 'The revision of the store at which the page was read.' },
 } as const
 
+/** The result of `db.queryPage`. */
 export const pageSchema: JsonSchema = {
   ...object(aboutPage),
   properties: {
@@ -57,6 +65,7 @@ export const pageSchema: JsonSchema = {
   },
 }
 
+/** The result of `db.explain`. `Explanation` in search.ts describes the fields. */
 export const explanationSchema = object({
   index: textOrNull,
   prefix: text,
@@ -74,6 +83,7 @@ const aboutDeletion = {
   segments: { type: 'array', items: object({ prefix: text, keys: number }) },
 } as const
 
+/** The result of `db.deleteWhere`. `Deletion` in delete.ts describes the fields. */
 export const deletionSchema: JsonSchema = {
   ...object(aboutDeletion),
   properties: {
@@ -84,12 +94,14 @@ export const deletionSchema: JsonSchema = {
 
 const flag = { type: 'boolean' } as const
 
+/** Names a field inside a value, either with dots or as a list of property names. */
 export const pathSchema: JsonSchema = {
   type: ['string', 'array'],
   items: text,
   examples: ['address.city', ['address', 'city']],
 }
 
+/** The result of `db.indexes.list`. */
 export const indexesSchema: JsonSchema = {
   type: 'array',
   items: object({

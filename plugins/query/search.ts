@@ -1,4 +1,17 @@
-/** Reads the entries of a selection: as a stream, as a count, or as an explanation. */
+/**
+ * Runs `db.query`, `db.count` and `db.explain`, which find the entries that meet conditions on keys and values. The
+ * conditions together are called the "selection".
+ *
+ * A search has two steps. First, an "access path" yields candidates, which are the keys that might match. It either
+ * reads a range of keys or looks them up in an index. Then `Search` tests each candidate against the selection. The
+ * candidates come from a scan, which reads one snapshot of the store in ascending key order. The scan works in short
+ * steps, and each step yields a page of results.
+ *
+ * A query in ascending key order can pass its matches on as they are found. For any other order, it collects and sorts
+ * them first. With a limit, the access path may then yield only the candidates at one end of the order. For example, a
+ * query for the 10 oldest users may begin with the last 64 keys of an index on age. If fewer than 10 of them match, the
+ * search "widens": it starts again with more candidates.
+ */
 import {
   compareKeys,
   type Entry,
@@ -16,6 +29,10 @@ import { boundsOf, readSelection, type KeyBounds, type SelectionInput } from './
 import { fieldAt } from './values.ts'
 import type { Observations } from './where.ts'
 
+/**
+ * What a search needs from the call that runs it. `pause` lets the event loop run other work. `memory` counts results
+ * against the node's memory budget for reads.
+ */
 export interface Call extends Pick<OperationCall, 'scan' | 'pause' | 'mayRead' | 'memory'> {
   readonly indexes: PluginIndexes
 }
@@ -52,7 +69,7 @@ export interface Explanation {
   readonly revision: Revision
 }
 
-/** One execution of a selection. */
+/** Tests the candidates of an access path, and keeps the counts that `Explanation` describes. */
 class Search {
   #path: AccessPath
   readonly #matches: (record: ScannedRecord, observed: Observations) => boolean
@@ -69,7 +86,10 @@ class Search {
     return this.#path.index
   }
 
-  /** Restarts with more candidates; false if there are no more. */
+  /**
+   * Switches to an access path with more candidates, for the next `scan`. Returns false if there is no such path. The
+   * next scan finds the same matches again, so their count restarts. `keys` goes on counting all the work done.
+   */
   widen(): boolean {
     const wider = this.#path.wider?.()
     if (wider === undefined) return false
@@ -80,7 +100,10 @@ class Search {
   }
 
   /**
-   * @param keep returns what to keep of a match; undefined: nothing, and the match does not count towards the limit.
+   * Starts a scan that yields what `keep` returns for each match, and ends after `limit` such results.
+   *
+   * @param keep may return undefined to yield nothing. That match does not count towards `limit`, but is still counted
+   *   in `matches`.
    */
   scan<T>(limit: number | undefined, keep: (record: ScannedRecord) => T | undefined): Scan<T> {
     const observed: Observations = { otherType: false }
@@ -96,7 +119,15 @@ class Search {
   }
 }
 
-/** @throws `INVALID_ARGUMENT` */
+/**
+ * Validates a selection, chooses its access path, and returns a search that has not read anything yet.
+ *
+ * `isForWrite` says that the matches will be changed, so the scan must see the cluster's latest writes. `isExplained`
+ * says that the caller will learn how many keys were read. That number must then not depend on keys which the caller
+ * may not read.
+ *
+ * @throws `INVALID_ARGUMENT`
+ */
 export async function searchFor(
   call: Call,
   input: SelectionInput,
@@ -114,6 +145,8 @@ export async function searchFor(
 ): Promise<Search> {
   const selected = await readSelection(input)
   const bounds = boundsBefore(selected, sorting)
+  // In ascending key order, the scan itself can begin after the key `after`. In other orders, `after` has become
+  // `sorting.start`, and `follows` drops the candidates up to that position.
   const first = sorting === undefined ? after : undefined
   const plan = { bounds, where: input.where, after: first, isForWrite, isExplained, sorting, limit }
   const follows = followsStart(sorting)
@@ -123,22 +156,26 @@ export async function searchFor(
   )
 }
 
-/** In the descending order of the keys, the keys up to the start are sufficient. */
+/**
+ * Narrows the range of keys for a query that continues in descending key order. If the previous page ended at the key
+ * 'm', the keys above 'm' need not be read again. For other queries, the range stays as it is.
+ */
 function boundsBefore({ prefix, from, to }: KeyBounds, sorting: Sorting | undefined): KeyBounds {
   const last = sorting?.names === undefined ? sorting?.start?.key : undefined
   const isLess = last !== undefined && (to === undefined || compareKeys(last, to) < 0)
   return { prefix, from, to: isLess ? last : to }
 }
 
+/** Returns a test of whether a record sorts after `sorting.start`, the position at which the previous page ended. */
 function followsStart(sorting: Sorting | undefined): (record: ScannedRecord) => boolean {
   if (sorting?.start === undefined) return () => true
   const { names, start } = sorting
-  // In an order by key, the value is not decoded.
+  // Reading `record.value` decodes the value. In an order by key, `names` is undefined, so that work is skipped.
   return (record) =>
     comparePositions(sorting, { by: names && fieldAt(record.value, names), key: record.key }, start) > 0
 }
 
-/** The entries in their order. An invalid or forbidden call rejects before the first entry. */
+/** Returns a reader of the matches, in the query's order. An invalid or forbidden call rejects before any entry. */
 export async function query(call: Call, input: QueryInput): Promise<EntryReader> {
   const { limit, offset = 0, values = true } = input
   const sorting = readOrder(input.order, input.after)
@@ -150,18 +187,25 @@ export async function query(call: Call, input: QueryInput): Promise<EntryReader>
   return new EntryReader(scan, scan)
 }
 
-/** For scans whose entries are kept, and so count towards the read budget of the node. */
+/**
+ * Returns `call` with scans that count against the node's memory budget for reads. It is for searches that keep the
+ * entries which they find.
+ */
 const keeping = (call: Call): Call => ({
   ...call,
   scan: (range, pick) => call.scan({ ...range, memory: call.memory }, pick),
 })
 
-/** The input with a limit that includes the matches which `offset` skips: they have to be found, too. */
+/**
+ * Adds `offset` to the limit, because the matches that are skipped have to be found too. With `offset: 20` and `limit:
+ * 10`, the search must find 30 matches. A limit of 0 stays 0.
+ */
 function withSkipped(input: QueryInput): QueryInput {
   const { limit, offset = 0 } = input
   return limit === undefined || limit === 0 ? input : { ...input, limit: limit + offset }
 }
 
+/** Collects and sorts the matches, and returns a reader that has them all as a single page. */
 async function sorted(call: Call, search: Search, sorting: Sorting, input: QueryInput): Promise<EntryReader> {
   const { best, scan } = await collectSorted(call, search, sorting, input)
   const entries = (await best.take(call.pause)).slice(input.offset)
@@ -173,7 +217,7 @@ async function sorted(call: Call, search: Search, sorting: Sorting, input: Query
   )
 }
 
-/** All matches in their order, or the first `limit`. */
+/** Collects the first `limit` matches of the sort order in `best`, or all matches if there is no limit. */
 async function collectSorted(
   { memory }: Call,
   search: Search,
@@ -187,7 +231,8 @@ async function collectSorted(
       return undefined
     })
     await drain(scan)
-    // Keys that are not in the part of the index read so far come after those that are.
+    // `found` is 'more' if the access path has left out candidates. Those sort after the candidates that were read, so
+    // they are needed only if there are fewer than `limit` matches so far.
     if (scan.found !== 'more' || search.matches >= limit! || !search.widen()) return { best, scan }
     best.clear()
   }
@@ -199,6 +244,7 @@ export async function count(call: Call, input: SelectionInput): Promise<number> 
   return search.matches
 }
 
+/** Runs the query without returning its entries, and reports how it was executed. */
 export async function explain(call: Call, given: QueryInput): Promise<Explanation> {
   const input = withSkipped(given)
   const sorting = readOrder(input.order, input.after)
@@ -211,20 +257,26 @@ export async function explain(call: Call, given: QueryInput): Promise<Explanatio
   if (sorting === undefined) await drain((scan = search.scan(input.limit, () => true)))
   else ({ scan } = await collectSorted(call, search, sorting, { ...input, values: false }))
   const { keys, matches, otherTypes } = search
+  // A scan may read the whole range although an index was chosen, for example if the index was replaced meanwhile.
+  // `found` is then undefined.
   const index = scan.found === undefined ? null : search.index
   return { index, prefix: boundsOf(input).prefix, keys, matches, otherTypes, revision: scan.revision! }
 }
 
-/** `pick` has already processed the matches when a page arrives. */
+/** Runs a scan to its end and ignores its pages. The scan's callback has already counted or collected the matches. */
 async function drain(scan: Scan<unknown>): Promise<void> {
   for await (const _ of scan);
 }
 
-/** After this many entries, the event loop can run other work, however long the page is. */
+/**
+ * After this many entries, `take` makes the consumer await `next` again, so that the event loop gets a chance to run
+ * other work even within a long page.
+ */
 const MAX_AT_ONCE = 32
 
 /**
- * Returns the entries of a query one after another from pages: within a page, the reader need not wait for a promise.
+ * Turns pages of entries into an async iterator of single entries. It also has the synchronous method `take`, with
+ * which a consumer can read on within a page without awaiting a promise for each entry.
  */
 class EntryReader implements AsyncIterableIterator<Entry, undefined> {
   readonly #scan: Pick<Scan<unknown>, 'sees' | 'revision'>
@@ -239,7 +291,10 @@ class EntryReader implements AsyncIterableIterator<Entry, undefined> {
     this.#pages = pages[Symbol.asyncIterator]()
   }
 
-  /** Revision of the snapshot, from the first entry or the end on. The host passes it to the caller. */
+  /**
+   * The revision of the snapshot that is read, which Concord passes on to the caller of the query. It is known once the
+   * reader has returned its first entry or has ended.
+   */
   get viewRevision(): Revision | undefined {
     return this.#scan.revision
   }
@@ -249,7 +304,7 @@ class EntryReader implements AsyncIterableIterator<Entry, undefined> {
     if (this.#taken >= MAX_AT_ONCE) return undefined
     while (this.#at < this.#page.length) {
       const entry = this.#page[this.#at++]!
-      // Checked for each entry: a reader may be slow, and lose its permissions in the meantime.
+      // Check the permission again for each entry, because a slow caller may have lost it since the page was read.
       if (!this.#scan.sees(entry.key)) continue
       this.#taken++
       return entry

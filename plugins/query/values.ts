@@ -1,6 +1,10 @@
-/** Finds fields in values by their path, and compares values, for conditions and for sorting.
- * Types are not converted: 10, 10n and '10' have three different
- * types, and none of them are equal.
+/**
+ * Finds fields inside stored values and compares them, for the conditions of a query and for sorting.
+ *
+ * Types are never converted: 10, 10n and '10' have three different types, and no two of them are equal. A sort must
+ * still place every entry, even if the field has different types in different entries. So `compareValues` sorts first
+ * by type, in the order of `TYPES`, and then by value. For example, null comes before 9, 9 before 10, and 10 before the
+ * string '1'.
  */
 import { isDate, isMap, isSet, isUint8Array } from 'node:util/types'
 import { compareKeys, deepEqualValues, invalidArgument } from '../../engine/plugin.ts'
@@ -11,10 +15,15 @@ import { compareKeys, deepEqualValues, invalidArgument } from '../../engine/plug
  */
 export type Path = string | readonly string[]
 
-/** More than a value has levels. */
+/** The most property names in a path. No stored value is nested this deeply. */
 const MAX_NAMES = 256
 
-/** @param at position of the path in the input, for the error. */
+/**
+ * Validates a path and returns its property names, so 'address.city' gives `['address', 'city']`.
+ *
+ * @param at names the path's place in the input, such as 'order.by', for the error message.
+ * @throws `INVALID_ARGUMENT`
+ */
 export function namesIn(path: unknown, at: string): readonly string[] {
   const names = typeof path === 'string' ? path.split('.', MAX_NAMES + 1) : path
   if (Array.isArray(names) && names.length > MAX_NAMES)
@@ -33,7 +42,10 @@ export function namesIn(path: unknown, at: string): readonly string[] {
 export const isSamePath = (a: readonly string[], b: readonly string[]): boolean =>
   a.length === b.length && a.every((name, at) => name === b[at])
 
-/** Undefined if the field is missing. Fields of arrays are addressed by their index. */
+/**
+ * Returns the field at the path `names`, or undefined if it is missing. An item of an array is named by its index, as
+ * in `['tags', '0']`. Binary data has no fields.
+ */
 export function fieldAt(value: unknown, names: readonly string[]): unknown {
   let found = value
   for (const name of names) {
@@ -70,7 +82,7 @@ const ORDERED: ReadonlySet<ValueType> = new Set(['number', 'bigint', 'text', 'da
 
 const RANKS = new Map(TYPES.map((type, rank) => [type, rank]))
 
-/** Undefined for values that the store does not support: functions, symbols. */
+/** Returns the type of a value, or undefined for functions and symbols, which cannot be stored. */
 export function typeOf(value: unknown): ValueType | undefined {
   switch (typeof value) {
     case 'undefined':
@@ -96,7 +108,7 @@ function objectType(value: object): ValueType {
   return isSet(value) ? 'set' : 'object'
 }
 
-/** Whether the value can be compared with others of its type. NaN and invalid dates cannot. */
+/** Whether conditions such as `lt` and `gt` can compare this value. They cannot compare NaN or an invalid date. */
 export const isOrdered = (value: unknown): boolean =>
   ORDERED.has(typeOf(value)!) && !Number.isNaN(isDate(value) ? value.getTime() : value)
 
@@ -107,8 +119,8 @@ export function isEqual(a: unknown, b: unknown): boolean {
 }
 
 /**
- * A total order of all values. Text is sorted by its UTF-8 bytes, like keys; all containers of one type are equal in
- * this order.
+ * Compares any two stored values for sorting, and returns a negative number if `a` comes first. Text is sorted by its
+ * UTF-8 bytes, like keys. All arrays sort as equal, whatever they contain, and so do all sets, maps and objects.
  */
 export function compareValues(a: unknown, b: unknown): number {
   const type = typeOf(a)!
@@ -132,7 +144,9 @@ export function compareValues(a: unknown, b: unknown): number {
   }
 }
 
-/** NaN comes last. Subtraction does not work here: the difference of two infinities is NaN. */
+/**
+ * Sorts NaN after all other numbers. `a - b` would not do, because it gives NaN for NaN and for two equal infinities.
+ */
 function compareNumbers(a: number, b: number): number {
   if (a === b) return 0
   if (Number.isNaN(a) || Number.isNaN(b)) return Number(Number.isNaN(a)) - Number(Number.isNaN(b))

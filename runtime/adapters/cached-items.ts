@@ -1,4 +1,18 @@
-/** The values of keyv or unstorage: keys of the store, or with the option `cache` items of the plugin `cache`. */
+/**
+ * Stores the items of the adapters for the libraries keyv and unstorage. By default, a `Collection` stores each item as
+ * an ordinary key. With the adapter's option `cache`, `CachedItems` in this file offers the same methods on top of
+ * `db.cache`, which evicts items when it is full. An item's key is the adapter's prefix plus the library's name for it.
+ *
+ * `CachedItems` has two problems to solve:
+ *
+ * - An outage of the store should not break the application. So `get` then misses, and `put` resolves with false. But
+ *   an item that should have been replaced or deleted must not be served again afterwards. `db.cache` sees to that by
+ *   repeating removals. If the store cannot even be opened, there is no `db.cache` to do so, and the removals wait in a
+ *   backlog here.
+ * - The libraries do not always await their writes, yet expect later calls to see them. So `trackWrite` records each
+ *   write, and `endOfWrites` lets a read wait for it. A large batch starts only some of its writes at once, and queues
+ *   the others. A later write first calls `startQueued`, so that it does not overtake a queued write to its key.
+ */
 import { invalidArgument } from '../../core/base/arguments.ts'
 import type { Removal, RemovalBacklog } from '../../engine/helpers/removal-backlog.ts'
 import { MAX_TTL_SECONDS, waitAtMost } from '../../core/base/time.ts'
@@ -19,6 +33,7 @@ export type Items = Pick<
   'get' | 'has' | 'ttl' | 'put' | 'writeEach' | 'delete' | 'deleteMany' | 'entries' | 'names' | 'clear'
 >
 
+/** Validates the adapter's option `cache`, and returns it. */
 export function checkCache(cache: unknown): string | undefined {
   if (cache === undefined || (typeof cache === 'string' && cache !== '')) return cache
   throw invalidArgument('cache', cache, 'the name of a cache', { code: 'INVALID_OPTION' })
@@ -28,24 +43,33 @@ export const itemsOf = (db: StoreSource, prefix: string, cache: string | undefin
   cache === undefined ? new Collection(db, prefix) : new CachedItems(db, prefix, cache)
 
 /**
- * Options that make a cache ignore outages and queue bursts, because libraries store after every miss, and often await
- * nothing. The metrics count what an outage has left uncached.
+ * Options for `db.cache`. With `onError`, calls do not reject during an outage. The metrics still count what the outage
+ * has left uncached. With `queuesBursts`, sets wait in a queue when there are too many at once, instead of being
+ * dropped. Such bursts arise because the libraries store after every miss, and often do not await the write.
  */
 const IGNORE_OUTAGES = { onError: (): void => undefined, queuesBursts: true } as const
 
-/** The errors of opening a store that mean an outage. A driver that was disposed of gives `STOPPED`. */
+/**
+ * The errors from opening a store that mean an outage. `STOPPED` is not among them, because it is the error of an
+ * unstorage driver that the application has disposed of.
+ */
 const OUTAGES = codesOf(['nodeUnavailable', 'timedOut', 'connectionLost'], { except: ['STOPPED'] })
 /**
- * The most sets that one `writeEach` has in progress. This is more than the cache sends at once, so the cache sees that more
- * are waiting.
+ * The most writes that one `writeEach` has in progress. The number is higher than what the cache sends to the store at
+ * once, so that the cache can see that more sets are waiting.
  */
 const PUTS_AT_ONCE = 512
 /** How long a read waits for the earlier writes to its item. After that it misses, so that an outage cannot hold it up. */
 const READ_WAIT_MS = 1000
 
-/** Like `mapInWindows`, but starts the next call whenever one has succeeded. It settles only when no call is left. */
+/**
+ * Maps the items with up to `PUTS_AT_ONCE` calls in progress. It starts the next call whenever one has succeeded,
+ * whereas `mapInWindows` waits for a whole group of calls. Even if a call fails, it settles only when no call is
+ * running.
+ */
 async function mapInPool<T, R>(items: readonly T[], run: (item: T) => Promise<R>): Promise<R[]> {
   const results: R[] = []
+  // The workers share this iterator, so each item is taken once.
   const left = items.entries()
   const workers = items.slice(0, PUTS_AT_ONCE).map(async () => {
     for (const [at, item] of left) results[at] = await run(item)
@@ -56,15 +80,19 @@ async function mapInPool<T, R>(items: readonly T[], run: (item: T) => Promise<R>
 }
 
 /**
- * Items in a cache. Each item has the prefix as its tag, so that `clear` is one write, and leaves the other users of the
- * cache alone.
+ * The items of one adapter in a cache. A cache can label items with tags, and remove all items with a tag at once. Each
+ * item here has the adapter's prefix as its tag. So `clear` is one write, and leaves other users of the cache alone.
  */
 class CachedItems implements Items {
+  /**
+   * The store, a promise of it, or a thenable that opens it on demand. Such a thenable tries again when it is awaited
+   * after a failure.
+   */
   readonly #db: StoreSource
   readonly #prefix: string
   readonly #cache: string
   readonly #tags: readonly string[]
-  /** The removals that have failed because the store could not be opened. */
+  /** The backlog: removals that failed because the store could not be opened. It retries them in the background. */
   readonly #unsent: RemovalBacklog
   /** Whether the last attempt to open the store has failed because of an outage. */
   #isDown = false
@@ -77,11 +105,18 @@ class CachedItems implements Items {
     this.#tags = [prefix]
     this.#unsent = backlogFor(
       async () => (await db).cache(cache, IGNORE_OUTAGES),
+      // The backlog gives up if the store will never open: a promise stays rejected, and a disposed driver stays so.
       (error) => db instanceof Promise || (ConcordError.is(error) && error.code === 'STOPPED'),
     )
   }
 
-  /** Makes a call on the cache. If the store cannot be opened, it keeps the call's `removal` for later. */
+  /**
+   * Opens the store if necessary, and passes the cache to `call`. Rejects if the store cannot be opened.
+   *
+   * @param removal what to put in the backlog in that case, so that the items which `call` would have changed are
+   *   removed later.
+   * @param defaults the options for `db.cache`.
+   */
   async #call<R>(
     removal: Removal | undefined,
     defaults: object | undefined,
@@ -100,7 +135,10 @@ class CachedItems implements Items {
     return call(cache)
   }
 
-  /** Like `#call`, but an outage gives undefined. During a known outage, the store is opened in the background. */
+  /**
+   * Like `#call`, but resolves with undefined if an outage keeps the store from opening. Once the outage is known, it
+   * resolves at once, and tries to open the store in the background.
+   */
   async #tryCall<R>(
     removal: Removal | undefined,
     call: (cache: Cache) => Promise<R>,
@@ -114,17 +152,19 @@ class CachedItems implements Items {
     return undefined
   }
 
+  /** Makes a call that does nothing, so that `#call` tries to open the store and updates `#isDown`. */
   async #reopen(): Promise<void> {
     this.#isReopening = true
     await this.#call(undefined, undefined, async () => undefined).catch(() => undefined)
     this.#isReopening = false
   }
 
-  /** An unreachable store is a miss. */
+  /** Resolves with the item's value, or with undefined for a miss. An unreachable store counts as a miss. */
   async get(name: string): Promise<unknown> {
     const key = this.#prefix + name
     const end = endOfWrites(this.#db, key)
     if (end !== undefined && !(await waitAtMost(systemPorts.clock, READ_WAIT_MS, end))) return undefined
+    // If a removal in the backlog concerns this key, the cache may still have the outdated value.
     const isStale = this.#unsent.concerns(key)
     const value = await this.#tryCall(undefined, (cache) => cache.get(key))
     return isStale ? undefined : value
@@ -139,8 +179,13 @@ class CachedItems implements Items {
     return (await this.has(name)) ? null : undefined
   }
 
+  /**
+   * Stores an item for `ttl` seconds, and resolves with whether it was stored. A `ttl` of 0 or less deletes the item
+   * and gives true. A `ttl` above the maximum counts as no `ttl`.
+   */
   async put(name: string, value: unknown, ttl: number | undefined): Promise<boolean> {
     if (typeof ttl === 'number' && ttl <= 0) return this.delete(name).then(() => true)
+    // Copy the value now, because the caller may change it before the write is sent.
     const copy = copyArgument(value) as Value
     const options = {
       ttl: typeof ttl === 'number' && ttl > MAX_TTL_SECONDS ? undefined : ttl,
@@ -152,6 +197,10 @@ class CachedItems implements Items {
     return (await trackWrite(this.#db, key, write)) ?? false
   }
 
+  /**
+   * Calls `write` for each item of a batch. The whole batch is recorded as a write to the prefix, so that `clear` can
+   * wait for it.
+   */
   writeEach<T extends Keyed, R>(
     items: readonly T[],
     write: (item: T) => Promise<R>,
@@ -188,8 +237,12 @@ class CachedItems implements Items {
     return keys.map((key) => key.slice(this.#prefix.length))
   }
 
+  /**
+   * Removes the items whose names begin with `base`. Without `base`, it removes all items by invalidating their tag.
+   */
   async clear(base = ''): Promise<void> {
-    // Without `base`, wait only for batches, because the cache itself sends an invalidation after the sets in progress.
+    // Wait for earlier writes, or they could bring items back. Without `base`, it is enough to wait for batches,
+    // because the cache itself sends an invalidation only after the single sets that are in progress.
     const end = base === '' ? endOfWrites(this.#db, this.#prefix) : endOfWritesBelow(this.#db, this.#prefix)
     if (end !== undefined) await end
     if (base === '') return this.#clearAll(undefined)
@@ -202,8 +255,9 @@ class CachedItems implements Items {
   }
 
   /**
-   * Awaits one step of a removal, and removes all items if it fails. A removal ends at its first failure, and the cache
-   * could not repeat the later steps.
+   * Awaits one step of removing several items. If the step fails, it removes all of the adapter's items and rethrows.
+   * The removal stops at its first failure, so the cache never learns of the remaining items, and could not remove them
+   * later. Removing too much only causes misses.
    */
   async #clearIfFailed<R>(step: Promise<R>): Promise<R> {
     try {

@@ -1,6 +1,14 @@
 /**
- * The counters of one adapter, by name: `db.limits.count` in milliseconds, for any string as a name. They are not keys of the
- * store, so they stay within the rate limits' share of the memory quota.
+ * Gives the adapters for @fastify/rate-limit and rate-limiter-flexible a place to count. These libraries decide for
+ * themselves whether to admit a request, and only need counters that all processes share and that expire.
+ *
+ * `Counters` wraps `db.limits.count` and `db.limits.add`. It takes durations in milliseconds instead of seconds, and
+ * accepts any string as a counter's name. The counters are not ordinary keys of the store, so they stay within the part
+ * of the memory quota that rate limits may use.
+ *
+ * If the answer to a call is lost, for example with the connection, `countRepeatedly` sends the call again. The call
+ * may then count twice, which at worst refuses a request too early. A call that may lower a count (`mayLower`) fails
+ * instead, because applying it twice could admit too many requests.
  */
 import type { Store } from '../../engine/api/store.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
@@ -8,11 +16,13 @@ import { type StoreSource, checkPrefix, checkStore } from './arguments.ts'
 import { keyPart } from './collection.ts'
 import { countRepeatedly } from './repeated-call.ts'
 
+/** The state of a counter after a call. */
 export interface Count {
-  /** `REFUSED` if the counter had no room and the node refuses such calls. */
+  /** It is `REFUSED` if there was no memory for a new counter, and the setting `limitsWhenFull` is `refuse`. */
   readonly count: number
-  /** Infinity for a counter without an end. */
+  /** The time until the counter expires, or Infinity if it is not meant to expire. */
   readonly leftMs: number
+  /** True if the counter did not exist before the call. */
   readonly isNew: boolean
   /** Whether the call was repeated after a lost answer. The lost attempt may have counted as well. */
   readonly isRepeated: boolean
@@ -20,15 +30,19 @@ export interface Count {
 
 type Counted = Awaited<ReturnType<Store['limits']['count']>>
 
-/** Above every limit. */
+/** A count so high that the library refuses the request. */
 export const REFUSED = Number.MAX_SAFE_INTEGER
 
-/** Together with the prefix, it fits into the key of a limit. */
+/** A longer name is replaced by its hash, so that the prefix and the name together fit into a counter's key. */
 const MAX_NAME_BYTES = 256
 
-/** Every counter has an end. One that should have none gets the longest TTL, 100 years, and is recognized by half of that. */
+/**
+ * Every counter in the store expires, so a counter that should not expire gets the longest TTL, 100 years. A counter
+ * with more than half of that time left is taken to be such a counter.
+ */
 const ENDLESS_MS = (MAX_TTL_SECONDS * 1000) / 2
 
+/** Converts milliseconds to a TTL in seconds, which is at least 1 ms and at most the longest TTL. */
 const ttlOf = (ttlMs: number | undefined): number | undefined =>
   ttlMs === undefined ? undefined : Math.min(Math.max(1, ttlMs) / 1000, MAX_TTL_SECONDS)
 
@@ -42,6 +56,10 @@ const countOf = ({ ok, count, resetMs, existed }: Counted, isRepeated: boolean):
 export class Counters {
   readonly #db: StoreSource
   readonly #prefix: string
+  /**
+   * The adapter's option `reserve`, which saves writes by counting in advance. With 10, a call that adds 1 may raise
+   * the stored counter by 10. The process then uses the 9 spare units for its next calls, without writing.
+   */
   readonly #reserve: number | undefined
 
   constructor(db: StoreSource, prefix: string, reserve?: number) {
@@ -52,8 +70,10 @@ export class Counters {
   }
 
   /**
-   * @param ttlMs applies only to a new counter. Without it, none is created.
-   * @param most the library's limit, near which less is reserved.
+   * Adds `by` to a counter. A negative `by` lowers the count.
+   *
+   * @param ttlMs the lifetime of the counter, if this call creates it. Without it, no counter is created.
+   * @param most the library's limit. As the count nears it, fewer units are counted in advance.
    */
   async add(name: string, by: number, ttlMs: number | undefined, most: number): Promise<Count> {
     const reserve = this.#reserve
@@ -64,13 +84,19 @@ export class Counters {
       await this.#db,
       async (store, lost) => {
         const added = await store.limits.add(input)
+        // `limits.add` does not say whether the counter existed. Take it as new if it holds just what this call added.
         return countOf({ ...added, existed: added.count !== by }, lost !== undefined)
       },
       by < 0,
     )
   }
 
-  /** @param most the library's limit. A count above it is a block, which admits nothing. */
+  /**
+   * Replaces the count and the expiry of a counter.
+   *
+   * @param most the library's limit. A count above it blocks the client. Setting such a count twice cannot admit a
+   *   request, so that call is safe to repeat.
+   */
   set(name: string, count: number, ttlMs: number, most: number): Promise<Count> {
     return this.#count(name, 'set', count, ttlMs, count <= most)
   }
@@ -80,6 +106,7 @@ export class Counters {
     return this.#count(name, 'extend', 0, ttlMs)
   }
 
+  /** Reads a counter by adding 0 without a TTL, which creates none. Resolves with undefined if there is no counter. */
   async get(name: string): Promise<Count | undefined> {
     const found = await this.#count(name, 'add', 0, undefined)
     return found.isNew ? undefined : found

@@ -1,4 +1,19 @@
-/** Selects the index for a query, and the ranges to read in it, from the conditions that every match must meet. */
+/**
+ * Chooses the index that a query uses, and the ranges to read in that index.
+ *
+ * An index lists the keys under one prefix, sorted by one or more fields of their values. A field is named by its path,
+ * such as `['address', 'city']`. A look-up reads some ranges of an index, and yields the "candidates". These are the
+ * keys that the query then tests against its whole `where`. So a look-up may yield too many keys, but must not miss a
+ * match.
+ *
+ * For example, take an index on city and age, and a query for the city Berlin or Paris and an age of at least 18. The
+ * look-up has two ranges: `{ equal: ['Berlin'], least: 18 }` and `{ equal: ['Paris'], least: 18 }`. `equal` has the
+ * values of the index's first fields, and `least` is a bound for the next field. An `IndexRange` describes a whole
+ * look-up, and its `members` are these ranges.
+ *
+ * `cheapest` finds the look-up with the fewest candidates, and `inOrder` finds one that suits the query's sort order.
+ * ../access-path.ts decides between the two.
+ */
 import type {
   IndexRange,
   MemberRange,
@@ -12,10 +27,10 @@ import type { Comparison, Filter } from '../where.ts'
 
 type Indexes = Pick<Statistics, 'list' | 'count'>
 
-/** What a query needs from an index. */
+/** The parts of a query on which the choice of an index depends. */
 export interface IndexNeeds {
   readonly where: unknown
-  /** All candidates start with this. */
+  /** The query selects only keys that start with this. */
   readonly prefix: string
   /** Number of candidates without an index. */
   readonly keys: number
@@ -27,10 +42,12 @@ interface Condition {
   readonly comparison: Comparison
 }
 
-/** Maximum number of values that are looked up separately. */
+/** The most ranges in one look-up. A field whose values would lead to more ranges does not narrow the look-up. */
 const MAX_RANGES = 1000
 
-/** The index with the fewest candidates; undefined if reading all keys is cheaper. */
+/**
+ * Returns the look-up with the fewest candidates, or undefined if no look-up has fewer than a read without an index.
+ */
 export function cheapest(indexes: Indexes, { where, prefix, keys }: IndexNeeds): IndexRange | undefined {
   const conditions = conditionsOf(where)
   if (conditions.length === 0) return undefined
@@ -49,8 +66,12 @@ export function cheapest(indexes: Indexes, { where, prefix, keys }: IndexNeeds):
 }
 
 /**
- * An index whose order returns the first matches: the conditions fix all fields before that of the order, which comes
- * next.
+ * Returns a look-up whose candidates lie in the index in the query's sort order. A query with a limit can then read
+ * just one end of the range. Returns undefined if no index suits.
+ *
+ * The sort field `by` must be the index's last field, and the conditions must allow just one value for each field
+ * before it. For example, an index on city and age suits a sort by age if the city must be Berlin. It does not suit if
+ * the city may also be Paris, because all of Berlin comes before the youngest person in Paris.
  */
 export function inOrder(
   indexes: Indexes,
@@ -60,27 +81,35 @@ export function inOrder(
   const conditions = conditionsOf(where)
   for (const index of indexes.list()) {
     const at = index.paths.findIndex((path) => isSamePath(path, by))
-    // Keys with equal fields are in key order only if `by` is the last field of the index.
+    // A query sorts entries with equal sort fields by key. If the index had another field after `by`, it would sort
+    // them by that field instead.
     if (at < 0 || at < index.paths.length - 1 || index.multi || !isUsable(index, prefix)) continue
+    // The fields before `by` must give a single range, with a value for each of these fields.
     const before = rangesFor({ ...index, paths: index.paths.slice(0, at) }, conditions) ?? [{}]
     const [only] = before
     if (only === undefined || before.length > 1 || (only.equal?.length ?? 0) !== at) continue
+    // `start` is the position at which the query's previous page ended. The look-up continues from there.
     const first = start && { member: start.by, key: start.key, isFromEnd: isDescending }
     const members = (rangesFor(index, conditions) ?? [only]).map((one) => ({ ...one, start: first }))
     const range = { name: index.name, definition: index, members }
+    // There is no count if this node has not built its copy of the index yet.
     if (indexes.count(range) !== undefined) return range
   }
   return undefined
 }
 
-/** Whether a look-up has a value for every path of its index. */
+/** Whether each range of a look-up gives a value for every field of the index. */
 export const isExact = ({ definition, members }: IndexRange): boolean =>
   members.every(({ equal }) => equal?.length === definition!.paths.length)
 
+/** Whether the index is ready, and covers all keys that start with the query's `prefix`. */
 const isUsable = (index: SliceIndex, prefix: string): boolean =>
   index.isReady && prefix.startsWith(index.prefix)
 
-/** Conditions that every match must meet. A function has no usable conditions. */
+/**
+ * Returns the conditions that every match must meet: a plain comparison, or the comparisons inside `and`. It takes none
+ * from inside `or` or `not`, because a match need not meet those. A `where` that is a function gives none.
+ */
 function conditionsOf(where: unknown): readonly Condition[] {
   if (typeof where !== 'object' || where === null) return []
   const filter = where as Filter
@@ -89,7 +118,13 @@ function conditionsOf(where: unknown): readonly Condition[] {
   return [{ names: namesIn(filter.path, 'where.path'), comparison: filter }]
 }
 
-/** Undefined if there is no condition on the first field. */
+/**
+ * Turns the conditions into ranges of an index. Returns undefined if they do not narrow the index's first field.
+ *
+ * It goes through the fields in order. If a field must have one of a list of values, each range is split into one range
+ * per value. The first field without such a list may still add bounds. Later fields are not used, because the keys that
+ * meet their conditions do not lie together in the index.
+ */
 function rangesFor(
   { paths, multi }: Pick<SliceIndex, 'paths' | 'multi'>,
   conditions: readonly Condition[],
@@ -106,23 +141,33 @@ function rangesFor(
     if (ranges.length * values.length > MAX_RANGES) break
     ranges = ranges.flatMap(({ equal = [] }) => values.map((value) => ({ equal: [...equal, value] })))
   }
+  // If the range is still `{}`, nothing has narrowed it. An empty list, as from `in: []`, means that no key matches.
   const [first] = ranges
   return first !== undefined && Object.keys(first).length === 0 ? undefined : ranges
 }
 
-/** The values of which the field must have one. */
+/**
+ * Returns the values of which the field must have one, or undefined if the comparisons give no such list. In the list,
+ * undefined stands for a missing field.
+ *
+ * @param multi whether the index lists a field that is an array under each of its items.
+ */
 function valuesOf(comparisons: readonly Comparison[], multi: boolean): readonly unknown[] | undefined {
   for (const comparison of comparisons) {
     const { has, exists } = comparison
     if (exists === false) return [undefined]
     if (multi && has !== undefined) return [has]
     const values = 'eq' in comparison ? [comparison.eq] : comparison.in
-    // In an index of items, a list is not an indexed value.
+    // A `multi` index lists `['a', 'b']` under 'a' and under 'b', so a look-up of the whole array would miss it.
     if (values !== undefined && !(multi && values.some(Array.isArray))) return values
   }
   return undefined
 }
 
+/**
+ * Returns the bounds that the comparisons set for a field, or undefined if they set none. `gt` is treated like `gte`,
+ * and `lt` like `lte`. The query drops the surplus candidates when it tests them.
+ */
 function boundsOf(comparisons: readonly Comparison[]): Omit<MemberRange, 'equal'> | undefined {
   for (const { startsWith } of comparisons) if (startsWith !== undefined) return { startsWith }
   const least = comparisons.map(({ gt, gte }) => gte ?? gt).find(isGiven)
@@ -132,12 +177,16 @@ function boundsOf(comparisons: readonly Comparison[]): Omit<MemberRange, 'equal'
 
 const isGiven = (bound: unknown): boolean => bound !== undefined
 
-/** Assumed numbers of candidates where they cannot be counted: for a value of every path, and for any other look-up. */
+/**
+ * The numbers of candidates that are assumed if the real number must stay hidden from the caller. `exact` is for a
+ * look-up for which `isExact` is true.
+ */
 const ASSUMED = { exact: 64, other: 1024 } as const
 
 /**
- * The numbers by which a query chooses its plan. They count only keys that the caller may read: the choice shows in
- * `explain`, and would otherwise reveal how many other keys have a value.
+ * Supplies the counts from which a query chooses its index, without counting keys that the caller may not read.
+ * `db.explain` shows which index was chosen. If the choice depended on such keys, a caller could learn from it how many
+ * of them have a certain value.
  */
 export class Statistics {
   readonly #indexes: PluginIndexes
@@ -157,7 +206,7 @@ export class Statistics {
     return this.#indexes.list()
   }
 
-  /** Number of candidates without an index; Infinity if some of them are unreadable. */
+  /** The number of candidates without an index. It is Infinity if the caller may not read the query's whole prefix. */
   get keys(): number {
     return this.#mayReadPrefix ? this.#indexes.countKeys(this.#prefix) : Infinity
   }
@@ -166,6 +215,8 @@ export class Statistics {
   count(range: IndexRange): number | undefined {
     const { prefix } = range.definition!
     if (this.#call.mayRead({ prefix })) return this.#indexes.count(range)
+    // The index covers keys that the caller may not read, so count only within the query's prefix. The index can do
+    // that only for an exact look-up, and the result is safe to use only if the caller may read that prefix.
     const counted = this.#indexes.count(range, this.#prefix)
     if (counted === undefined || (isExact(range) && this.#mayReadPrefix)) return counted
     return isExact(range) ? ASSUMED.exact : ASSUMED.other

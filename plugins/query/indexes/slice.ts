@@ -1,5 +1,13 @@
 /**
- * The commands that create and drop indexes in the replicated state. The core's state machine maintains the indexes.
+ * Creates, drops and rebuilds indexes in the same way on every node.
+ *
+ * All nodes must agree on which indexes exist, so each such change is a command in the replicated log. This file is the
+ * plugin's "slice": the code that every node runs to apply these commands. It changes `space`, the plugin's own part of
+ * the replicated state. Once an index exists, Concord's core keeps it up to date as keys are written.
+ *
+ * A unique index forbids two keys to have the same values in the indexed fields. Before it is enforced, it has to be
+ * filled with the existing keys. Doing that in one command would block all writes for too long, so indexing.ts sends a
+ * series of `build` commands. If one of them finds two keys with the same values, the index is removed.
  */
 import type {
   ApplyMeta,
@@ -17,9 +25,13 @@ export type IndexCommand =
   /** Adds the next `keys` existing keys to a unique index. */
   | { readonly do: 'build'; readonly name: string; readonly keys: number }
 
+/**
+ * The result of a command. `there` means that the index already exists with the same definition, and `absent` that no
+ * index has the name. An `IndexStep` answers `build` with `building`, `ready`, or `refused` for a duplicate.
+ */
 export type IndexAnswer =
   | { readonly state: 'created' | 'there' | 'dropped' | 'rebuilt' | 'absent' }
-  /** Another index has this name. */
+  /** An index with this name exists, but has the different `definition` given here. */
   | { readonly state: 'other'; readonly definition: IndexDefinition }
   | { readonly state: 'full'; readonly max: number }
   /** This version does not support the command. */
@@ -28,10 +40,14 @@ export type IndexAnswer =
 
 /** Maximum number of indexes: each of them slows down every write below its prefix. */
 const MAX_INDEXES = 64
-/** Maximum number of keys that one command adds to a unique index. It blocks all writes meanwhile, for about 2 ms. */
+/** The most keys that one `build` command adds. Other writes wait while it runs, which takes about 2 ms. */
 const MAX_STEP_KEYS = 2000
 
-/** `refused/NAME`: why a unique index was removed, for calls of `create` that wait for it on other nodes. */
+/**
+ * The key in `space` that records which two keys had the same values, and so caused a unique index to be removed. A
+ * call of `indexes.create` on another node may be waiting for that index. It does not get the answer to the failed
+ * `build` command, so it reads the reason from here.
+ */
 export const refusedKey = (name: string): string => `refused/${name}`
 
 export const slice: Slice<IndexCommand, IndexAnswer> = {
@@ -84,7 +100,7 @@ function build(
   return step ?? { state: 'absent' }
 }
 
-/** Commands of a later version may have other fields. */
+/** Checks the shape of a command, because a later version of Concord may send commands with other fields. */
 function isCommand(command: unknown): command is IndexCommand {
   const { name, keys = 1 } = Object(command) as { readonly name?: unknown; readonly keys?: unknown }
   return typeof name === 'string' && name !== '' && Number.isSafeInteger(keys) && (keys as number) > 0

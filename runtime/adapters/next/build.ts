@@ -1,4 +1,15 @@
-/** What the handler writes during `next build`, and what it reads from the output. */
+/**
+ * Connects Concord's cache handler for Next.js with the output of `next build`.
+ *
+ * A build renders pages and fetches data in advance, and leaves the results as files in `.next`. A server later has to
+ * choose between those files and the entries in the store, which may stem from another deployment. For that it must
+ * know which build it runs, and when that build loaded its data.
+ *
+ * During the build, `recordStart` writes the build's start time to a file, and `builtFetches` saves the fetched data.
+ * On the server, `buildOf` reads the facts about the build, and `readBuiltPage` and `builtFetches` read its results.
+ * The pages and fetches are accessed through the default cache handler of Next.js, which knows their file format. That
+ * class is called `Files` here. Throughout, `serverDir` is the application's folder `.next/server`.
+ */
 import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
@@ -17,7 +28,12 @@ export interface ServerContext {
   readonly _requestHeaders?: Readonly<Record<string, unknown>>
 }
 
+/** The facts about one run of `next build`. */
 export interface Build {
+  /**
+   * Tells builds apart. It consists of Next.js's build id, the deployment id and, if the build id is not random, a
+   * time.
+   */
   readonly id: string
   /** Whether the config sets "generateBuildId" or "deploymentId". Next.js may then give several builds the same id. */
   readonly hasConfiguredId: boolean
@@ -27,15 +43,17 @@ export interface Build {
    */
   readonly startedAt: number
   readonly endedAt: number
-  /** The value of the header `x-prerender-revalidate` in a request of `res.revalidate()`. */
+  /** The secret that `res.revalidate()` of Next.js sends in the header `x-prerender-revalidate` of its request. */
   readonly revalidateSecret: string
-  /** The paths, as in the keys of pages, that the Pages Router did not find during the build. */
+  /** The cache keys of the pages that the Pages Router did not find during the build. */
   readonly notFound: ReadonlySet<string>
-  /** The paths of the routes with `dynamicParams = false`. */
+  /** The cache keys of the built pages whose route has `dynamicParams = false`. */
   readonly withoutFallback: ReadonlySet<string>
+  /** Loads private modules from the application's installation of Next.js. */
   readonly modules: NextModules
 }
 
+/** The parts of Next.js's file `prerender-manifest.json` that are used here. */
 interface PrerenderManifest {
   readonly routes?: Readonly<Record<string, { readonly srcRoute: string | null }>>
   readonly dynamicRoutes?: Readonly<Record<string, { readonly fallback: unknown }>>
@@ -43,8 +61,9 @@ interface PrerenderManifest {
   readonly preview: { readonly previewModeId: string }
 }
 
-/** The id that Next.js draws for a build by default. */
+/** Matches the random id that Next.js gives a build by default. */
 const RANDOM_ID = /^[\w-]{21}$/
+/** About 3,000 years. `readBuiltPage` adds this to the times of files, and takes it off again with `%`. */
 const FAR_FUTURE_MS = 1e14
 
 const builds = new Map<string, Build>()
@@ -52,14 +71,14 @@ const builds = new Map<string, Build>()
 export const isBuilding = (): boolean => process.env['NEXT_PHASE'] === 'phase-production-build'
 
 /**
- * The file that stores `startedAt` as text, because copies lose the times of files. Standalone output includes this folder,
- * whatever the router.
+ * The file that holds `startedAt`. The time is stored as text, because a file's modification time can be lost when the
+ * build is copied. The file is in `pages`, because Next.js's standalone output includes that folder with either router.
  */
 const startFile = (serverDir: string): string => join(serverDir, 'pages', 'concord-build-start.txt')
 
 /** Writes the start file during a build. Returns `startedAt`, which is the same in all workers of the build. */
 export function recordStart(serverDir: string): number {
-  // Each build writes this file before it compiles.
+  // Next.js writes `.next/package.json` in each build before it compiles, so that file's time marks the start.
   const startedAt = Math.floor(statSync(join(serverDir, '..', 'package.json')).mtimeMs)
   mkdirSync(dirname(startFile(serverDir)), { recursive: true })
   writeFileSync(startFile(serverDir), String(startedAt))
@@ -67,8 +86,11 @@ export function recordStart(serverDir: string): number {
 }
 
 /**
- * The default handler of Next.js, on a folder for the fetches of one build. `.next/cache` would pass them on to later builds,
- * although servers with this handler never revalidate them there.
+ * Returns a default handler of Next.js that keeps the fetched data of one build in its own folder, below
+ * `.next/concord`. Returns undefined if that handler cannot be loaded.
+ *
+ * The usual folder, `.next/cache`, is reused by later builds. A server with Concord's handler does not revalidate the
+ * data in that folder, so later builds would get outdated data from it.
  */
 export function builtFetches(
   server: ServerContext,
@@ -80,8 +102,12 @@ export function builtFetches(
 }
 
 /**
- * Reads a page of the build through the default handler of Next.js. That handler hides a page which this process has
- * expired, but the store must decide. So the handler is told that the files are from the far future.
+ * Reads a page that the build has rendered. Returns null if there is none, or if it cannot be read through the default
+ * handler.
+ *
+ * The default handler hides a page if this process has expired it since its file was written. But whether a page has
+ * expired is for the store to decide. So the handler gets a `stat` that dates all files in the far future, and the real
+ * time is restored in the result.
  */
 export async function readBuiltPage(
   server: ServerContext,
@@ -117,15 +143,17 @@ function readBuild(serverDir: string): Build {
   const isRandom = RANDOM_ID.test(buildId)
   const hasStart = statSync(startFile(serverDir), { throwIfNoEntry: false }) !== undefined
   const startedAt = hasStart ? Number(readFileSync(startFile(serverDir), 'utf8')) || 0 : 0
-  // A time tells builds with the same id apart, because no file of Next.js differs for each build: it even reuses its
-  // secrets. A file's time is cut to whole seconds, because archives keep no more.
+  // A build id that is not random may be the same for several builds, so add a time to it. No file of Next.js could
+  // tell such builds apart, because Next.js even reuses its secrets. Without a start file, use the time of the file
+  // `BUILD_ID`. Cut that time to whole seconds, because archives keep no finer times.
   const time = isRandom ? '' : startedAt || Math.floor(statSync(file('BUILD_ID')).mtimeMs / 1000)
   const writtenAt = statSync(file('prerender-manifest.json')).mtimeMs
   return {
     id: `${buildId}:${deploymentId}:${time}`,
     hasConfiguredId: !isRandom || deploymentId !== '',
     startedAt,
-    // Reproducible images reset the times of their files.
+    // The manifest's time stands for the end of the build. Reproducible container images reset the times of their
+    // files, so that time may lie before the start. Use the current time then.
     endedAt: writtenAt > startedAt ? writtenAt : timestamp(),
     revalidateSecret: manifest.preview.previewModeId,
     notFound: asKeys(manifest.notFoundRoutes),
@@ -136,6 +164,9 @@ function readBuild(serverDir: string): Build {
   }
 }
 
-/** Converts paths to the keys of pages. Next.js names `/` and `/index` after their files. */
+/**
+ * Converts URL paths to the keys under which Next.js caches the pages. The key of `/` is `/index`. To stay distinct
+ * from it, `/index` becomes `/index/index`, and `/index/a` becomes `/index/index/a`. Other paths are their own keys.
+ */
 const asKeys = (paths: readonly string[]): ReadonlySet<string> =>
   new Set(paths.map((path) => (path === '/' ? '/index' : path.replace(/^\/index(?=\/|$)/, '$&$&'))))

@@ -1,13 +1,21 @@
-/** The private modules of Next.js that the handler uses. If one is missing or has changed, the handler warns and works without it. */
+/**
+ * Loads the private modules of Next.js that Concord's cache handler needs.
+ *
+ * These modules are no public API, so any release of Next.js may move or change them. That should not break the
+ * application. `SOURCES` therefore says for each export where it is, and which type it should have. If an export is
+ * missing or has another type, `NextModules.get` warns once and returns undefined. The cache handler then works without
+ * that export, and the warning tells the user what is lost.
+ */
 import { join } from 'node:path'
 import type { NextCacheHandler, RequestCacheHandler } from '../next.ts'
 
+/** The exports that are loaded, under the names that `get` takes. */
 interface Exports {
-  /** The default handler of pages and fetches. */
+  /** The class of Next.js's default cache handler for pages and fetches, which keeps them in files. */
   readonly files: new (context: object) => RequestCacheHandler
   /** Creates the default handler of `'use cache'`. */
   readonly functions: (maxBytes: number) => Pick<NextCacheHandler, 'get' | 'set'>
-  /** When this process has revalidated each tag. */
+  /** For each cache tag that this process has revalidated, the times from which its entries are stale or expired. */
   readonly tags: Map<string, { readonly stale?: number; readonly expired?: number }>
   /** The lifetimes of the pages that this process has rendered. */
   readonly lifetimes: Map<string, object>
@@ -18,6 +26,7 @@ interface Source {
   readonly file: string
   /** The properties that lead to the export. */
   readonly path: readonly string[]
+  /** The constructor that the export must have, such as `Map`. */
   readonly type: unknown
   /** What the user notices if the export is missing. */
   readonly loss: string
@@ -60,6 +69,7 @@ const SOURCES: Readonly<Record<keyof Exports, Source>> = {
 
 const byServerDir = new Map<string, NextModules>()
 
+/** Returns the modules for the application whose folder `.next/server` is `serverDir`. */
 export function modulesOf(serverDir: string): NextModules {
   if (!byServerDir.has(serverDir)) byServerDir.set(serverDir, new NextModules(serverDir))
   return byServerDir.get(serverDir)!
@@ -71,7 +81,9 @@ export class NextModules {
   readonly #loaded = new Map<keyof Exports, unknown>()
 
   constructor(serverDir: string) {
-    // The modules are required at run time, so that bundlers leave them to the server, which has loaded them already.
+    // Require the modules at run time, in a way that bundlers do not follow. The cache handler needs the instances that
+    // the server has already loaded, and a bundled copy would have its own maps. `handler.js` need not exist, because
+    // its path only says from which folder to resolve.
     this.#require = (file) =>
       process.getBuiltinModule('node:module').createRequire(join(serverDir, 'handler.js'))(file)
   }
@@ -87,6 +99,7 @@ export class NextModules {
     this.#warned.add(text)
   }
 
+  /** Returns an export, which is loaded at the first call. Returns undefined if it is missing or has another type. */
   get<Name extends keyof Exports>(name: Name): Exports[Name] | undefined {
     if (!this.#loaded.has(name)) {
       const { file, path, type } = SOURCES[name]
