@@ -59,7 +59,9 @@ const OUTAGES = codesOf(['nodeUnavailable', 'timedOut', 'connectionLost'], { exc
  * once, so that the cache can see that more sets are waiting.
  */
 const PUTS_AT_ONCE = 512
-/** How long a read waits for the earlier writes to its item. After that it misses, so that an outage cannot hold it up. */
+/**
+ * How long a read waits for the earlier writes to its item. After that it misses, so that an outage cannot hold it up.
+ */
 const READ_WAIT_MS = 1000
 
 /**

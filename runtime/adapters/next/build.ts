@@ -38,8 +38,8 @@ export interface Build {
   /** Whether the config sets "generateBuildId" or "deploymentId". Next.js may then give several builds the same id. */
   readonly hasConfiguredId: boolean
   /**
-   * The times between which the build has loaded its data, in ms since 1970. `startedAt` is 0 if the build ran without the
-   * handler.
+   * The times between which the build has loaded its data, in ms since 1970. `startedAt` is 0 if the build ran without
+   * Concord's handler.
    */
   readonly startedAt: number
   readonly endedAt: number
