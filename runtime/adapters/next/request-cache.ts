@@ -1,6 +1,15 @@
 /**
- * The shared cache as one request uses it. Next.js creates a handler for each request, and one for all images.
- * A key without an item has the value that `next build` has written, until that is revalidated or replaced.
+ * Gives one Next.js request its view of the cache that all servers share (`SharedCache`). Next.js creates a cache
+ * handler for each request, and one more for all images. Each of these handlers has a `RequestCache`.
+ *
+ * The problem is that data may be revalidated while a page is being rendered from it. The page is then outdated before
+ * it is stored. So each item is stored with a "ticket", which names a moment in the store's history before the render.
+ * Every lookup that the store answers returns a current ticket, and this class keeps the ticket of the request's first
+ * lookup. For example, a request reads at revision 100, one of its page's tags is revalidated at 105, and the page is
+ * stored at 110. The page has the ticket of 100, so readers see that it is outdated.
+ *
+ * If the cache has no item for a key, callers fall back on the "built" value, which `next build` has written to disk. A
+ * built value is valid until it is revalidated, or a render replaces it.
  */
 import { timestamp } from '../../system/system-ports.ts'
 import { type Build, type ServerContext, buildOf } from './build.ts'
@@ -9,8 +18,9 @@ import { type CallContext, type Entry, type Value, asStale, packed, unpacked } f
 import type { Found, NewItem, SharedCache } from './shared-cache.ts'
 
 export interface StoredEntry extends Entry {
-  /** `startedAt` of the build that has stored the entry, and the time at which the storing request began. */
+  /** When the build of the server that stored the entry began, in ms since 1970. 0 for an image, or if unknown. */
   readonly builtAt: number
+  /** When the request that stored the entry began, in ms since 1970. */
   readonly requestedAt: number
 }
 
@@ -18,7 +28,10 @@ export class RequestCache {
   readonly shared: SharedCache
   readonly server: ServerContext
   readonly #createdAt = timestamp()
-  /** The ticket of the first read, which precedes all that the request renders. */
+  /**
+   * Holds the ticket of the request's first lookup, which comes before everything that the request renders. Undefined
+   * until that lookup has ended. If the store did not answer, the `ticket` inside is undefined.
+   */
   #firstRead: { readonly ticket: string | undefined } | undefined
   /** Resolves when the items that the request has stored so far are written. */
   written: Promise<unknown> = Promise.resolve()
@@ -34,21 +47,33 @@ export class RequestCache {
     return dev === true || serverDistDir === undefined ? undefined : buildOf(serverDistDir)
   }
 
-  /** The ticket with which the request stores its items. Without a ticket, nothing is stored. */
+  /**
+   * The ticket with which the request stores its items. Without a ticket, nothing is stored. A request that has looked
+   * nothing up uses the last ticket that this process had received when the request began.
+   */
   get ticket(): string | undefined {
     return this.#firstRead ? this.#firstRead.ticket : this.shared.ticketAt(this.#createdAt)
   }
 
+  /**
+   * Takes a current ticket, so that the revalidations so far do not outdate what the request stores from now on. The
+   * key `none` is looked up only to get that ticket.
+   */
   async renewTicket(): Promise<void> {
     this.#firstRead = await this.shared.lookup('none', []).then(({ ticket }) => ({ ticket }))
   }
 
+  /** Looks up an item. `tags` are checked for revalidations in addition to the item's own tags. */
   async lookup(itemKey: string, tags: readonly string[] = []): Promise<Found<StoredEntry>> {
     const found = await this.shared.lookup<StoredEntry>(itemKey, tags)
     this.#firstRead ??= { ticket: found.ticket }
     return { ...found, value: found.value && { ...found.value, value: unpacked(found.value.value) } }
   }
 
+  /**
+   * Asks the store whether the built `value` is still valid, and returns it with its freshness. `ticket` comes from the
+   * lookup of `itemKey`. If the store does not answer, the result is a miss.
+   */
   async checkBuilt(
     itemKey: string,
     value: Entry,
@@ -57,12 +82,16 @@ export class RequestCache {
   ): Promise<Found<Entry>> {
     const freshness = await this.shared.checkBuilt(this.build!, itemKey, tags, ticket)
     if (freshness !== undefined) return { value, freshness }
-    // The built value may still be valid, so the render of this request must not replace it.
+    // The store has not answered, so the built value may still be valid. Drop the request's ticket, so that its render
+    // is not stored in place of the built value.
     this.#firstRead = { ticket: undefined }
     return {}
   }
 
-  /** Converts the result of a lookup to the entry that Next.js gets; null for a miss. */
+  /**
+   * Converts the result of a lookup to the entry that Next.js gets, or to null for a miss. An expired entry is a miss.
+   * A stale entry is marked, so that Next.js serves it while it renders a new one.
+   */
   entryFor({ value: entry, freshness }: Found<Entry>, context: CallContext): Entry | null {
     if (entry === undefined || freshness === 'expired') return null
     const { serverDistDir } = this.server
@@ -87,8 +116,8 @@ export class RequestCache {
       builtAt,
       requestedAt: this.#createdAt,
     }
-    // An image takes the latest ticket: images are never revalidated by tags, and their handler lives as long as the
-    // process.
+    // An image takes the latest ticket of the process. The handler for images lives as long as the process, so its
+    // first ticket may be very old. The later ticket is safe, because images are never revalidated by tags.
     const ticket = isImage ? this.shared.ticketAt(timestamp()) : this.ticket
     const write = this.shared.set(itemKey, { ...item, value: stored, expire: cacheControl?.expire, ticket })
     this.written = this.written.then(() => write)

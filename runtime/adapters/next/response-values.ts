@@ -1,4 +1,14 @@
-/** The values of pages, route handlers, fetches and images, as Next.js passes them to a handler. */
+/**
+ * Converts the values that Next.js passes to a cache handler: pages, responses of route handlers, fetches and images.
+ * Next.js defines their shape, and the types here list only the fields that Concord uses.
+ *
+ * `packed` and `unpacked` convert a value to and from the form in which it is stored.
+ *
+ * `asStale` solves another problem. A stale value is one that should still be served while a new one is rendered.
+ * Next.js knows only of the revalidations in its own process, which it keeps in a map by tag, the "tags manifest". So
+ * when the store says that a value is stale, `asStale` gives the value an extra tag, and lists that tag as stale in the
+ * manifest.
+ */
 import { timestamp } from '../../system/system-ports.ts'
 import type { NextModules } from './next-modules.ts'
 
@@ -6,12 +16,15 @@ export interface Value {
   readonly kind?: string | undefined
   readonly headers?: Readonly<Record<string, unknown>>
   readonly html?: string | Buffer
-  /** The state from which Next.js resumes a shell: `<length>:<state of React><cached data, or null>`. */
+  /**
+   * Set on a "shell", the static part of a partially prerendered page. Next.js renders the rest of the page from this
+   * text. Its format is `<length>:<state of React><cached data, or null>`, where the length is that of the state.
+   */
   readonly postponed?: string
   readonly segmentData?: ReadonlyMap<string, Buffer>
   /** The props of a page of the Pages Router. */
   readonly pageData?: unknown
-  /** Set by the handler on a value that must not be stored again. */
+  /** Marks a placeholder that the handler returns for an expired page. If Next.js passes it back, it is not stored. */
   readonly isExpired?: true
   /** The response of a fetch. The URL is empty for a result of `unstable_cache`. */
   readonly data?: { readonly url?: string; readonly body?: string | Buffer }
@@ -21,15 +34,16 @@ export interface Entry {
   /** `null` for a page that was not found. */
   readonly value: Value | null
   readonly lastModified: number
-  /** The lifetimes of the page, in seconds. They tell the other instances how long it is fresh. */
+  /** The lifetimes of the page, in seconds. They tell the application's other servers how long the page is fresh. */
   readonly cacheControl?: { readonly revalidate: number | false; readonly expire?: number } | undefined
 }
 
-/** The last argument of `get` and `set`. */
+/** The last argument that Next.js passes to the handler's `get` and `set`. */
 export interface CallContext extends Pick<Entry, 'cacheControl'> {
   readonly kind?: string
   readonly isFallback?: boolean
   readonly tags?: readonly string[]
+  /** The tags that Next.js derives from the route. A read checks them in addition to `tags`. */
   softTags?: readonly string[]
 }
 
@@ -50,15 +64,22 @@ const withTags = (value: Value, tags: readonly string[]): Value => ({
 })
 
 /**
- * Marks an entry as stale for Next.js, by `STALE_TAG`: a shorter lifetime would change the page's Cache-Control. For a fetch the
- * tag goes into `context`, which Next.js reads after the `get`. Returns null, a miss, for the Pages Router, which ignores tags,
- * and if the tags manifest of Next.js is missing.
+ * Returns the entry in a form that Next.js treats as stale, by adding `STALE_TAG`. Shortening the entry's lifetime
+ * instead would change the page's Cache-Control header.
+ *
+ * A page carries the tag in its headers. For a fetch, the tag is added to `context`, which Next.js reads again after
+ * the handler's `get`.
+ *
+ * Returns null, which is a miss, if the entry cannot be marked. That is so for a page that was not found, for a page of
+ * the Pages Router (which ignores tags), and if `modules` cannot supply the tags manifest.
  */
 export function asStale(entry: Entry, context: CallContext, modules: NextModules | undefined): Entry | null {
   const [{ value }, revalidated, now] = [entry, modules?.get('tags'), timestamp()]
   if (value === null || value.kind === 'PAGES' || revalidated === undefined) return null
   revalidated.set(STALE_TAG, { stale: Infinity })
-  // Next.js would discard an entry from before an expiry that this process has made.
+  // If this process has expired one of the entry's tags since `lastModified`, Next.js discards the entry instead of
+  // serving it as stale. So find the last such expiry that is not in the future. It is the earliest `lastModified` that
+  // Next.js accepts.
   const earliest = [...tagsOf(value), ...tagsOfRead(context)]
     .map((tag) => revalidated.get(tag)?.expired ?? Infinity)
     .reduce((latest, time) => (time <= now ? Math.max(latest, time) : latest), Number.MIN_SAFE_INTEGER)
@@ -73,7 +94,11 @@ export function asStale(entry: Entry, context: CallContext, modules: NextModules
   }
 }
 
-/** A new shell without the results of `'use cache'` and `fetch()` that it carries for renders and prefetches. */
+/**
+ * Copies a shell without the cached results of `'use cache'` and `fetch()`, and dates the copy to now. A shell carries
+ * such results at the end of `postponed`, for renders, and in `segmentData`, for prefetches. For example, a `postponed`
+ * of `3:abcDATA` becomes `3:abcnull`.
+ */
 export function withoutData(shell: Entry): Entry {
   const state = shell.value!.postponed!
   const postponed = `${state.slice(0, state.indexOf(':') + 1 + Number.parseInt(state, 10))}null`
@@ -81,23 +106,28 @@ export function withoutData(shell: Entry): Entry {
 }
 
 /**
- * The value to store. Its texts become plain bytes, because base64 compresses badly, and so does the UTF-16 that V8 writes
- * beside the same text in UTF-8.
+ * Returns the form in which a value is stored. The stored item is later serialized by V8, and compressed if it is
+ * large. This function turns two kinds of text into bytes, so that they compress better:
+ * - The body of a fetch arrives as base64, which compresses badly.
+ * - V8 may write a page's HTML as UTF-16. The compressor would then not see that the page's buffers repeat the same
+ *   text in UTF-8.
  */
 export function packed(value: Value | null): Value | null {
   const [tags, body] = [tagsOf(value), value?.data?.body]
-  // After a failed render, Next.js passes the stale page back.
+  // After a failed render, Next.js passes the stale page back to be stored. Remove the tag that `asStale` added.
   if (tags.at(-1) === STALE_TAG) return packed(withTags(value!, tags.slice(0, -1)))
   if (typeof value?.html === 'string') {
-    // The props are stored as JSON, which is what the browser gets. V8 would ignore `toJSON`.
+    // Store the props as JSON, which is what the browser gets. V8's serializer would ignore their `toJSON` methods.
     const props = value.pageData !== undefined && { pageData: Buffer.from(JSON.stringify(value.pageData)) }
     return { ...value, html: Buffer.from(value.html), ...props }
   }
   if (typeof body !== 'string') return value
   const bytes = Buffer.from(body, 'base64')
+  // Use the bytes only if they convert back to the same text. Otherwise the body was not plain base64.
   return bytes.toString('base64') === body ? { ...value, data: { ...value!.data, body: bytes } } : value
 }
 
+/** Converts the bytes that `packed` has made back to the texts and props that Next.js expects. */
 export function unpacked(value: Value | null): Value | null {
   const body = value?.data?.body
   if (Buffer.isBuffer(value?.html)) {

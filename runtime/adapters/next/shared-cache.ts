@@ -1,6 +1,20 @@
 /**
- * The cache as both handlers of Next.js use it. Items are stored without tags, because the cache would remove them at an
- * invalidation, and a stale item must still be served. Instead each read checks the tag history, as it does for built values.
+ * Keeps the cached items of a Next.js application in the store, and judges whether they may still be served. Both cache
+ * handlers use it: the one for pages and fetches, and the one for `'use cache'`.
+ *
+ * The store's cache can remove items when their tag is invalidated. That does not suit Next.js, which may go on serving
+ * a revalidated item as stale while it renders a new one. So an item's tags are kept inside its bytes, where the cache
+ * does not see them. Each read then checks the cache's "tag history", which says when each tag was last invalidated,
+ * and finds the item `fresh`, `stale` or `expired`.
+ *
+ * For this check, an item has a "ticket" from before its render. A ticket is the text `EPOCH.REVISION`, and every
+ * lookup returns a current one. The revision counts the store's writes. A new epoch makes all earlier tickets invalid,
+ * as is needed when the store has lost its history. For example, an item with the ticket `a.100` is outdated if one of
+ * its tags was invalidated at revision 105.
+ *
+ * A "built" value is one that `next build` has written to the server's disk. It has no ticket of its own, so it gets
+ * the ticket of the moment at which any server first used that build. To record such facts for all servers, this file
+ * invalidates tags of its own, whose names begin with `_concord/`.
  */
 import type { Store } from '../../../engine/api/store.ts'
 import { HISTORY_TAG, escapedText } from '../../../engine/helpers/cache-tags.ts'
@@ -13,9 +27,15 @@ import { type Freshness, epochOf, freshnessOf, historyOf } from './freshness.ts'
 import { fromBytes, toBytes } from './item-bytes.ts'
 import { Revalidations } from './revalidations.ts'
 
-/** The most tickets that are remembered. A result is not stored if more have arrived during its render. */
+/**
+ * The most tickets that are remembered for `ticketAt`. If more arrive during a render, the ticket from before that
+ * render is forgotten, and a result that needs it is not stored.
+ */
 const MAX_TICKETS = 10_000
-/** Limits of the warnings about values that are too large: how many are emitted in a minute, and how many labels are remembered. */
+/**
+ * Limits on the warnings about values that are too large: how many are emitted in a minute, and how many labels are
+ * remembered so as not to warn of them twice.
+ */
 const TOO_LARGE = { perMinute: 20, remembered: 1000 } as const
 
 interface Item<Value> {
@@ -43,29 +63,38 @@ export interface NewItem {
   readonly label: string
 }
 
-/** The key of an item in the cache. COMPAT(data, 610fec7c): handlers of that build store another format under the plain key. */
+/**
+ * Returns the key of an item in the cache. For example, `page/abc` becomes `page/v2/abc`.
+ * COMPAT(data, 610fec7c): handlers of that Concord build store another format under the key without `v2`.
+ */
 const storedKey = (key: string): string => key.replace('/', '/v2/')
-/** The tag of all that a build has rendered, or of its value for one key. */
+/** Returns the tag whose invalidation expires the built value for `key`, or without a key, all values of the build. */
 const builtTag = (build: Build, key = ''): string => `_concord/built/${build.id}/${key}`
 
 export class SharedCache {
   readonly revalidations: Revalidations
-  /** The keys of the empty shells whose last render has not succeeded. The number of routes bounds this set. */
+  /**
+   * For page-cache.ts. A shell is the static part of a partially prerendered page, and an expired shell without any
+   * HTML gets one attempt at a new render. These are the keys of the shells whose attempt has not succeeded yet. The
+   * set cannot grow beyond the number of routes.
+   */
   readonly triedShells = new Set<string>()
   readonly #connection: Connection
   /** The tickets that this process has received, in the order of their arrival. */
   readonly #tickets: { readonly arrivedAt: number; readonly ticket: string }[] = []
   /** The `set` in progress for each key. Next.js requires that a read waits for it. */
   readonly #writes = new Map<string, Promise<unknown>>()
+  /** The labels of the items that have been reported as too large. */
   readonly #tooLarge = new Set<string>()
   readonly #sizeWarnings = new LogThrottle(systemPorts.clock, TOO_LARGE.perMinute)
-  /** By build: the ticket of the moment at which any instance has first used its files. */
+  /** For each build, the ticket of the moment at which any server first used that build. */
   readonly #firstUses = new Map<Build, string>()
   /**
-   * The tags of built values whose replacement the store has not recorded, as under a token that may only read. The number
-   * of built values bounds this set.
+   * The tags that `replaceBuilt` could not invalidate, for example because the process's token may only read. This
+   * process treats their built values as expired all the same. The set cannot grow beyond the number of built values.
    */
   readonly #unrecorded = new Set<string>()
+  /** The builds whose values `#withdraw` has expired in the store. */
   readonly #withdrawn = new Set<Build>()
 
   constructor(connection: Connection) {
@@ -73,6 +102,10 @@ export class SharedCache {
     this.revalidations = new Revalidations(connection)
   }
 
+  /**
+   * Reads an item, and judges it by its own tags and by `readTags`. The result is empty if the store does not answer,
+   * or if it may not have applied a revalidation of this process yet.
+   */
   async lookup<Value>(key: string, readTags: readonly string[]): Promise<Found<Value>> {
     const connection = this.#connection
     const found = await connection.attempt(async (store): Promise<Found<Value>> => {
@@ -80,9 +113,11 @@ export class SharedCache {
       if (!(await this.revalidations.areApplied())) return {}
       const { value: bytes, ticket } = await store.cache<Uint8Array>(connection.name).lookup(storedKey(key))
       this.#noteTicket(ticket)
+      // The cache returns an empty ticket if the store has not answered.
       if (ticket === '') return {}
       if (bytes === undefined) return { ticket }
-      // An unreadable item counts as expired, so the render replaces it. A later Node.js may have serialized it.
+      // An unreadable item counts as expired, so that the render replaces it. It may have been serialized by a newer
+      // Node.js.
       const item = (await fromBytes(bytes).catch((error: unknown) => connection.warn(error))) as
         | Item<Value>
         | undefined
@@ -93,14 +128,17 @@ export class SharedCache {
     return found ?? {}
   }
 
-  /** The last ticket that this process had at a time. It is older than every revalidation after that time. */
+  /**
+   * Returns the last ticket that this process had received at `time`, in ms since 1970. A render that began at that
+   * time can use the ticket, because every later revalidation has a higher revision.
+   */
   ticketAt(time: number): string | undefined {
     return this.#tickets.findLast(({ arrivedAt }) => arrivedAt <= time)?.ticket
   }
 
   /**
-   * Stores an item, and resolves with whether it was stored. Never rejects: only the render of the item can fail, and
-   * Next.js reports that itself.
+   * Stores an item, and resolves with whether it was stored. Never rejects. If `item` is a promise that rejects, the
+   * render has failed, and Next.js reports that itself. A failure of the store becomes a warning.
    */
   async set(key: string, item: NewItem | Promise<NewItem>): Promise<boolean> {
     const write = Promise.resolve(item).then(
@@ -121,9 +159,10 @@ export class SharedCache {
   }
 
   /**
-   * Judges the value that the build has for a key; undefined if the store has not answered.
+   * Returns the freshness of the built value for a key, or undefined if the store has not answered. A revalidation
+   * counts if it came after the build's first use, or if its time is later than the start of the build.
    *
-   * @param ticket the ticket of the key's lookup.
+   * @param ticket the ticket that the lookup of the key has returned.
    */
   checkBuilt(
     build: Build,
@@ -142,7 +181,10 @@ export class SharedCache {
     })
   }
 
-  /** Keeps the built value from being served again, even as stale, when the item that has replaced it is evicted. */
+  /**
+   * Records that a render has replaced the built value for a key. Otherwise the built value could be served again,
+   * fresh or stale, once the cache has evicted the new item.
+   */
   async replaceBuilt(build: Build, key: string): Promise<void> {
     const tag = builtTag(build, key)
     this.revalidations.outagePages.delete(key)
@@ -163,6 +205,7 @@ export class SharedCache {
       const cache = store.cache(this.#connection.name, { onTooLarge })
       if (bytes !== undefined) return cache.set(storedKey(key), bytes, { ttl, ticket })
       this.#warnOfSize(label, 'it exceeds 64 MiB')
+      // Delete the key's old item, which the new value should have replaced.
       await cache.delete(storedKey(key))
       return false
     })
@@ -170,8 +213,11 @@ export class SharedCache {
   }
 
   /**
-   * Returns the ticket of the build's first use, and records that use if no instance has. Revalidations after this ticket
-   * count even if the build's clock was ahead of the store's.
+   * Returns the ticket of the build's first use, or undefined if the store has not answered. The first server to use a
+   * build invalidates the tag `_concord/used/ID`, and later servers read the revision of that invalidation.
+   *
+   * The build's start time would not be enough to judge its values. If the clock of the build machine was ahead of the
+   * store's, a revalidation after the build could seem to have come before it.
    */
   async #findFirstUse(store: Store, build: Build, ticket: string): Promise<string | undefined> {
     const tag = `_concord/used/${build.id}`
@@ -185,8 +231,9 @@ export class SharedCache {
   }
 
   /**
-   * Expires all built values for every instance, after the store has lost its history. Instances that start later cannot
-   * always detect the loss, as when the store was kept in memory.
+   * Expires all values of a build, for every server. It is called when the epoch has changed, because the store may
+   * then have forgotten revalidations. The expiry is written to the store because a server that starts later cannot
+   * always detect the loss, for example if the store was kept in memory.
    */
   async #withdraw(build: Build): Promise<Freshness> {
     this.revalidations.outagePages.clear()
@@ -195,7 +242,10 @@ export class SharedCache {
     return 'expired'
   }
 
-  /** Invalidates tags of the handler itself, in one attempt for which no read waits. */
+  /**
+   * Invalidates some of the `_concord/` tags. Unlike a revalidation, this is tried only once, and reads do not wait for
+   * it. Resolves with undefined if it fails.
+   */
   #record(tags: readonly string[]): Promise<object | undefined> {
     const input = { name: this.#connection.name, tags: tags.map(escapedText), timeoutMs: 1000 }
     return this.#connection.attempt(async (store) => store.caches.invalidate(input))

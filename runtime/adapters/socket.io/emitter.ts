@@ -1,4 +1,11 @@
-/** Sends to Socket.IO servers from a process that has none. It only publishes, so no server waits for its answers. */
+/**
+ * Lets a process that runs no Socket.IO server, such as a background worker, send events to the clients of the servers.
+ * For example, `emitter.to('room1').emit('news', 42)` reaches the sockets in `room1` on every server.
+ *
+ * The servers pass messages to each other through a channel of the store. An emitter builds the same messages, and
+ * gives them to an `Outbox`, which publishes them on that channel. An emitter does not subscribe or announce itself as
+ * a server, so no server waits for answers from it. It cannot receive acknowledgements either.
+ */
 import { invalidArgument } from '../../../core/base/arguments.ts'
 import type { Outbox } from './outbox.ts'
 import { type Audience, EVENT, type Message, Type } from './protocol.ts'
@@ -7,8 +14,8 @@ import { type Audience, EVENT, type Message, Type } from './protocol.ts'
 type ArgumentsOf<Listener> = Listener extends (...given: infer Given) => unknown ? Given : never
 
 /**
- * The result of `createEmitter`. The methods that select sockets return a new emitter. `Events` maps the names of events to their
- * listeners, as in Socket.IO.
+ * The result of `createEmitter`. The methods that select sockets return a new emitter. `Events` maps the names of
+ * events to their listeners, as in Socket.IO.
  */
 export interface SocketIoEmitter<Events = Record<string, (...given: unknown[]) => void>> {
   /** All sockets of a namespace. The default is `/`. */
@@ -19,9 +26,11 @@ export interface SocketIoEmitter<Events = Record<string, (...given: unknown[]) =
   in(rooms: string | readonly string[]): SocketIoEmitter<Events>
   /** Leaves out the sockets in these rooms. */
   except(rooms: string | readonly string[]): SocketIoEmitter<Events>
-  /** Its events are dropped for a client that is not ready, and are not recovered. */
+  /**
+   * An emitter whose events are dropped for a client that is not ready. Connection state recovery does not replay them.
+   */
   readonly volatile: SocketIoEmitter<Events>
-  /** Whether the servers compress its events for their clients. */
+  /** Returns an emitter that tells the servers whether to compress its events when they send them to their clients. */
   compress(compress: boolean): SocketIoEmitter<Events>
   /**
    * Sends an event of at most 32 MiB to the selected sockets.
@@ -38,6 +47,7 @@ export interface SocketIoEmitter<Events = Record<string, (...given: unknown[]) =
   serverSideEmit(event: string, ...given: unknown[]): void
 }
 
+/** The event names that Socket.IO reserves: first among the events for clients, then among the events for servers. */
 const CLIENT_EVENTS = [
   'connect',
   'connect_error',
@@ -48,6 +58,10 @@ const CLIENT_EVENTS = [
 ]
 const SERVER_EVENTS = ['connect', 'connection', 'new_namespace']
 
+/**
+ * Creates an emitter for the namespace `nsp`. `opts` holds what has been selected so far: the rooms to send to (none
+ * means the whole namespace), the rooms to leave out, and flags such as `volatile`.
+ */
 export function emitterOf<Events>(
   outbox: Outbox,
   nsp = '/',
@@ -81,7 +95,10 @@ export function emitterOf<Events>(
   }
 }
 
-/** Refuses reserved names, and names that are neither strings nor numbers: a client would disconnect. */
+/**
+ * Checks and returns `event`, which is a name followed by the arguments. The name must be a finite number, or a string
+ * that is not reserved, because a client disconnects when it gets any other. The last argument must not be a callback.
+ */
 function checkEvent(event: unknown[], reserved: readonly string[]): unknown[] {
   const [name] = event
   if (typeof name === 'string' ? reserved.includes(name) : !Number.isFinite(name))

@@ -1,8 +1,15 @@
 /**
- * Announces the events and commands that a sender has given up, so that the sockets which lack them get new sessions.
+ * Tells all Socket.IO servers when a message for their sockets could not be published. With connection state recovery,
+ * a client that reconnects keeps its session and is told that it has missed nothing. After a lost event, or a lost
+ * command such as `socketsLeave`, that would be false. So the sender publishes a "loss notice", which names the
+ * namespace and rooms that the message was for. The servers then end the sessions of the sockets in those rooms.
  *
- * The cause of a loss often stops its notice, too. So the audiences are merged by namespace, and kept until a notice is committed.
- * Merging may widen an audience, and a notice may arrive twice. Either only costs a session that could have been kept.
+ * Whatever stopped the message often stops its notice too. So `Losses` keeps the rooms until the store has accepted a
+ * notice for them. To bound its memory, it merges the losses of each namespace. For example, losses for the rooms `a`
+ * and `b` become one notice for both, and losses for very many rooms become one for the whole namespace.
+ *
+ * A notice may therefore reach more sockets than the losses did, and it may also arrive twice. Both are safe: at worst,
+ * a session ends that could have been kept.
  */
 import { codesOf } from '../../../engine/helpers/temporary-errors.ts'
 import { AbortError, ConcordError } from '../../../core/errors.ts'
@@ -14,16 +21,25 @@ type SendNotice = (namespace: string, rooms: string[]) => Promise<unknown>
 
 interface Rooms {
   readonly names: Set<string>
-  /** Total length of the names. Infinite for the whole namespace. */
+  /**
+   * The total length of the names that have been added, or Infinity after a loss for the whole namespace. Once it
+   * exceeds `MAX_LENGTH`, `names` is kept empty, which stands for the whole namespace.
+   */
   length: number
 }
 
-/** Bound of the room names of a namespace, in characters. Beyond it, the notice is for the whole namespace. */
+/**
+ * The most characters of room names that are kept for a namespace. Beyond that, the notice is for the whole namespace.
+ */
 const MAX_LENGTH = 64 * 1024
-/** Bound of the namespaces. Beyond it, one notice is for all of them. */
+/** The most namespaces that are kept apart. Beyond that, one notice is sent for all namespaces. */
 const MAX_NAMESPACES = 100
 const RETRY_MS = 1000
-/** Errors after which a timer sends the notice again. After others it waits for the next message: a closed store stays `STOPPED`. */
+/**
+ * If a notice fails with one of these errors, a timer sends it again. After any other error, the notice waits for the
+ * next call of `announce`, which comes with the sender's next message. `STOPPED` is left out because a closed store
+ * stays closed, so the timer would retry for ever.
+ */
 const OUTAGE = codesOf(
   ['noLeader', 'overloaded', 'connectionLost', 'timedOut', 'nodeUnavailable', 'storageUnavailable'],
   { except: ['STOPPED'] },
@@ -33,8 +49,12 @@ const OVERLOAD = codesOf(['overloaded'])
 const { clock } = systemPorts
 
 /**
- * What the loss of an event ends. Clients reconnect only after an outage. After a refusal or an overload, their handlers of
- * `connection` could cause the same loss again, and so make them reconnect for ever.
+ * Decides what happens to the sockets that lack an event, from the error with which the event was lost. With
+ * `connections`, their connections are closed, so the clients reconnect and learn that they have missed something. With
+ * `sessions`, the sockets stay connected, but their sessions can no longer be recovered.
+ *
+ * Connections are closed only after an outage or an abort. If the store refused the event or was overloaded, the
+ * application's `connection` handlers could cause the same loss again. The clients would then reconnect for ever.
  */
 export function effectOfLostEvent(error: Error): LossEffect {
   const isOutage = ConcordError.is(error) && OUTAGE.has(error.code) && !OVERLOAD.has(error.code)
@@ -43,7 +63,7 @@ export function effectOfLostEvent(error: Error): LossEffect {
 
 export class Losses {
   readonly #send: SendNotice
-  /** The audiences that wait for a notice, by namespace. */
+  /** The rooms for which a notice has yet to be sent, by namespace. */
   readonly #waiting = new Map<string, Rooms>()
   #sending: Promise<void> | undefined
   #retry: unknown
@@ -56,6 +76,7 @@ export class Losses {
     return this.#waiting.size > 0
   }
 
+  /** Records a lost message for these rooms, or for the whole namespace if `rooms` is empty. `announce` sends it. */
   add(namespace: string, rooms: readonly string[]): void {
     if (this.#waiting.size >= MAX_NAMESPACES && !this.#waiting.has(namespace)) {
       this.#waiting.clear()
@@ -65,14 +86,17 @@ export class Losses {
     this.#waiting.set(namespace, merged)
     if (rooms.length === 0) merged.length = Infinity
     for (const room of rooms) {
-      // Measured as JSON, because Socket.IO also accepts rooms that are no strings.
+      // Measure the room as JSON, because Socket.IO also accepts rooms that are not strings.
       if (!merged.names.has(room)) merged.length += JSON.stringify([room]).length
       merged.names.add(room)
     }
     if (merged.length > MAX_LENGTH) merged.names.clear()
   }
 
-  /** Sends the waiting notices, after those in progress. Resolves when all are committed, or one has failed. */
+  /**
+   * Sends the waiting notices, after those in progress. Resolves when the store has accepted them all, or after one has
+   * failed. Returns undefined if no notice is waiting or in progress.
+   */
   announce(): Promise<void> | undefined {
     if (this.isWaiting) this.#sending ??= this.#sendAll()
     return this.#sending
@@ -85,6 +109,7 @@ export class Losses {
       const notices = Array.from(this.#waiting, ([namespace, { names }]) =>
         this.#send(namespace, [...names]).catch((error: unknown) => {
           errors.push(error)
+          // Put the rooms back for the next attempt. This callback runs after the `clear` below.
           this.add(namespace, [...names])
         }),
       )

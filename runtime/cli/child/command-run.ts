@@ -1,4 +1,11 @@
-/** One run of the command after `--`. No shell interprets its arguments. It writes to this process's stdout and stderr. */
+/**
+ * Runs the user's program for the subcommands of `concord` that take one after `--`, such as `concord watch`. In this
+ * file, "the command" is that program with its arguments.
+ *
+ * A `CommandRun` starts the command once, and reports its end as a shell would: with the command's own exit code, or
+ * with 128 plus the number of the signal that ended it. For example, SIGTERM gives 143. No shell interprets the
+ * arguments. The command writes directly to this process's stdout and stderr.
+ */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { constants } from 'node:os'
 import { CliError } from '../failure.ts'
@@ -7,7 +14,7 @@ import { type Launch, killTree, launchOf } from './windows-command.ts'
 
 const IS_WINDOWS = process.platform === 'win32'
 
-/** The signals that a verb forwards to its command. */
+/** The signals that `concord` passes on to the command when it receives them. */
 export const FORWARDED_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 
 /** Exit codes by the convention of shells. */
@@ -20,12 +27,16 @@ export interface CommandRunOptions {
   readonly env: Readonly<Record<string, string>>
   /** The command's stdin, which it does not have to read. Default: the stdin of this process. */
   readonly input?: string | undefined
-  /** The command leads a new session and process group; on Windows, it runs under windows-guard.ts. Default false. */
+  /**
+   * Whether the command is started so that it can be ended together with its descendants. On Unix, it then leads a new
+   * session and process group. Windows has no such groups, so there it runs under a small program (windows-guard.ts)
+   * that ends the command and its descendants if `concord` dies. Default false.
+   */
   readonly isGroup?: boolean | undefined
 }
 
 export class CommandRun {
-  /** The exit code; 128 plus its number for a signal. Rejects when the command cannot be started. */
+  /** Resolves with the exit code, or with 128 plus the signal's number. Rejects if the command cannot be started. */
   readonly ended: Promise<number>
   readonly #child: ChildProcess
 
@@ -41,13 +52,14 @@ export class CommandRun {
     const { stdin } = this.#child
     this.ended = new Promise((resolve, reject) => {
       this.#child.once('error', (error) => reject(cannotRun(file, error)))
-      // Not `close`: a background process of the command may keep its stdin open.
+      // Wait for `exit`, not for `close`. A background process that the command has started may keep its stdin open,
+      // and that could delay `close`.
       this.#child.once('exit', (code, signal) => {
         stdin?.destroy()
         resolve(code ?? codeOfSignal(signal!))
       })
     })
-    // A command that exits without reading its stdin breaks the pipe.
+    // Ignore errors of the pipe, which breaks if the command exits without reading its stdin.
     stdin?.on('error', () => undefined)
     stdin?.end(input)
   }
@@ -57,7 +69,7 @@ export class CommandRun {
     return this.#child.pid
   }
 
-  /** On Windows, every signal ends the command and its descendants at once. */
+  /** Sends a signal to the command. On Windows, every signal ends the command and its descendants at once. */
   kill(signal: NodeJS.Signals): void {
     const { pid, exitCode } = this.#child
     if (!IS_WINDOWS) this.#child.kill(signal)
@@ -67,6 +79,8 @@ export class CommandRun {
 
 function start(command: readonly string[], { env, input, isGroup = false }: CommandRunOptions): ChildProcess {
   const all = { ...process.env, ...env }
+  // A `Launch` is the file and arguments to spawn. On Windows, `launchOf` finds the program, and runs a batch file
+  // through cmd.exe with escaped arguments. `guarded` wraps the result in a launch of the guard program.
   const plain: Launch = IS_WINDOWS ? launchOf(command, all) : { file: command[0]!, args: command.slice(1) }
   const { file, args, ...options } = IS_WINDOWS && isGroup ? guarded(plain) : { ...plain, env: {} }
   return spawn(file, args, {

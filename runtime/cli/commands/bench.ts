@@ -1,6 +1,13 @@
 /**
- * `concord bench`: runs a short load against the node and reports throughput and latency. Every response is checked.
- * The keys have their own prefix and are deleted at the end; if the run is interrupted, they expire.
+ * `concord bench`: measures the throughput and latency of a running node.
+ *
+ * A number of callers (`--clients`) share one client. Each caller makes one call after another until the time is up.
+ * The calls go round 1,000 keys, and are puts, gets, or a mix of both. Every response is checked: a put must return a
+ * revision (the number of the write), and a get must return bytes of the right length. Failed calls are counted by
+ * their error code, are left out of the latencies, and make the command fail after it has printed its result.
+ *
+ * The node may hold real data, so the keys have a random prefix and are deleted at the end. They also have a TTL, so
+ * that they expire if the run is interrupted.
  */
 import { isUint8Array } from 'node:util/types'
 import type { RemoteStore } from '../../client/remote-store.ts'
@@ -34,6 +41,7 @@ interface Plan {
   readonly clients: number
   readonly value: Uint8Array
   readonly prefix: string
+  /** The TTL of the keys, in seconds. */
   readonly ttl: number
 }
 
@@ -50,7 +58,8 @@ export async function bench(cli: Cli, given: string | undefined, flags: BenchFla
       cli.progress()
       await load.clean()
     }
-    // A percentile is the upper end of its bucket, which may be above the largest value.
+    // Returns a percentile in ms. The histogram counts microseconds in buckets, and reports the upper end of a bucket.
+    // That may be more than the slowest call took, so it is capped at the maximum.
     const millis = (percentile: number): number =>
       Math.min(histogram.getValueAtPercentile(percentile), histogram.maxValue) / 1000
     const result = {
@@ -96,13 +105,16 @@ function planOf(given: string | undefined, flags: BenchFlags): Plan {
   }
 }
 
+/** One run of the benchmark. `done` counts the calls that have succeeded, and `errors` the others, by error code. */
 class Load {
   done = 0
   tookMs = 0
   readonly errors = new Map<string, number>()
   readonly #node: RemoteStore
   readonly #plan: Plan
+  /** Records the latency of a successful call. */
   readonly #took: (micros: number) => void
+  /** The number of the next call, across all callers. It selects the key, and in `mixed` also the kind of call. */
   #next = 0
 
   constructor(node: RemoteStore, plan: Plan, took: (micros: number) => void) {
@@ -111,6 +123,7 @@ class Load {
     this.#took = took
   }
 
+  /** Writes all keys before the measurement, so that every get finds a value. */
   async fill(): Promise<void> {
     const { value, ttl } = this.#plan
     const keys = Array.from({ length: KEYS }, (_, at) => this.#key(at))
@@ -133,7 +146,7 @@ class Load {
     }
   }
 
-  /** Sends the next call when the last one has completed. */
+  /** Runs one caller until `untilMs`. It sends its next call when the previous call has completed. */
   async #client(untilMs: number): Promise<void> {
     const { clock } = systemPorts
     for (let nowMs = clock.monotonicMs(); nowMs < untilMs;) {
@@ -146,7 +159,7 @@ class Load {
       } catch (error) {
         if (!ConcordError.is(error)) throw error
         this.errors.set(error.code, (this.errors.get(error.code) ?? 0) + 1)
-        // Refusals return at once: without a pause the loop would spin.
+        // Pause after an error. A refused call may return at once, so the loop would otherwise spin.
         await new Promise((resolve) => void setTimeout(resolve, 10))
         nowMs = clock.monotonicMs()
       }
@@ -167,13 +180,17 @@ class Load {
     }
   }
 
+  /** Deletes the keys. `BATCH_LIMIT` gives the most keys that the node accepts in one call. */
   async clean(): Promise<void> {
     const keys = Array.from({ length: KEYS }, (_, at) => this.#key(at))
     const batch = this.#node[BATCH_LIMIT]
     for (let at = 0; at < keys.length; at += batch) await this.#node.deleteMany(keys.slice(at, at + batch))
   }
 
-  /** Values in one `putMany`: at most 1 MiB together, and at least one. */
+  /**
+   * Returns how many values `fill` sends in one `putMany`: as many as fit in 1 MiB and in the node's limit on a batch,
+   * but at least one. Each entry is counted as 64 bytes more than its value.
+   */
   #step(): number {
     const { value } = this.#plan
     return Math.max(1, Math.min(this.#node[BATCH_LIMIT], Math.floor((1024 * 1024) / (value.length + 64))))

@@ -1,4 +1,12 @@
-/** The cluster verbs: members, voters, snapshot, leader. */
+/**
+ * The commands with which an operator inspects and changes a cluster. Each function connects to a running node
+ * (`withNode`), calls it, and prints the result. `cli.show` prints either its first argument as JSON, or the text for
+ * people, depending on the output format.
+ *
+ * The nodes of a cluster are its members. A member is a voter or a learner. Voters elect one of themselves as the
+ * leader, which orders the writes, and a majority of them must store each write. A learner keeps a copy of the data,
+ * but does not vote. Elections are numbered, and that number is called the term.
+ */
 import type { Member } from '../../../core/api/types.ts'
 import type { Cli } from '../cli.ts'
 import { confirmChange } from '../confirm.ts'
@@ -13,9 +21,12 @@ const COLUMNS: readonly Column<Member & { readonly version: string | null }>[] =
   { title: 'ID', cell: ({ id }) => id, flexible: true },
 ]
 
+/** Lists the members, each with the version of Concord that it runs. */
 export async function members(cli: Cli): Promise<void> {
   await withNode(cli, async ({ cluster }) => {
-    // A silent member delays the states by a second. A shorter `--timeout` must not fail the list, which the node knows itself.
+    // The node knows the list of members itself. For the versions, `status` asks every member, and waits a second for
+    // one that does not respond. If that call fails, for example under a shorter `--timeout`, print the list without
+    // versions.
     const [listed, states] = await Promise.all([cluster.members(), cluster.status().catch(() => [])])
     const versions = new Map(states.map(({ id, state }) => [id, state?.version]))
     const rows = listed.map((member) => ({ ...member, version: versions.get(member.id) ?? null }))
@@ -53,9 +64,13 @@ export async function demote(cli: Cli, name: string): Promise<void> {
   })
 }
 
-/** The default of `--timeout`: that of the plugin's `leaveMs`. */
+/**
+ * How long `leave` waits without `--timeout`. It equals the default of `leaveMs` in the `autopilot` plugin, which is
+ * how long a closing node waits for the same handover.
+ */
 const LEAVE_MS = 20_000
 
+/** Prepares the node for a shutdown: other members take over its vote and, if it is the leader, its leadership. */
 export async function leave(cli: Cli): Promise<void> {
   await withNode(cli, async (node) => {
     const { member } = await node.cluster.leave({ timeoutMs: cli.timeoutMs ?? LEAVE_MS })
@@ -63,7 +78,11 @@ export async function leave(cli: Cli): Promise<void> {
   })
 }
 
-/** The node finishes the snapshot even if the caller stops waiting. */
+/**
+ * Makes the node save a snapshot of its data, so that it can drop old entries from its log. The index is the last log
+ * entry in the snapshot, and the revision numbers the last write. The node finishes the snapshot even if the caller
+ * stops waiting.
+ */
 export async function snapshot(cli: Cli): Promise<void> {
   await withNode(cli, async (node) => {
     const taken = await node.cluster.snapshot()
@@ -71,6 +90,7 @@ export async function snapshot(cli: Cli): Promise<void> {
   })
 }
 
+/** Prints the leader as this node knows it. With PostgreSQL as the storage, prints whether the database responds. */
 export async function leader(cli: Cli): Promise<void> {
   await withNode(cli, async (node) => {
     const { leader: id, term, storage } = await node.status()
@@ -82,6 +102,7 @@ export async function leader(cli: Cli): Promise<void> {
   })
 }
 
+/** Makes the voter `name` the leader. Without a name, Concord chooses the voter that is most up to date. */
 export async function transfer(cli: Cli, name: string | undefined): Promise<void> {
   await withNode(cli, async (node) => {
     const { leader: id } = await node.cluster.transferLeadership(name)

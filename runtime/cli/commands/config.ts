@@ -1,4 +1,15 @@
-/** `concord config`: validate, print, explain, schema. None of them needs a running node. */
+/**
+ * `concord config`: lets a user check a config before a node is started with it. No subcommand needs a running node.
+ *
+ * - `validate` reports the problems of the config.
+ * - `print` shows the config as a node would use it.
+ * - `explain` shows the value of one option, and where that value comes from.
+ * - `schema` prints the JSON Schema of the config file.
+ *
+ * A config file can have a section for each "mode", such as `env.production`, which overrides the common options. One
+ * mode is active, and `--env` selects it (`cli.mode`). An option's value thus comes from several "layers", among them
+ * the default, the file, the mode's section and an environment variable.
+ */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type ResolvedConfig, explain, optionPaths, printable } from '../../config/index.ts'
@@ -14,11 +25,15 @@ import { missingPackages, textOf } from '../missing-packages.ts'
 import { facts, inCell } from '../text.ts'
 
 /**
- * Checks the active mode and every mode that has a section. Missing packages are only a warning: a config is often
- * validated on another machine than it runs on. With `--env`, so are the variables and files that only other modes need.
+ * Checks the config in the active mode, and then in every other mode that has a section.
+ *
+ * A config is often validated on another machine than the one on which it runs. So a missing npm package is only a
+ * warning. If `--env` names a mode, missing variables and files are only warnings too, provided that only other modes
+ * need them. For example, `--env development` passes without the secrets of production.
  */
 export async function validate(cli: Cli): Promise<void> {
   const problems: Problem[] = []
+  // The other modes that could not be checked completely, each with its warning.
   const unchecked = new Map<string, string>()
   const check = async (mode: string | undefined): Promise<ResolvedConfig | undefined> => {
     let loaded: ResolvedConfig | undefined
@@ -28,6 +43,7 @@ export async function validate(cli: Cli): Promise<void> {
     } catch (error) {
       if (!ConcordError.is(error)) throw error
       const isOther = mode !== undefined && cli.mode !== undefined && mode !== cli.mode
+      // If `loaded` is set, the config itself was valid, and the error is about its TLS files.
       if (isOther && (loaded !== undefined || lacksOnlyVariables(error)))
         unchecked.set(mode, `mode ${mode} cannot be checked completely here: ${error.message}`)
       else
@@ -55,7 +71,10 @@ export async function validate(cli: Cli): Promise<void> {
   )
 }
 
-/** Checks the files of `cluster.tls`, as a node does when it starts. Files that plugins name are not read. */
+/**
+ * Checks the files of `cluster.tls`, as a node does when it starts. A certificate that has expired or is not valid yet
+ * (`notNow`) only adds a warning to the returned config. Files that the options of plugins name are not read.
+ */
 async function checkFiles(config: ResolvedConfig): Promise<ResolvedConfig> {
   const { cluster, node } = config
   if (cluster?.tls === undefined) return config
@@ -70,7 +89,11 @@ interface Problem {
   readonly text: string
 }
 
-/** Has the code that all problems share, or `CHECK_FAILED`. Suggests `config explain` only for a config that loads. */
+/**
+ * Builds one error that lists all problems. If they all have the same code, the error has that code, and otherwise
+ * `CHECK_FAILED`. It suggests `config explain` for the first known option that a problem names. `config` is undefined
+ * if the active mode has failed, and then nothing is suggested, because `explain` needs a config that loads.
+ */
 function failed(cli: Cli, problems: readonly Problem[], config: ResolvedConfig | undefined): CliError {
   const [{ error: first }] = problems as [Problem]
   const known = config === undefined ? [] : optionPaths(config)
@@ -83,7 +106,10 @@ function failed(cli: Cli, problems: readonly Problem[], config: ResolvedConfig |
   )
 }
 
-/** Paths of the options that an error names, without a leading mode section or variable. */
+/**
+ * Returns the paths of the options that an error names. An error also says which section or variable set the value, and
+ * that part is removed: both `env.production.node.id` and `CONCORD_NODE_ID (node.id)` become `node.id`.
+ */
 function pathsOf({ details }: ConcordError): string[] {
   const problems = (details?.['problems'] ?? []) as readonly { readonly path: string }[]
   return problems.map(({ path }) => path.replace(/^env\.[^.]+\./, '').replace(/^\w+ \((.*)\)$/, '$1'))
@@ -110,7 +136,7 @@ export async function explainOption(cli: Cli, path: string): Promise<void> {
   )
 }
 
-/** Leaves out fields that are undefined. */
+/** Copies a document through JSON, which leaves out the fields that are undefined. */
 const plain = <T>(document: T): T => JSON.parse(JSON.stringify(document)) as T
 
 export async function schema(cli: Cli): Promise<void> {

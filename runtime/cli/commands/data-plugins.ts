@@ -1,4 +1,15 @@
-/** Compares the plugins that a data directory needs with a config, for `init` and `doctor`. */
+/**
+ * Tells the user which plugins an existing data directory needs. A plugin can keep state in the store, and its code
+ * that changes this state is called its "slice". A node cannot start on such data without that plugin, or if the
+ * plugin's slice has a lower version than the data needs.
+ *
+ * `concord init` uses `pluginsForData` to turn the plugins on in a new config. `concord doctor` uses `checkDataPlugins`
+ * to compare them with an existing config. Both get three facts from `neededPlugins`, which reads the directory:
+ * - `slices` has the lowest slice version that the data needs, by the name of the plugin.
+ * - `transient` lists those of these plugins that have marked their data with the flag `isTransient`.
+ * - `hasTokens` says whether the `auth` plugin has stored anything. If so, a node whose config does not mention `auth`
+ *   starts, but refuses its clients.
+ */
 import { inShell } from '../../../core/base/hints.ts'
 import { messageOf } from '../../../core/errors.ts'
 import type { CheckResult } from '../../../engine/plugin.ts'
@@ -10,14 +21,17 @@ import { COMMAND } from '../failure.ts'
 import { neededPlugins } from '../offline/needed-plugins.ts'
 
 /**
- * Whether a slice belongs to a built-in plugin. The slices of replaceable built-in plugins are transient, so any other slice
- * of such a name is the application's.
+ * Whether the slice with this name belongs to a plugin that comes with Concord. The name alone does not always tell,
+ * because an application may replace some built-in plugins, such as `cache`, with its own plugin of the same name. The
+ * slices of these replaceable built-in plugins are transient. So if such a slice is not transient, it is the
+ * application's.
  */
 const isBuiltin = (name: string, transient: readonly string[]): boolean =>
   Object.hasOwn(builtins, name) && (builtins[name]!.isReplaceable !== true || transient.includes(name))
 
 const fsckAdvice = (dir: string): string => `${COMMAND} fsck ${inShell(dir)}, while no node runs`
 
+/** Says how to turn these plugins on. A plugin that is not built in must also be listed in the config's `use`. */
 function configAdvice(names: readonly string[], transient: readonly string[]): string {
   const others = names.filter((name) => !isBuiltin(name, transient))
   const use = others.length === 0 ? '' : `, and the package or file of ${others.join(', ')} to its "use"`
@@ -46,8 +60,11 @@ export async function pluginsForData(dir: string): Promise<{ plugins: string[]; 
 }
 
 /**
- * Checks that the config has the plugins that the data needs. The check is omitted if the data needs no plugin. An application
- * may pass its plugins to `open`, so the check fails only for a config file whose node is not running.
+ * Checks that the config has the plugins that the data in `dir` needs. Returns no result if the data needs no plugin,
+ * or if a node is running and there is no config file to compare.
+ *
+ * An application may pass its plugins to `open` instead of listing them in a config. So an unmet need is a failure only
+ * if there is a config file and no node is running. Otherwise it is a warning.
  */
 export async function checkDataPlugins(
   dir: string,
@@ -59,7 +76,8 @@ export async function checkDataPlugins(
   const about = { check: 'data', expected: 'a config with the plugins that the data needs' }
   try {
     const { slices, hasTokens, transient } = await neededPlugins(dir)
-    // `auth: false` is a choice to serve clients without tokens.
+    // Data with tokens needs `auth`, in any version. The exception is a config with `auth: false`, which is a
+    // deliberate choice to serve clients without tokens.
     const needed: PluginVersions = {
       ...slices,
       ...(hasTokens && config.plugins['auth'] !== false && { auth: 0 }),
