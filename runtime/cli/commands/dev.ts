@@ -1,6 +1,13 @@
 /**
- * `concord dev`: a cluster on this machine, with keys to kill, pause and isolate its nodes. On a terminal the nodes
- * are shown in a live table; elsewhere each change prints a line, and the same keys are read from stdin.
+ * The command `concord dev`, which lets a developer see how a cluster copes with failures. It runs several nodes on
+ * this machine, named n1, n2 and so on. The user presses a digit to pick a node, and then a letter to kill, restart,
+ * pause or isolate it. For example, `2` followed by `k` kills n2.
+ *
+ * This file is the user interface. It turns key presses into calls of a `DevCluster`, which runs each node in a child
+ * process, and it prints what has changed. The output takes one of three forms:
+ * - On a terminal, each change prints a line, and a live table of the nodes stays below these lines.
+ * - Without a terminal, there are only the lines. The same keys are read from stdin, so a script can send them.
+ * - If the user has chosen an output format other than `table`, each change is printed as JSON.
  */
 import { fileURLToPath } from 'node:url'
 import { relative, resolve } from 'node:path'
@@ -23,6 +30,10 @@ interface Options {
   readonly fresh?: boolean | undefined
 }
 
+/**
+ * Runs the cluster until the user quits, and resolves with the exit code. The directory with the nodes' data and logs
+ * is locked meanwhile, so that a second `concord dev` cannot use it.
+ */
 export async function dev(cli: Cli, options: Options): Promise<number> {
   const count = options.nodes === undefined ? undefined : countOf(options.nodes)
   exitWhenPipeCloses()
@@ -48,20 +59,27 @@ function countOf(text: string): number {
 /** The entry module of a node's process: `.ts` in the source, `.js` in the build. */
 const MODULE = fileURLToPath(new URL(import.meta.url.replace(/dev(\.[jt]s)$/, 'dev-node$1')))
 
+/** One run of the command, from the start of the nodes until all of them have stopped. */
 class DevSession {
   readonly #cli: Cli
   readonly #directory: DevDirectory
   readonly #names: readonly string[]
   readonly #isJson: boolean
+  /** Resolved by `#end`. `run` waits for it, and then stops the nodes. */
   readonly #quit = Promise.withResolvers<void>()
-  /** The last report on each node. */
+  /** The text that described each node at its last change, by the node's name. */
   readonly #shown = new Map<string, string>()
+  /** The text that described the leader at its last change. It is empty until there has been a leader. */
   #shownLeader = ''
+  /** The name of the node on which the letter keys act. */
   #picked: string
   #cluster!: DevCluster
+  /** The live table. It is undefined without a terminal, and for JSON output. */
   #screen: Screen | undefined
+  /** Whether the start has succeeded, which means that all nodes have been ready and have known the same leader. */
   #wasReady = false
   #isQuitting = false
+  /** The exit code of the command, if a node has failed before the start had succeeded. */
   #failure: number | undefined
 
   constructor(cli: Cli, directory: DevDirectory) {
@@ -72,6 +90,7 @@ class DevSession {
     this.#isJson = cli.isOutputChosen && cli.output !== 'table'
   }
 
+  /** @param file the user's config file, or undefined if there is none. */
   async run(file: string | undefined): Promise<number> {
     const { dir } = this.#directory
     const mode = this.#cli.mode ?? (process.env['NODE_ENV'] || 'development')
@@ -95,6 +114,7 @@ class DevSession {
 
   // ------------------------------------------------------------------------------------------- in
 
+  /** Begins to read key presses, and shows the live table if the terminal and the output format allow it. */
   #listen(): void {
     const { stdin, stdout } = process
     if (stdin.isTTY && stdout.isTTY && !this.#isJson) {
@@ -105,11 +125,16 @@ class DevSession {
     }
   }
 
-  /** Ends the session on a signal, or when npm exits. Returns a function that stops both. */
+  /**
+   * Calls `#end` when a signal arrives, or when the npm process that started this command has exited. Returns a
+   * function that stops watching for both.
+   */
   #handleSignals(): () => void {
     let sinceMs: number | undefined
     const onSignal = (): void => {
       const nowMs = systemPorts.clock.monotonicMs()
+      // Under npx, one Ctrl-C arrives twice, from the terminal and from npm. Ignore a signal that closely follows the
+      // first one, because a second call of `#end` would kill the nodes.
       if (sinceMs === undefined || nowMs - sinceMs > SAME_SIGNAL_MS) this.#end()
       sinceMs ??= nowMs
     }
@@ -146,6 +171,7 @@ class DevSession {
         return this.#try(cluster.heal())
       case 't':
         return cluster.transfer(name)
+      // `q`, Ctrl-C and Ctrl-D quit.
       case 'q':
       case '\u0003':
       case '\u0004':
@@ -156,11 +182,12 @@ class DevSession {
     else if (/\S/.test(key)) this.#note(`unknown key ${JSON.stringify(key)}. ${KEYS.join('   ')}`)
   }
 
+  /** Lets `work` run in the background, and shows its error if it fails. */
   #try(work: Promise<void>): void {
     work.catch((error: Error) => this.#note(error.message))
   }
 
-  /** The first call stops all nodes as SIGTERM does, a second one kills them. */
+  /** Quits. The first call lets the nodes finish their calls and stop, as on SIGTERM. A second call kills them. */
   #end(): void {
     if (this.#isQuitting) return this.#cluster.killAll()
     this.#isQuitting = true
@@ -175,7 +202,7 @@ class DevSession {
     else this.#screen.line(text)
   }
 
-  /** A message for the user, separate from the data on stdout. */
+  /** Prints a message for the user. Without the live table it goes to stderr, so that stdout has only the data. */
   #note(text: string): void {
     if (this.#screen === undefined) this.#cli.hint(text)
     else this.#screen.line(text)
@@ -195,6 +222,10 @@ class DevSession {
     )
   }
 
+  /**
+   * Prints what has changed since the last call. The cluster calls this whenever it learns something about a node,
+   * which includes the regular reports in which nothing is new.
+   */
   #changed(): void {
     for (const node of this.#cluster.nodes) {
       const words = inWords(node)
@@ -205,6 +236,8 @@ class DevSession {
       else this.#line(words)
     }
     this.#showLeader()
+    // The state `ended` means that a node's process has exited without being told to. If that happens during the start,
+    // give up and quit with the node's exit code.
     const ended = this.#cluster.nodes.find(({ state }) => state === 'ended')
     if (ended !== undefined && !this.#wasReady && !this.#isQuitting) {
       this.#failure = ended.exitCode
@@ -213,9 +246,11 @@ class DevSession {
     this.#screen?.refresh()
   }
 
+  /** Prints the leader if it has changed. Also notices when the start has succeeded, and then calls `#announce`. */
   #showLeader(): void {
     const { leader, nodes } = this.#cluster
     const words = leader === undefined ? 'no leader' : `${leader.name} leads (term ${leader.term})`
+    // Do not print "no leader" before the first election.
     const hasChanged = words !== this.#shownLeader && (leader !== undefined || this.#shownLeader !== '')
     if (hasChanged && !this.#isQuitting) {
       this.#shownLeader = words
@@ -229,7 +264,7 @@ class DevSession {
     this.#announce()
   }
 
-  /** All nodes run and know the leader: suggests what to try. */
+  /** Tells the user that the cluster is ready. Lists the nodes' ports and web consoles, and some commands to try. */
   #announce(): void {
     const { nodes } = this.#cluster
     if (this.#isJson) {
@@ -259,20 +294,27 @@ class DevSession {
     )
   }
 
-  /** The first error that keeps the nodes from starting is reported once; they all have the same config. */
+  /**
+   * Reports the error with which a node has failed. During the start, only the first error is printed. The nodes have
+   * the same config, so an error in it would otherwise be printed once for each node.
+   */
   #failed(name: string, sentence: string): void {
     if (this.#wasReady) return this.#note(`${name}: ${sentence}`)
     if (!this.#isQuitting && this.#failure === undefined) process.stderr.write(`${sentence}\n`)
     this.#failure ??= EXIT.unexpected
   }
 
+  /** Returns the path relative to the working directory, if that is shorter. */
   #short(path: string): string {
     const here = relative(process.cwd(), path)
     return here !== '' && here.length < path.length ? here : path
   }
 }
 
-/** All nodes have the same config, so the reason why the console is off is given once. */
+/**
+ * Returns a row with the URL of each node's web console, or with the reason why the console is off. Equal rows are
+ * merged, because the nodes have the same config and so give the same reason.
+ */
 function consoleLines(nodes: readonly NodeView[]): (readonly [string, string])[] {
   const texts = nodes.flatMap(({ name, console: page }) =>
     page === undefined ? [] : 'url' in page ? `${page.url}  (${name})` : `off: ${page.off}`,

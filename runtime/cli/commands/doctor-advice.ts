@@ -1,7 +1,14 @@
 /**
- * The checks of `concord doctor` for the list in docs/production.md. They never fail the command, because a setup may
- * differ on purpose. They ask the running node and not the config, which an application may pass to `open` itself. A
- * check that cannot tell returns no row.
+ * The checks with which `concord doctor` tells an operator whether a setup is fit for production. A node may work well
+ * today and still have no backups, or keep its data on a volume that vanishes with its container. The checks follow the
+ * list in docs/production.md.
+ *
+ * Each check returns rows for the command's output. A row says what was found, what was expected, and what to do
+ * (`next`). Its result is `ok` or `advice`. Advice never makes the command fail, because a setup may differ from the
+ * list on purpose. A check that does not apply, or lacks the facts to judge, returns no row.
+ *
+ * The checks get their facts from the running node. The config file could mislead them, because an application may pass
+ * other options to `open`. The file is used only if no node runs, and then only for the volume and unsafe settings.
  */
 import { realpath, stat, statfs } from 'node:fs/promises'
 import { dirname, isAbsolute } from 'node:path'
@@ -14,6 +21,7 @@ export interface Advice extends Omit<CheckResult, 'result'> {
   readonly result: 'ok' | 'advice'
 }
 
+/** What a running node has answered: its own status, and the status of each member of its cluster. */
 export interface Running {
   readonly status: Status
   readonly members: readonly MemberStatus[]
@@ -21,28 +29,37 @@ export interface Running {
   readonly tookMs: number
 }
 
+/** The facts from which the checks work. */
 interface Known {
   /** Undefined if no node has answered. */
   readonly running: Running | undefined
-  /** The config of a file, if no node runs. */
+  /** The config, if it comes from a file and no node is running. */
   readonly config: ResolvedConfig | undefined
   /** The data directory, if the node is one of this machine. */
   readonly dir: string | undefined
 }
 
-/** The part of `reports.backup` that is read here. */
+/** Plugins add reports to a node's status. These are the fields that are used here from the report of `backup`. */
 interface BackupReport {
+  /** Where backups are stored. For a local directory, this is its absolute path. */
   readonly place?: string
+  /** When the last successful backup was made, as an ISO date. It is null if the node knows of none. */
   readonly lastGood?: string | null
+  /** When the next scheduled backup is due. It is absent without a schedule. */
   readonly next?: string
+  /** Present if the option `afterChangeMs` is set, which makes extra backups when keys have changed. */
   readonly afterChange?: object
 }
 
-/** As in the alert for a stale backup: a day, and time to make one. */
+/**
+ * The age up to which a backup counts as recent: one day, plus two hours to make the next one. The Prometheus alert for
+ * a stale backup has the same limit.
+ */
 const BACKUP_HOURS = 26
 const HOUR_MS = 3_600_000
 const MiB = 1024 * 1024
 
+/** The kinds of volume, each with its description for the output. */
 const VOLUMES = {
   disk: 'on a disk',
   memory: 'in memory',
@@ -50,7 +67,10 @@ const VOLUMES = {
   network: 'on another machine',
 } as const
 
-/** By the `type` of statfs on Linux. Other systems have no stable numbers, and FUSE can be anything. */
+/**
+ * The names and kinds of file systems, by the `type` that `statfs` returns on Linux. Other operating systems have no
+ * stable numbers. FUSE is left out, because any kind of storage can be behind it.
+ */
 const FILE_SYSTEMS: ReadonlyMap<number, readonly [name: string, kind: keyof typeof VOLUMES]> = new Map([
   [0xef53, ['ext2/3/4', 'disk']],
   [0x58465342, ['XFS', 'disk']],
@@ -83,22 +103,28 @@ export async function adviceFor(known: Known): Promise<Advice[]> {
   ]
 }
 
-/** The plugin reports only in a cluster: without one it does nothing. */
+/**
+ * Whether the plugin `autopilot` is at work, which replaces the cluster's members as instances come and go. Outside a
+ * cluster the plugin does nothing and makes no report. So this looks for the report, not for the plugin's name.
+ */
 const hasAutopilot = ({ reports }: Status): boolean => reports['autopilot'] !== undefined
 
+/** What the node that was asked has reported about itself in the list of members. */
 const ownState = ({ status, members }: Running): MemberStatus['state'] | undefined =>
   members.find(({ id }) => id === status.node.id)?.state
 
 const backupReport = ({ reports }: Status): BackupReport | undefined => reports['backup']
 
+/** Checks that the data directory is on a local disk. */
 async function checkVolume({ running, config, dir }: Known): Promise<Advice[]> {
   if (dir === undefined || process.platform !== 'linux') return []
-  // A directory that does not exist yet may get a volume of its own.
+  // If the directory does not exist yet, do not judge its parent instead. A volume may still be mounted there.
   const volume = await statfs(dir).catch(() => undefined)
   const fileSystem = volume && FILE_SYSTEMS.get(volume.type >>> 0)
   if (fileSystem === undefined) return []
   const [name, kind] = fileSystem
-  // Only members that a plugin manages may lose their disks at each deploy.
+  // A container's own file system is lost at each deployment. That is acceptable if a plugin such as `autopilot`
+  // manages the members, because it replaces a member that has lost its data.
   const needsItsDisk =
     running === undefined
       ? config !== undefined && config.membershipPlugin === undefined
@@ -115,7 +141,10 @@ async function checkVolume({ running, config, dir }: Known): Promise<Advice[]> {
   ]
 }
 
-/** A running node reports the same as `safety`. */
+/**
+ * Lists the settings of the config that may lose data or secrets. This is needed only if no node runs. A running node
+ * reports such settings itself, and doctor.ts shows them in rows named `safety`.
+ */
 function checkSettings(config: ResolvedConfig): Advice[] {
   const found = unsafeSettings(config).join('; ')
   if (found === '') return []
@@ -123,10 +152,13 @@ function checkSettings(config: ResolvedConfig): Advice[] {
   return [{ check: 'settings', result: 'advice', found, expected, next: `change the config: ${found}` }]
 }
 
+/** Checks that each member's quota, the limit on the memory for its data, leaves memory for other uses. */
 function checkQuota({ members }: Running): Advice[] {
   const limits = members.flatMap(({ name, state }) => (state?.memory ? { name, ...state.memory } : []))
   if (limits.length === 0) return []
-  // The capacity is never reported as less than the quota, so a quota that is too large looks like the default.
+  // `capacityBytes` is what the member's container or machine can hold, and is also the default quota. If the quota is
+  // larger than that, the member reports the quota as its capacity. So a quota that is too large cannot be told from
+  // the default, and both get the same advice.
   const unlimited = limits.filter(({ quotaBytes, capacityBytes }) => quotaBytes >= capacityBytes)
   const quota = `${Math.floor(Math.min(...limits.map(({ quotaBytes }) => quotaBytes)) / MiB)} MiB`
   const names = [...new Set(unlimited.map(({ name }) => name))].join(', ')
@@ -141,9 +173,14 @@ function checkQuota({ members }: Running): Advice[] {
   ]
 }
 
+/**
+ * Checks the number of voters, the members of which a majority must accept each write. An even number gains nothing:
+ * with three voters one may fail, and with four voters also only one.
+ */
 function checkVoters({ status, members }: Running): Advice[] {
   const count = members.filter(({ role }) => role === 'voter').length
-  // A node without `cluster` has no address, and one that is not ready may know an outdated membership.
+  // Give no advice to a node whose config has no `cluster` section, which shows in its empty address. Also give none if
+  // the node is not ready, because its list of members may be outdated.
   if (count === 0 || !status.ready || members.every(({ address }) => address === '')) return []
   const tolerated = Math.floor((count - 1) / 2)
   return [
@@ -159,19 +196,21 @@ function checkVoters({ status, members }: Running): Advice[] {
   ]
 }
 
+/** Checks that backups are scheduled, or else that there is a recent one. */
 function checkBackups(running: Running): Advice[] {
   const { status } = running
   const about = { check: 'backups', expected: `a schedule, or one within ${BACKUP_HOURS} hours` }
   const report = backupReport(status)
   if (report?.next !== undefined)
     return [{ ...about, result: 'ok', found: `the next is due at ${report.next}`, next: '' }]
-  // The backups of a database contain the store.
+  // A store in PostgreSQL needs no backups of its own, because the backups of the database contain it.
   if (status.storage.kind === 'postgres') return []
   if (report === undefined) {
     const found = `${status.node.name} runs without the plugin backup`
     return [{ ...about, result: 'advice', found, next: 'turn plugins.backup on, with a schedule' }]
   }
-  // A node looks for earlier backups when it has become ready.
+  // A node looks for existing backups only when it has become ready, so `lastGood` says nothing before that. `isDrill`
+  // marks a cluster that rehearses a restore, and makes no backups on purpose.
   const nowMs = ownState(running)?.wallMs
   if (!status.ready || nowMs === undefined || 'isDrill' in report) return []
   const { lastGood, afterChange } = report
@@ -188,12 +227,17 @@ function checkBackups(running: Running): Advice[] {
   ]
 }
 
+/**
+ * If backups go to a local directory, checks that they would survive the loss of the data's volume. They must be on
+ * another volume, and that volume must be neither in memory nor a container's own file system.
+ */
 async function checkBackupVolume(status: Status, dir: string | undefined): Promise<Advice[]> {
   const place = backupReport(status)?.place
   if (dir === undefined || status.storage.dir === null || place === undefined || !isAbsolute(place)) return []
   try {
     const data = await realpath(dir)
-    // A node in another container has other paths than this command.
+    // The node may run in another container, where the same path means another directory. Go on only if the node's path
+    // of the data directory leads to the directory that this command knows.
     if ((await realpath(status.storage.dir)) !== data) return []
     const existing = await nearestExisting(place)
     const isApart = (await stat(existing)).dev !== (await stat(data)).dev
@@ -213,7 +257,10 @@ async function checkBackupVolume(status: Status, dir: string | undefined): Promi
   }
 }
 
-/** The first backup creates its directory, on the volume of this one. */
+/**
+ * Returns the real path of `path`, or of its nearest ancestor that exists. The backup directory may not exist before
+ * the first backup. It will then be created on the volume of that ancestor.
+ */
 async function nearestExisting(path: string): Promise<string> {
   try {
     return await realpath(path)
@@ -234,6 +281,7 @@ function checkMetrics({ plugins, node }: Status): Advice {
   }
 }
 
+/** Checks that the HTTP API, if it is on, requires tokens and uses TLS. */
 function checkHttp(running: Running): Advice[] {
   const { plugins } = running.status
   if (!plugins.includes('http')) return []
@@ -245,7 +293,8 @@ function checkHttp(running: Running): Advice[] {
     expected: 'clients of the HTTP API need a token',
     next: 'turn plugins.auth on, unless every program that reaches the HTTP API may read and write all keys. The calls of the application then need a token, too',
   }
-  // Without a URL the API is in a server of the application. That server, or a proxy before loopback, may have TLS.
+  // Skip the check for TLS in two cases. If there is no URL, the application serves the API from its own server, which
+  // may have TLS. If the URL has a loopback address, a proxy in front of it may have TLS.
   const url = URL.parse(ownState(running)?.urls?.['http'] ?? '')
   if (url === null || isLoopback(url.hostname.replace(/^\[(.*)\]$/, '$1'))) return [tokens]
   const tls: Advice = {

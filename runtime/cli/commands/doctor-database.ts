@@ -1,4 +1,12 @@
-/** The checks of `concord doctor` for a store in PostgreSQL. They need no running node, and create nothing. */
+/**
+ * The checks of `concord doctor` for a store that keeps its data in PostgreSQL. They help an operator to find out
+ * whether the database is why a process cannot open the store, or is slow. So they connect to the database themselves
+ * and need no running node. They create nothing in the database.
+ *
+ * Each check returns a row for the command's output, which says what was found, what was expected, and what to do
+ * (`next`). The result `failed` makes the command fail, and a `warning` does not. "The role" is the PostgreSQL user as
+ * which Concord connects.
+ */
 import { messageOf } from '../../../core/errors.ts'
 import type { CheckResult } from '../../../engine/plugin.ts'
 import type { PostgresConfig } from '../../config/index.ts'
@@ -8,14 +16,19 @@ import { IS_READ_ONLY } from '../../postgres/log-functions.ts'
 import { findStore, isRenamed } from '../../postgres/schema.ts'
 import { unsafeSettings } from '../../postgres/unsafe-settings.ts'
 
+/** How many queries are timed to measure the round trip. */
 const ROUND_TRIPS = 9
-/** Above it, the server is probably in another region. */
+/** The longest round trip that gives no warning. If it takes longer, the server is probably in another region. */
 const SLOW_MS = 20
-/** A rolling deployment needs connections for the old and the new processes. */
+/**
+ * The share of `max_connections` that may be in use without a warning. Some must stay free, because the old and the new
+ * processes are connected at the same time during a rolling deployment.
+ */
 const BUSY_SHARE = 0.8
 
 interface Server {
   readonly isReadOnly: boolean
+  /** Whether the role may create Concord's tables, or need not because they exist. */
   readonly mayCreate: boolean
 }
 
@@ -23,6 +36,13 @@ const CONNECTIONS = `select
   (select sum(numbackends)::int4 from pg_catalog.pg_stat_database) as used,
   current_setting('max_connections')::int4 as max`
 
+/**
+ * Returns one row of the type `Server`. `$1` is the name of the schema for Concord's tables.
+ *
+ * If the schema exists, the role needs the right to create tables in it. Otherwise the role needs the right to create
+ * the schema in the database. It needs neither right if the table `concord_format` exists. Concord creates all its
+ * tables in one transaction, so the others then exist too.
+ */
 const SERVER = `select
   ${IS_READ_ONLY} as "isReadOnly",
   coalesce(
@@ -30,6 +50,7 @@ const SERVER = `select
     has_database_privilege(current_database(), 'create')
   ) or exists (select from pg_catalog.pg_tables where schemaname = $1 and tablename = 'concord_format') as "mayCreate"`
 
+/** Runs all checks. If the connection fails or a check throws, the result is a single failed row with that error. */
 export async function checkDatabase(postgres: PostgresConfig): Promise<CheckResult[]> {
   const reachable = {
     check: 'database',
@@ -69,6 +90,10 @@ const readOnly = (server: string): CheckResult => ({
   next: 'check whether its disk is full, whether another server is the primary now, and default_transaction_read_only',
 })
 
+/**
+ * Checks that the store exists, or that the first node will be able to create it. Also warns if the schema has been
+ * renamed. Concord keeps stored functions in the schema, and their bodies then still name the old schema.
+ */
 async function checkStore(
   database: Database,
   { schema, name }: PostgresConfig,

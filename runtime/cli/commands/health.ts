@@ -1,6 +1,13 @@
 /**
- * `concord health`: whether the node is alive and the cluster serves, as an exit code for a supervisor. A linearizable
- * read tests the latter: it needs a leader and a majority that respond now.
+ * The command `concord health`, which tells a supervisor such as Docker or Kubernetes by its exit code whether a node
+ * is healthy. It can answer two questions:
+ *
+ * - With `--live`: is the node alive? Any node that answers is alive, even if its cluster is down.
+ * - By default: does the cluster also serve requests? The command tests this with a strong (linearizable) read, which
+ *   succeeds only if a leader and a majority of the voting members respond now. It also fails if the node lags.
+ *
+ * The output also lists the node's warnings about settings that may lose data or secrets (`unsafe`). They do not affect
+ * the exit code.
  */
 import type { RemoteStore } from '../../client/remote-store.ts'
 import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
@@ -13,9 +20,9 @@ import { facts } from '../text.ts'
 interface Health {
   /** The node answers. */
   readonly live: boolean
-  /** A linearizable read was answered; null when none was requested. */
+  /** Whether the node does not lag and the strong read succeeded. It is null with `--live`, which tests neither. */
   readonly serving: boolean | null
-  /** This field and those up to `leader` are null when the node refuses to report them to this caller. */
+  /** The node's name. `node`, `role`, `term` and `leader` are null if the node refuses to give its status. */
   readonly node: string | null
   readonly role: Status['role'] | null
   readonly term: number | null
@@ -43,7 +50,8 @@ export async function health(cli: Cli, { live }: { readonly live?: boolean }): P
 }
 
 /**
- * A node that refuses the caller, or cannot authorize it, is alive: a supervisor must not kill it.
+ * Runs `concord health --live`. It also succeeds if the node answers with one of the errors in `REFUSALS`. Such a node
+ * is alive, so a supervisor must not kill it.
  */
 async function liveness(cli: Cli): Promise<void> {
   let found: Health
@@ -59,6 +67,7 @@ async function liveness(cli: Cli): Promise<void> {
   cli.show(found, () => describe(found, status))
 }
 
+/** The errors with which a running node refuses the caller, or says that it cannot authorize or serve the call now. */
 const REFUSALS: ReadonlySet<ErrorCode> = new Set([
   'UNAUTHORIZED',
   'FORBIDDEN',
@@ -78,14 +87,22 @@ const healthOf = ({ node, role, term, leader, unsafe }: Status, serving: boolean
   unsafe,
 })
 
-/** A single node whose disk hangs may still answer a read. */
+/**
+ * Returns an error if the node lags, which means that it is seconds behind in storing writes. The read alone would miss
+ * this, because a single node whose disk hangs may still answer reads.
+ */
 const lagOf = ({ readiness, waitsFor }: Status): ConcordError | undefined =>
   readiness === 'lagging' ? new ConcordError('NOT_READY', `it waits for ${waitsFor}`) : undefined
 
-/** Why the cluster does not serve. @throws any other error, such as `UNAUTHORIZED`. */
+/**
+ * Makes the strong read. Returns its error if that means that the cluster is unavailable, and undefined on success.
+ *
+ * @throws any other error, such as `UNAUTHORIZED`.
+ */
 async function problemOf(node: RemoteStore): Promise<ConcordError | undefined> {
   try {
-    // Reads no key: only the response matters, and any key may be forbidden to this token.
+    // Read an empty list of keys. Only the response matters, and the caller's token may not be allowed to read any
+    // particular key.
     await node.getMany([], { consistency: 'strong' })
     return undefined
   } catch (error) {
@@ -94,6 +111,7 @@ async function problemOf(node: RemoteStore): Promise<ConcordError | undefined> {
   }
 }
 
+/** Formats the result for people. For a store in PostgreSQL, `leader` only tells whether the database responds. */
 function describe({ serving, node, role, term, leader, unsafe }: Health, status: Status | undefined): string {
   const standing: [string, string][] =
     status?.storage.kind === 'postgres'

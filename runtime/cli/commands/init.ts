@@ -1,4 +1,12 @@
-/** `concord init`: a config to start from. Never overwrites a file. */
+/**
+ * The command `concord init`, which saves a new user from writing a config by hand. It writes a small config file into
+ * the working directory, and prints the next steps. With `--template`, it copies files for a deployment instead. It
+ * never overwrites a file.
+ *
+ * The config turns on the plugins that `--plugins` names. There may also be a data directory already, for example from
+ * an application that has called `open()` without a config file. A node needs the plugins whose state is in that
+ * directory, so the config turns on the built-in ones among them too.
+ */
 import fs, { constants, existsSync } from 'node:fs'
 import { copyFile, mkdir, readFile, writeFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
@@ -15,12 +23,15 @@ import { installCommand } from '../install-command.ts'
 import { packageRoot } from '../package-root.ts'
 import { pluginsForData } from './data-plugins.ts'
 
+/** Formats one entry of `plugins`, such as `auth: true` or `'audit-log': false`. */
 const entry = (name: string, isOn: boolean): string => `${name.includes('-') ? `'${name}'` : name}: ${isOn}`
 
+/** Returns the text of a config file that turns these plugins on. */
 function configWith(plugins: readonly string[]): string {
   const lines = plugins.map((name) => `    ${entry(name, true)},\n`).join('')
   const on = `  // \`true\`, or the options of the plugin.\n  plugins: {\n${lines}  },\n\n`
-  // These plugins do not start without a data directory.
+  // The config's section `test` keeps the data in memory. So it must turn off the plugins that keep files in the data
+  // directory, because they do not start without one.
   const off = plugins.filter((name) => name in PLUGIN_DIRECTORIES).map((name) => entry(name, false))
   return `// All options with their values: \`npx concord-kv config print\`. One of them: \`npx concord-kv config explain storage.fsync\`.
 import type { Config } from 'concord-kv'
@@ -55,18 +66,22 @@ export async function init(cli: Cli, { template, plugins: names }: InitFlags): P
   const chosen = pluginsIn(names)
   const data = await pluginsForData(resolve(cwd, process.env['CONCORD_DATA_DIR'] || 'data'))
   const plugins = [...new Set([...chosen, ...data.plugins])]
+  // The existing data needs the plugin `auth` if it contains access tokens.
   const hasTokens = data.plugins.includes('auth')
+  // Load the plugins' definitions, to learn below which npm packages they need.
   const config = await resolveConfig(
     { plugins: Object.fromEntries(plugins.map((name) => [name, true])) },
     { builtins },
   )
-  // In a package of another type Node.js loads a .ts file as CommonJS, or has to guess.
+  // The config is an ES module. Unless package.json has `"type": "module"`, Node.js would load a .ts file as CommonJS,
+  // or would have to guess its type. A .mts file is always an ES module.
   const file = join(cwd, (await isModule(cwd)) ? 'concord.config.ts' : 'concord.config.mts')
   await writeFile(file, configWith(plugins), { flag: 'wx' })
   await syncCreated(cwd, [basename(file)], fs)
   const ignored = await readFile(join(cwd, '.gitignore'), 'utf8').catch(() => '')
   const ignores = /^\/?data\/?$/m.test(ignored)
-  // This command may be a copy of npx, whose packages the project does not have.
+  // Look for the packages from the new config file, not from this module. npx may be running this command from its own
+  // cache, and the project cannot import the packages there.
   const packages = specifiersOf(unmetPackages(config, file))
   const install = installCommand(cwd, undefined, packages)
   cli.show(
@@ -87,11 +102,16 @@ export async function init(cli: Cli, { template, plugins: names }: InitFlags): P
   )
 }
 
-/** @throws `USAGE` - a name is not that of a built-in plugin. */
+/**
+ * Parses the value of `--plugins` into a list of names.
+ *
+ * @throws `USAGE` - a name is not that of a built-in plugin.
+ */
 function pluginsIn(text: string | undefined): string[] {
   if (text === undefined) return []
   const known = Object.keys(builtins)
   const given = text.split(/[\s,]+/).filter((name) => name !== '')
+  // An empty list is refused too, and is reported as the unknown name "".
   const unknown = given.length === 0 ? '' : given.find((name) => name !== 'all' && !known.includes(name))
   if (unknown === undefined) return given.includes('all') ? known : [...new Set(given)]
   const message = `--plugins: found ${JSON.stringify(unknown)}, expected all, or some of ${known.join(', ')}.`
@@ -109,9 +129,10 @@ async function isModule(dir: string): Promise<boolean> {
   }
 }
 
+/** The files from which a container image is built. */
 const IMAGE = ['Dockerfile', 'concord.config.yaml']
 
-/** The first file of each template begins with instructions. */
+/** The files of each template. The first file in each list begins with instructions for the user. */
 const FILES = {
   compose: ['compose.yaml', ...IMAGE, 'prometheus/alerts.yml', 'prometheus/recording.yml'],
   k8s: ['kubernetes.yaml', ...IMAGE],
@@ -121,8 +142,11 @@ const FILES = {
 type Template = keyof typeof FILES
 
 /**
- * `concord init --template NAME`: copies the deployment files of the package, with which its tests start nodes too.
- * Writes into the directory `deploy`, so that an application's own config stays the only one beside it.
+ * Runs `concord init --template NAME`. It copies the template's files from docs/deploy in Concord's package. Concord's
+ * tests start nodes with the same files.
+ *
+ * The copies go into the subdirectory `deploy`. Each template has a config file, which would otherwise end up beside
+ * the application's own config file.
  */
 async function writeTemplate(cli: Cli, template: Template): Promise<void> {
   const from = join(packageRoot(), 'docs/deploy')

@@ -1,4 +1,13 @@
-/** `concord plugin`: lists the plugins of the config, writes a new one, retires one. */
+/**
+ * The subcommands of `concord plugin`, which help a user to see, write and remove plugins:
+ *
+ * - `list` shows the plugins that the config can turn on, and which of them are on. It needs no running node.
+ * - `create` writes the package of a new plugin, as a working example to edit. The files come from scaffold.ts.
+ * - `retire` prepares a running cluster for turning a plugin off.
+ *
+ * A plugin may have a "slice", which is state of its own that every member keeps, together with the code that changes
+ * it. Once a slice is in use, no node can start without the plugin. That is why such a plugin must be retired first.
+ */
 import fs from 'node:fs'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
@@ -17,12 +26,15 @@ import { installCommand, installOwnCopyCommand } from '../install-command.ts'
 import { scaffold } from './scaffold.ts'
 import type { Column } from '../text.ts'
 
+/** One row in the output of `list`. */
 interface Listed {
   readonly name: string
   readonly on: boolean
-  /** Null for a plugin that is off: its code is not loaded. */
+  /** The plugin's version. It is null for a plugin that is off, because its code is not loaded. */
   readonly version: string | null
+  /** `use` means that the config's option `use` supplies the plugin's code. */
   readonly from: 'built in' | 'use'
+  /** The subcommands that the plugin adds to the command line. */
   readonly commands: readonly string[]
 }
 
@@ -39,6 +51,7 @@ export async function list(cli: Cli): Promise<void> {
     'this verb lists the plugins of the config',
     `${COMMAND} status${cli.targetFlags}, which lists the plugins of the node`,
   )
+  // `known` names all available plugins. `definitions` has only the plugins that are on.
   const { known, use, definitions } = await loadNodeConfig(cli)
   const rows = known.map((name): Listed => {
     const definition = definitions[name]
@@ -56,7 +69,10 @@ export async function list(cli: Cli): Promise<void> {
 
 const NAME = /^(?=.{1,40}$)[a-z][a-z0-9]*(-[a-z0-9]+)*$/
 
-/** Refuses the names with which no node would load the plugin. */
+/**
+ * Refuses a name under which no node would load the plugin. The name must be well formed, and must not be taken by a
+ * built-in plugin or by one of Concord's own subcommands. A built-in plugin with `isReplaceable` gives up its name.
+ */
 function checkName(name: string): void {
   const invalid = (expected: string) => new CliError('USAGE', `${JSON.stringify(name)}: expected ${expected}`)
   if (!NAME.test(name))
@@ -86,8 +102,12 @@ export async function create(cli: Cli, name: string): Promise<void> {
     { created: dir, files: Object.keys(files) },
     () => `wrote ${Object.keys(files).join(', ')} in ${dir}`,
   )
-  // The tests need no installation where Node.js finds concord-kv above the package. The build needs the compiler, but
-  // no second copy of concord-kv, to which the plugin would add its types. Saving would replace the range of the peer.
+  // The next steps depend on whether Node.js already finds concord-kv from the new directory, as inside an application.
+  // - If it does, the tests run at once. Packing still needs the compiler, which is installed with `--legacy-peer-deps`
+  //   so that npm does not add a second copy of concord-kv. The plugin would add its types to that second copy, where
+  //   the application would not see them.
+  // - If it does not, concord-kv must be installed first. `--no-save` keeps npm from replacing the version range in
+  //   `peerDependencies`.
   const isInstalled = installCommand(dir) === undefined
   const steps = [
     `cd concord-plugin-${name}`,
@@ -104,17 +124,22 @@ export async function create(cli: Cli, name: string): Promise<void> {
 }
 
 /**
- * Removes a plugin from the state, and by a snapshot of every member from the log: a node without it could not apply
- * its old commands.
+ * Deactivates a plugin's slice, so that nodes can start without the plugin. The plugin's keys stay.
+ *
+ * At its start, a node replays the writes in its log that came after its last snapshot. It cannot replay the plugin's
+ * writes without the plugin. So every member also takes a snapshot. `pending` lists the members that have not confirmed
+ * their snapshot.
  */
 export async function retire(cli: Cli, name: string): Promise<void> {
   const question = `remove the plugin ${JSON.stringify(name)} from the replicated state?`
+  // The first call asks only if the command had to guess the store. The user is not asked twice.
   await confirmGuessedStore(cli, question)
   await confirmChange(cli, question)
   await withNode(cli, async (node) => {
     const done = await node.cluster.retire(name)
     const { retired, revision, pending } = done
-    // A node of an earlier version takes no snapshot by itself, and does not know whether it needs one. COMPAT(wire, 1d2f6fa6)
+    // Ask for a snapshot explicitly. A node of an earlier version takes none by itself when it retires a plugin, and
+    // does not know whether it needs one. COMPAT(wire, 1d2f6fa6)
     await takeSnapshot(cli, node)
     cli.show({ plugin: name, ...done }, () =>
       retired ? `retired ${name} at revision ${revision}` : `${name} had no slice in the state`,
@@ -131,7 +156,7 @@ export async function retire(cli: Cli, name: string): Promise<void> {
   })
 }
 
-/** May take longer than the deadline of the call; the node then finishes the snapshot anyway. */
+/** Asks the node to take a snapshot. A timeout is not an error here, because the node finishes the snapshot anyway. */
 async function takeSnapshot(cli: Cli, node: Store): Promise<void> {
   try {
     await node.cluster.snapshot()

@@ -1,20 +1,30 @@
-/** The files of a new plugin: a TypeScript package that uses each part of the plugin API, with passing tests. */
+/**
+ * The files of a new plugin, which `create` in plugin.ts writes to disk. They give a plugin's author a working
+ * TypeScript package with passing tests, instead of an empty file.
+ *
+ * The example plugin uses the main parts of the plugin API. It hands out the numbers of named sequences, which shows
+ * how to keep state on all nodes and how to add a method to the store. It also counts the changes of keys, which shows
+ * hooks and metrics.
+ *
+ * Most of this file is template strings, into which the plugin's name is inserted. The comments inside these strings
+ * are part of the generated files, and are meant for the plugin's author.
+ */
 import { VERSION } from '../../../engine/helpers/version.ts'
 import { kebab } from '../../../engine/plugin-host/operations/operation.ts'
 import { ownNames } from '../../../engine/calls/store-methods.ts'
 import { builtins } from '../../../plugins/index.ts'
 
-/** The spellings of a plugin's name, for `rate-limit`. */
+/** The spellings of a plugin's name that the templates need. The examples are for the name `rate-limit`. */
 interface Names {
-  /** `rate-limit` */
+  /** The name as the user gave it: `rate-limit`. */
   readonly name: string
-  /** As the key of an object: `'rate-limit'`. */
+  /** The name as a key in an object literal, with quotes if it needs them: `'rate-limit'`. */
   readonly key: string
-  /** The member of the store that has its operations: `rateLimit`. */
+  /** The property of the store that holds the plugin's methods: `rateLimit`, as in `db.rateLimit.next()`. */
   readonly member: string
 }
 
-/** By their paths in the package. */
+/** Returns the text of each file, by the file's path in the package. */
 export function scaffold(name: string): Readonly<Record<string, string>> {
   const names = { name, key: name.includes('-') ? `'${name}'` : name, member: memberOf(name) }
   return {
@@ -28,6 +38,10 @@ export function scaffold(name: string): Readonly<Record<string, string>> {
   }
 }
 
+/**
+ * Returns the property of the store for the plugin's methods, which is normally the name in camel case. If the store
+ * itself or a built-in plugin already uses that property, `Plugin` is appended: `put-many` gets `putManyPlugin`.
+ */
 function memberOf(name: string): string {
   const camel = name.replace(/-(.)/g, (_, letter: string) => letter.toUpperCase())
   const ofBuiltins = Object.values(builtins).flatMap(({ operations = {}, methods }) =>
@@ -39,6 +53,7 @@ function memberOf(name: string): string {
 
 const json = (content: object): string => `${JSON.stringify(content, undefined, 2)}\n`
 
+/** Returns the content of package.json. */
 function manifest({ name, member }: Names): object {
   return {
     name: `concord-plugin-${name}`,
@@ -47,14 +62,16 @@ function manifest({ name, member }: Names): object {
     keywords: ['concord-plugin'],
     license: 'MIT',
     type: 'module',
-    // Node.js resolves the path of a directory by `main`, and the name of a package by `exports`: a config that names
-    // the directory needs no build.
+    // Node.js uses `main` to resolve the path of a directory, and `exports` to resolve the name of a package. So a
+    // config that names the plugin's directory runs the source and needs no build, while an installed package runs from
+    // dist/.
     main: './src/index.ts',
     exports: {
       '.': { types: './dist/index.d.ts', default: './dist/index.js' },
       './package.json': './package.json',
     },
     files: ['dist', 'src'],
+    // Lists the plugin's methods. If one is called while the plugin is off, the error can then name the plugin.
     concord: { plugin: name, operations: { [`${member}.next`]: 'promise' } },
     scripts: {
       build: 'tsc -p tsconfig.build.json',
@@ -90,7 +107,10 @@ const TSCONFIG_BUILD = `{
 }
 `
 
+/** Returns the text of src/index.ts, the plugin itself. */
 function code({ name, key, member }: Names): string {
+  // A method also becomes a subcommand (a "verb"), whose name is derived from the method's: `rateLimit.next` becomes
+  // `rate-limit next`. If the derived name would not begin with the plugin's name, set the name explicitly.
   const verb = kebab(member) === name ? '' : `\n      verb: { name: '${name} next' },`
   return `import { definePlugin, invalidArgument, type MethodsOf, optionsSchema } from 'concord-kv/plugin'
 
