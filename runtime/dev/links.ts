@@ -1,8 +1,15 @@
 /**
- * The link by which one node dials another, as a proxy on this machine that can be impaired: cut or silent.
- * A link has the direction of the dialling; over its connections bytes go both ways, `forward`
- * (from the dialling node) and `backward`. Nodes use whichever connection is up, their own or their peer's: to
- * separate two nodes, impair both links.
+ * Simulates network failures between the nodes of `concord dev`, which runs a trial cluster on one machine.
+ *
+ * The nodes do not connect to each other directly. To reach n2, the node n1 connects to a small TCP proxy, called a
+ * link, which forwards the connection to n2. A link is in one of three states:
+ * - Open: bytes pass normally.
+ * - Cut: existing connections are reset and new ones are refused, so the nodes get errors at once.
+ * - Silent: connections stay up but bytes do not pass, as if the network lost all packets. The nodes get no error.
+ *
+ * A link serves only the connections that one node dials (opens) to one other node. For the connections that n2 dials
+ * to n1, there is a second link. Bytes flow both ways over a connection, and two nodes use whichever connection is up,
+ * no matter who dialled it. So to separate two nodes, both links must be cut or silent.
  */
 import { once } from 'node:events'
 import { createServer, connect, type Server, type Socket } from 'node:net'
@@ -15,30 +22,39 @@ import { Lane, type Pipe } from './pipe.ts'
 const HOST = '127.0.0.1'
 const MAX_CONNECTIONS = 256
 /**
- * A link that refuses has released its port, and wants the same one back. These ports are outside the range
- * that systems assign by themselves, so that no other process gets one by chance.
+ * A link listens on a random port from 20,000 to 29,999. To refuse connections it releases its port, and later it needs
+ * the same port back. This range lies outside the ports that systems assign by themselves, so that no other process is
+ * given the port by chance in between.
  */
 const FIRST_PORT = 20_000
 const PORTS = 10_000
-/** How often another port is tried, or the same one after it was taken, and after how long. */
+/**
+ * How many times a link tries to listen before it gives up. A new link tries another random port each time. A link that
+ * wants its port back tries that same port, and waits `RETRY_MS` between the attempts.
+ */
 const ATTEMPTS = 100
 const RETRY_MS = 50
 
-/** From the dialling node to the dialled one, or back. */
+/** The way in which bytes flow: `forward` from the dialling node to the dialled node, or `backward`. */
 export type Direction = 'forward' | 'backward'
 
-/** Two sockets and what flows between them. */
+/** One forwarded connection, which consists of two sockets. */
 interface Connection {
+  /** The socket that the link has accepted from the dialling node. */
   readonly near: Socket
+  /** The socket that the link has opened to the dialled node. */
   readonly far: Socket
+  /** Each pipe copies bytes from one socket to the other, and holds them back while its direction is silent. */
   readonly pipes: readonly [forward: Pipe, backward: Pipe]
-  /** One side has ended without a regular close. */
+  /** Whether one of the sockets has closed with an error, or without a regular end of its incoming data. */
   isBroken: boolean
 }
 
 /**
- * A proxy that listens on a free port and forwards connections to `to`; undefined while no node is there, and
- * connections are refused. Rejects when no port can be had.
+ * Creates a link on a free port. Rejects if it finds no port on which it can listen.
+ *
+ * @param to The `host:port` to which connections are forwarded. If undefined, the link refuses connections until
+ * `leadTo` gives it an address.
  */
 export async function openLink(to: string | undefined, system: SystemPorts): Promise<Link> {
   const link = new Link(system)
@@ -49,16 +65,21 @@ export async function openLink(to: string | undefined, system: SystemPorts): Pro
 export class Link {
   readonly #system: SystemPorts
   readonly #clock: Clock
+  /** For each direction, the switch that makes it silent. All connections of the link share these two switches. */
   readonly #lanes: Readonly<Record<Direction, Lane>>
   readonly #connections = new Set<Connection>()
-  /** Accepted while the link was silent: they are never forwarded. */
+  /** The sockets that were accepted while the link was silent. They are never forwarded, not even afterwards. */
   readonly #dead = new Set<Socket>()
   #server: Server | undefined
-  /** Does not change after the first time that it listens, because the dialling node knows it. */
+  /**
+   * 0 until the link first listens. After that the port does not change, because the dialling node has been told it.
+   */
   #port = 0
+  /** The `host:port` of the dialled node, or undefined while that node does not listen. */
   #to: string | undefined
   #isCut = false
   #isClosed = false
+  /** Resolves when the work of the latest call of `#settle` is done. The next call waits for it. */
   #listening: Promise<void> = Promise.resolve()
 
   constructor(
@@ -71,21 +92,23 @@ export class Link {
     this.#lanes = lanes
   }
 
-  /** Where to dial, `host:port`; the same for as long as the link lives. */
+  /** The `host:port` to which the dialling node connects. It stays the same for as long as the link lives. */
   get address(): string {
     return formatAddress(HOST, this.#port)
   }
 
-  /** Connections that are up, dead ones among them. */
+  /** The number of connections, including those that were accepted during a silence and are not forwarded. */
   get connections(): number {
     return this.#connections.size + this.#dead.size
   }
 
   /**
-   * From now on connections are forwarded to this address. A new address resets the existing connections.
-   * Undefined: no node is there, and connections are refused, as by a machine on which no process listens.
+   * Forwards connections to the address `to` from now on. If the address has changed, the existing connections are
+   * reset. Pass undefined while the dialled node is down. The link then refuses connections, as a machine does on which
+   * no process listens.
    */
   leadTo(to: string | undefined): Promise<void> {
+    // `addressOf` throws if the address is malformed.
     if (to !== undefined) addressOf(to, 'link')
     if (to !== this.#to) this.#resetAll()
     this.#to = to
@@ -93,10 +116,10 @@ export class Link {
   }
 
   /**
-   * Ends `cut` and `silence`. Delayed data passes now, ends of connections included;
-   * connections that were made in the silence are reset.
+   * Undoes `cut` and `silence`. The bytes that were held back now pass. If a node has closed its connection in the
+   * meantime, the other node now learns of that. Connections that were made during the silence are reset.
    *
-   * Rejects when the link was cut and another process has taken its port meanwhile.
+   * Rejects if the link was cut and another process has taken its port meanwhile.
    */
   open(): Promise<void> {
     this.#isCut = false
@@ -114,9 +137,11 @@ export class Link {
   }
 
   /**
-   * Connections stay, and nothing passes in that direction (by default in neither), not even that one has ended:
-   * it waits, in the sockets and in what they buffer. New connections are accepted and dead, because without a way
-   * back no response ever arrives. Ends `cut`.
+   * Stops the bytes that flow in `direction`, or by default in both directions. Existing connections stay up, and their
+   * bytes wait in buffers. If the sender closes its connection, the receiver does not learn of that either.
+   *
+   * New connections are accepted but never forwarded. That holds even if only one direction is silent, because setting
+   * up a real connection takes both directions. If the link was cut, it is now silent instead.
    */
   silence(direction?: Direction): Promise<void> {
     this.#isCut = false
@@ -135,19 +160,25 @@ export class Link {
 
   // ------------------------------------------------------------------------------------ listening
 
+  /**
+   * Whether the link should listen on its port now. A link without a destination normally should not. But a new link
+   * has to listen once even then, to find the port for its `address`.
+   */
   get #wantsToListen(): boolean {
     return !this.#isCut && !this.#isClosed && (this.#to !== undefined || this.#port === 0)
   }
 
   /**
-   * Listens, or not: only a port without a listener refuses connections; an accepted one can no longer be
-   * refused.
+   * Starts or stops listening, to match the link's state. A link has to stop listening to refuse connections, because
+   * the system accepts connections by itself on a port that has a listener. Stopping happens at once. Starting is
+   * asynchronous, so it waits for the previous call, to keep two calls from both starting a server.
    */
   #settle(): Promise<void> {
     if (!this.#wantsToListen) this.#stopListening()
     const settled = this.#listening.then(async () => {
       if (this.#server === undefined) await this.#listen()
-      // The state may have changed in the meantime; and a link without a target gets a port, too.
+      // Check again, because the state may have changed during the wait. Also, a new link without a destination has
+      // listened only to find a port, and now releases it.
       if (!this.#wantsToListen) this.#stopListening()
     })
     this.#listening = settled.catch(() => undefined)
@@ -190,6 +221,7 @@ export class Link {
     return this.#lanes.forward.isSilent || this.#lanes.backward.isSilent
   }
 
+  /** Keeps a socket that was accepted during a silence open, and discards whatever arrives on it. */
   #holdDead(near: Socket): void {
     this.#dead.add(near)
     near.on('end', () => near.destroy())
@@ -197,6 +229,7 @@ export class Link {
     near.resume()
   }
 
+  /** Connects to the dialled node, and copies bytes in both directions between that node and `near`. */
   #pass(near: Socket, to: string): void {
     const far = connect({ ...addressOf(to, 'link'), allowHalfOpen: true, noDelay: true })
     far.on('error', () => undefined)
@@ -209,7 +242,11 @@ export class Link {
   }
 
   /**
-   * A regular close goes through the pipe, behind the data that waits there; any other end is known at once.
+   * Handles the closing of one of a connection's two sockets. The second argument is the pipe that reads from it.
+   *
+   * After a regular close, that pipe first delivers the bytes that it still holds, and then ends the other socket.
+   * After any other close, the other socket is reset at once. A silent link must not give the failure away, so it
+   * leaves that reset to `#wake`. Once both sockets are closed, `#reset` is called to forget the connection.
    */
   #closed(connection: Connection, { hasEnded }: Pipe, hasFailed: boolean): void {
     connection.isBroken ||= hasFailed || !hasEnded
@@ -217,12 +254,13 @@ export class Link {
     if (isOver || (connection.isBroken && !this.#isSilent)) this.#reset(connection)
   }
 
+  /** Lets the pipes send what they may now send. If the silence is over, resets a connection that broke during it. */
   #wake(connection: Connection): void {
     for (const pipe of connection.pipes) pipe.wake()
     if (connection.isBroken && !this.#isSilent) this.#reset(connection)
   }
 
-  /** Tells every connection that a lane has changed. */
+  /** Makes every connection act on a change in `#lanes`, such as the start or the end of a silence. */
   protected wakeAll(): void {
     for (const connection of this.#connections) this.#wake(connection)
   }
@@ -240,8 +278,11 @@ export class Link {
 }
 
 /**
- * A socket cannot be reset while it says that it has ended: on Node.js 22 it would be destroyed, and its descriptor
- * stay open forever.
+ * Aborts a socket with a TCP reset, so that the node at its other end gets an error.
+ *
+ * A socket that is still connecting is simply destroyed. So is a socket on which `end()` has been called but has not
+ * finished. On Node.js 22, a reset at that moment would mark the socket as destroyed, but leave its file descriptor
+ * open forever.
  */
 function reset(socket: Socket): void {
   const isEnding = socket.writableEnded && !socket.writableFinished

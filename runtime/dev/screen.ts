@@ -1,6 +1,15 @@
 /**
- * A terminal whose bottom part is kept up to date, with lines that scroll above it. Reads single keys, and
- * restores the terminal, whatever ends the process. Also the texts that `concord dev` shows about its nodes.
+ * The terminal display of `concord dev`, the command that runs a trial cluster on the developer's machine.
+ *
+ * The user needs to see both what has happened and how the nodes are doing now. So messages scroll up as usual, while a
+ * live table of the nodes stays below them. A terminal can only do that by redrawing. For each update, `Screen` erases
+ * the table, prints the new message if there is one, and prints the table again. It also reads key presses.
+ *
+ * The functions after `Screen` describe the nodes: as a message, as JSON, and as the table. They get a `NodeView`,
+ * which is what the command knows about a node. Its `state` describes the node's process, such as `running` or
+ * `paused`. Its `facts` are the node's latest report about itself, and are undefined before the first report and after
+ * the process has exited. They include the node's role, such as leader or follower, and its term, which is a number
+ * that rises with each election of a leader.
  */
 import type { ReadStream, WriteStream } from 'node:tty'
 import type { DevCluster, NodeView } from './cluster.ts'
@@ -14,9 +23,16 @@ export class Screen {
   readonly #restore = (): void => void this.#in.setRawMode(false)
   readonly #redraw = (): void => this.#draw('')
   readonly #press: (text: string) => void
+  /** The number of lines that the bottom part had when it was last drawn. */
   #height = 0
 
-  /** @param press Is called with what was typed, except for the escape sequences of special keys. */
+  /**
+   * Puts the terminal into raw mode, in which each key arrives at once, without Enter. The normal mode is restored by
+   * `end`, or when the process exits.
+   *
+   * @param bottom Returns the lines that stay at the bottom. It is called for each redraw.
+   * @param press Is called with what was typed, except for the escape sequences of special keys such as the arrows.
+   */
   constructor(
     input: ReadStream,
     output: WriteStream,
@@ -34,6 +50,7 @@ export class Screen {
     output.on('resize', this.#redraw)
   }
 
+  /** Prints a message above the bottom part. */
   line(text: string): void {
     this.#draw(`${text}\n`)
   }
@@ -42,7 +59,7 @@ export class Screen {
     this.#draw('')
   }
 
-  /** Leaves the bottom as it is now. */
+  /** Stops reading keys and following resizes, and restores the terminal. The bottom part stays visible as it is. */
   end(): void {
     this.#out.off('resize', this.#redraw)
     this.#in.off('data', this.#press).pause()
@@ -50,39 +67,52 @@ export class Screen {
     this.#restore()
   }
 
-  /** In one write, so that nothing flickers. A line that would be broken in two is cut. */
+  /**
+   * Erases the bottom part, prints `above` in its place, and prints the current bottom part below that. All of this is
+   * one write, so that nothing flickers.
+   */
   #draw(above: string): void {
+    // Shorten lines that are too long. A line that wrapped would take two rows, and `#height` would then be wrong.
     const width = Math.max(1, this.#out.columns - 1)
     const lines = this.#bottom().map((line) => line.slice(0, width))
+    // `ESC [ n A` moves the cursor up n rows. `ESC [ J` erases from the cursor to the end of the screen.
     const up = this.#height === 0 ? '' : `${ESCAPE}[${this.#height}A`
     this.#out.write(`\r${up}${ESCAPE}[J${above}${lines.join('\n')}\n`)
     this.#height = lines.length
   }
 }
 
+/** The help text that lists the keys. It is shown below the table. */
 export const KEYS: readonly string[] = [
   'number pick a node   k kill   r restart   p pause   c continue',
   'x cut it off   h heal all   t hand leadership to it   q quit',
 ]
 
+/** The roles that are spelled differently for the user. Other roles are shown as they are. */
 const ROLES = { preCandidate: 'pre-candidate' } as const
 
-/** The state of a node, in a few words. */
+/**
+ * Describes a node in a few words, such as `leader`, `paused` or `follower, cut off`. A node is cut off while the user
+ * has blocked its traffic with the other nodes.
+ */
 function stateOf({ state, facts, isCutOff, exitCode }: NodeView): string {
   const cutOff = isCutOff ? ', cut off' : ''
+  // `ended` means that the process has exited without being told to.
   if (state === 'ended') return `ended with ${exitCode}${cutOff}`
   if (state !== 'running' || facts === undefined) return `${state}${cutOff}`
+  // The node runs, but does not belong to a cluster yet.
   if (!facts.belongs) return `looks for the others${cutOff}`
   return `${ROLES[facts.role as keyof typeof ROLES] ?? facts.role}${cutOff}`
 }
 
-/** The line that reports a change of a node. */
+/** Returns the message that is printed when a node has changed, such as `n2  follower (term 3)`. */
 export function inWords(node: NodeView): string {
   const term = node.state === 'running' && node.facts?.belongs === true ? ` (term ${node.facts.term})` : ''
   const pid = node.state === 'starting' ? ` (pid ${node.pid})` : ''
   return `${node.name}  ${stateOf(node)}${term}${pid}`
 }
 
+/** Returns the object that is printed instead of that message if the output is JSON. */
 export function asRecord({ name, state, isCutOff, pid, facts, exitCode }: NodeView): object {
   return {
     event: 'node',
@@ -96,9 +126,18 @@ export function asRecord({ name, state, isCutOff, pid, facts, exitCode }: NodeVi
   }
 }
 
-/** A line for each node and one above them, of at most 76 characters; how far each one lags behind the first. */
+/**
+ * Returns the lines of the table: a heading, and a row for each node. The row of `picked`, the node on which the keys
+ * act, begins with `>`. A line has 75 characters, unless a value is too wide for its column.
+ *
+ * The nodes share a log of numbered entries. An entry is committed once a majority has stored it, and each node then
+ * applies it to its own data. The column `applied` shows the last entry that a node has applied. `lag` shows how far
+ * that is behind the highest committed entry that any node reports. For example, if the leader has committed entry 120
+ * and n2 has applied entry 100, the lag of n2 is 20.
+ */
 export function tableOf({ nodes }: DevCluster, picked: string): string[] {
   const newest = Math.max(0, ...nodes.map(({ facts }) => facts?.commitIndex ?? 0))
+  // The first two columns are text and are aligned left. The others are numbers and are aligned right.
   const row = (mark: string, cells: readonly string[]): string =>
     `${mark} ${cells.map((cell, at) => (at < 2 ? cell.padEnd(WIDTHS[at]!) : cell.padStart(WIDTHS[at]!))).join(' ')}`
   return [
@@ -114,4 +153,5 @@ export function tableOf({ nodes }: DevCluster, picked: string): string[] {
   ]
 }
 
+/** The width of each column of the table, in characters. */
 const WIDTHS = [4, 28, 8, 12, 8, 8]
