@@ -1,7 +1,10 @@
 /**
- * `concord tls`: certificates for development, for peers and for HTTP. One directory has the certificate authority and
- * the certificates that it signed. Keys are readable by their owner only, and no file is overwritten without
- * confirmation.
+ * `concord tls` creates certificates for development, so that a user can try TLS without another tool. They serve for
+ * the connections between the nodes of a cluster (peers), and for HTTP.
+ *
+ * `tls init` creates a certificate authority, as the files `ca.pem` and `ca.key`. `tls issue n1` then creates `n1.pem`
+ * and `n1.key` in the same directory, and signs the certificate with that authority. A private key is readable by its
+ * owner only, and no file is overwritten without confirmation. x509.ts builds the certificates themselves.
  */
 import { X509Certificate } from 'node:crypto'
 import fs from 'node:fs'
@@ -19,13 +22,15 @@ import { createAuthority, isAddress, issue as sign, type Issued, type Validity }
 interface Flags {
   readonly dir: string
   readonly days: string
+  /** Subject alternative names: further DNS names or IP addresses for which the certificate is valid. */
   readonly san?: readonly string[]
 }
 
 const DAY_MS = 86_400_000
-/** Certificates are valid from this long ago, because clocks of other machines may be behind. */
+/** A certificate's validity begins this long before now, because the clocks of other machines may be behind. */
 const EARLIER_MS = 3_600_000
 const MAX_DAYS = 36_500
+/** The base name of the authority's two files. A node cannot have this name, because its files would replace them. */
 const AUTHORITY = 'ca'
 const NODE_NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
 const DNS_NAME = /^(?:\*\.)?[A-Za-z0-9_](?:[A-Za-z0-9._-]{0,251}[A-Za-z0-9_])?$/
@@ -65,10 +70,11 @@ export async function issue(cli: Cli, name: string, flags: Flags): Promise<void>
 }
 
 /**
- * Issues a certificate, and checks that peers will accept it. x509.ts writes only the kind of name and signature that its
- * own authorities have, so the check fails for most authorities that other tools have made.
+ * Issues a certificate, and checks that it verifies against the authority, as peers will do. The check is needed
+ * because the user may have put an authority from another tool into the directory. x509.ts names the issuer by its
+ * common name alone, and writes only ECDSA signatures, which does not fit most such authorities.
  *
- * @throws `USAGE`
+ * @throws `USAGE` - the authority is unreadable or has expired, or the certificate does not verify.
  */
 function signedBy(
   authority: Issued,
@@ -78,7 +84,7 @@ function signedBy(
 ): { readonly issued: Issued; readonly untilMs: number } {
   try {
     const ca = new X509Certificate(authority.cert)
-    // Must not outlive its authority: peers refuse a certificate when its authority has expired.
+    // End the certificate no later than the authority, because peers refuse it once the authority has expired.
     const untilMs = Math.min(asked.untilMs, Date.parse(ca.validTo))
     if (untilMs <= systemPorts.clock.wallMs()) throw new Error('it has expired')
     const issued = sign(authority, names, { fromMs: asked.fromMs, untilMs })
@@ -94,6 +100,7 @@ function signedBy(
   }
 }
 
+/** Returns the paths of a certificate and its key. Here the fields of `Issued` hold paths, and not PEM text. */
 const filesOf = (dir: string, name: string): Issued => ({
   cert: join(dir, `${name}.pem`),
   key: join(dir, `${name}.key`),
@@ -122,6 +129,7 @@ async function authorityIn(dir: string): Promise<Issued> {
   }
 }
 
+/** Asks for confirmation if either file exists, and rejects without it. `loss` tells the user what is at stake. */
 async function mayWrite(cli: Cli, files: Issued, loss: string): Promise<void> {
   for (const file of [files.cert, files.key]) {
     const existing = await stat(file).catch(() => undefined)
@@ -129,7 +137,7 @@ async function mayWrite(cli: Cli, files: Issued, loss: string): Promise<void> {
   }
 }
 
-/** Keeps the old pair until the new one is on disk. The key is never readable by other users. */
+/** Writes both files. Existing files are kept until the new ones are on disk. Other users can never read the key. */
 async function write(files: Issued, issued: Issued): Promise<void> {
   await makeDurableDirectory(dirname(files.key), fs)
   await replaceFiles([

@@ -1,4 +1,14 @@
-/** Reads the data directory of a stopped node, and builds the state that it contains. Changes nothing. */
+/**
+ * Finds out what the data directory of a stopped node contains, and what is wrong with it, for commands such as
+ * `concord fsck` and `concord recover`. Changes nothing on disk.
+ *
+ * The directory holds an identity (which node and cluster it belongs to), snapshots, and a log of writes. `examine`
+ * first reads these files. It then builds the store's state in memory as a starting node would: it loads the newest
+ * snapshot, and applies the log entries after it. Problems from both steps are collected in a list.
+ *
+ * Some log entries belong to plugins. The code with which a plugin applies its entries is called its slice. The slices
+ * come from the config, which is loaded only if the state cannot be built without them.
+ */
 import { stat } from 'node:fs/promises'
 import { slicesOf } from '../../../engine/plugin-host/host.ts'
 import type { Slice } from '../../../core/machine/index.ts'
@@ -15,7 +25,7 @@ import { storageError } from './directory-command.ts'
 import { CliError } from '../failure.ts'
 import { type Loaded, loadState } from './stored-state.ts'
 
-/** The slices of the config's plugins; none when no config can be loaded. */
+/** Returns the slices of the config's plugins. If the config cannot be loaded, prints why and returns no slices. */
 export async function slicesAt(cli: Cli, dir: string): Promise<readonly Slice[]> {
   try {
     const { definitions } = await loadNodeConfig(cli, cli.mode, dir)
@@ -30,12 +40,15 @@ export async function slicesAt(cli: Cli, dir: string): Promise<readonly Slice[]>
 
 /** The contents of a data directory, and its problems. */
 export interface Examined extends DirectoryContents {
+  /** The result of building the state. Undefined if that was not requested, the log is unreadable, or it threw. */
   readonly loaded: Loaded | undefined
 }
 
 /**
- * @param slices loads the slices of plugins; undefined: the state is not built.
- * @throws `USAGE` - it is not the data directory of a node.
+ * Reads the directory and builds its state. Damage is returned in `problems`.
+ *
+ * @param slices loads the slices of plugins. Pass undefined to check only the files, without building the state.
+ * @throws `USAGE` - `dir` is not the data directory of a node.
  */
 export async function examine(
   dir: string,
@@ -49,7 +62,8 @@ export async function examine(
     )
   }
   const examined = await readAndLoad(dir, slices)
-  // In the data of a newer version, anything else that this one takes for damage may be intact.
+  // `UNSUPPORTED` means that a newer version of Concord wrote the data. Whatever else looks like damage may then be
+  // intact data in a format that we do not know, so report nothing else.
   const unsupported = examined.problems.filter(({ code }) => code === 'UNSUPPORTED')
   return unsupported.length === 0 ? examined : { ...examined, problems: unsupported, readable: [] }
 }
@@ -60,6 +74,7 @@ async function readAndLoad(
 ): Promise<Examined> {
   const contents = await readDirectory(dir)
   const { content, snapshots, log } = contents
+  // A node marks its directory as quarantined when its state has turned out to differ from that of its cluster.
   const quarantine = content?.identity.quarantine
   const problems = quarantine === undefined ? [] : [quarantined(dir, quarantine)]
   problems.push(...contents.problems)
@@ -72,11 +87,17 @@ async function readAndLoad(
   }
 }
 
-/** Whether a node that starts on the directory would treat the end of its log as in doubt. */
+/**
+ * Whether writes that the node had acknowledged may be missing at the end of its log. That can happen if the node did
+ * not sync every write to disk, and the machine then went down. A starting node makes the same check.
+ */
 export const isInDoubt = ({ content, log }: DirectoryContents): boolean =>
   content !== undefined && mayHaveLost(content, bootId(systemPorts.clock), log?.isMarked === true)
 
-/** A config is loaded only when the state needs a plugin: loading it takes longer than everything else. */
+/**
+ * Builds the state without slices first. If the result says that it `needs` a plugin, loads the slices and builds the
+ * state again. This order is chosen because loading the config takes longer than everything else.
+ */
 async function loadWith(
   newest: ValidSnapshot | undefined,
   log: ReadLog,

@@ -1,6 +1,10 @@
 /**
- * `concord fsck`: reads the data directory of a stopped node as the node would, and changes nothing: first the files,
- * then, in memory, the state that they contain. Reports every problem, where a node stops at the first.
+ * `concord fsck` tells an operator whether the data directory of a stopped node is sound, without changing the data. A
+ * starting node gives up at the first problem, whereas this command reports all that it finds.
+ *
+ * `examine` does the checking. It reads the snapshots and the log of writes, whose files are called segments. It then
+ * builds the store's state from them in memory, as a node would. This file turns the findings into a `Report`, which is
+ * printed as JSON or as lines of text, and chooses the exit code.
  */
 import { basename, relative } from 'node:path'
 import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
@@ -20,15 +24,18 @@ interface Report {
   readonly clusterId: string
   readonly snapshots: readonly { readonly file: string; readonly index: number; readonly bytes: number }[]
   readonly log: LogReport | null
-  /** For a damaged log: the last readable entry of each segment. */
+  /** If the log is damaged, this gives the index of the last readable entry in each segment. Otherwise it is empty. */
   readonly readable: readonly { readonly file: string; readonly lastIndex: number }[]
-  /** The machine went down with a relaxed fsync: acknowledged writes may be missing at the end of the log. */
+  /**
+   * Whether acknowledged writes may be missing at the end of the log. That can happen if the machine went down while
+   * `storage.fsync` was not "always", because some writes may not have reached the disk.
+   */
   readonly inDoubt: boolean
-  /** Files that a node removes when it starts. */
+  /** Files that were never completed. A node removes them when it starts. */
   readonly halfWritten: readonly string[]
   /** The state that the files contain; null when it was not requested, or cannot be built. */
   readonly state: State | null
-  /** The missing plugin without which the state is incomplete. */
+  /** A plugin whose code is needed to apply the data, but is missing here. The state is then incomplete. */
   readonly needs: Need | null
   readonly problems: readonly { readonly code: string; readonly message: string }[]
 }
@@ -38,12 +45,20 @@ interface LogReport {
   readonly entries: number
   readonly firstIndex: number | null
   readonly lastIndex: number | null
+  /** The Raft term of the last entry. The term is a number that grows with each election of a leader. */
   readonly lastTerm: number | null
+  /** Whether the node shut down in order, and was not killed or cut off by a crash. */
   readonly cleanStop: boolean
-  /** Bytes of a write that was never acknowledged; a node truncates them when it starts. */
+  /**
+   * The size of an interrupted write at the end of the log. It was never acknowledged, and a starting node cuts it off.
+   */
   readonly tornBytes: number
 }
 
+/**
+ * Checks the directory `given`, or else that of the selected node, and returns the exit code. `onDirectory` locks the
+ * directory meanwhile, so that no node can start on it. If `load` is false, the state is not built.
+ */
 export const fsck = (
   cli: Cli,
   given: string | undefined,
@@ -55,6 +70,7 @@ export const fsck = (
     return report.ok ? EXIT.ok : exitCodeFor(report)
   })
 
+/** `slices` loads the code with which plugins apply their log entries. If it is undefined, the state is not built. */
 async function check(dir: string, slices: (() => Promise<readonly Slice[]>) | undefined): Promise<Report> {
   const examined = await examine(dir, slices)
   const { content, snapshots, log, readable, halfWritten, loaded, problems } = examined
@@ -82,11 +98,14 @@ function reportOf({ image: { entries }, segments, last, usedTo, cleanStop }: Rea
     lastIndex: entries.at(-1)?.index ?? null,
     lastTerm: entries.at(-1)?.term ?? null,
     cleanStop,
+    // In the last segment, complete writes end at `last.end`, and the written bytes end at `usedTo`.
     tornBytes: Math.max(0, usedTo - last.end),
   }
 }
 
-/** The exit code of a node on this directory: that of the most severe problem. */
+/**
+ * Returns the exit code with which a node would fail for the most severe problem. `worst` lists the most severe first.
+ */
 function exitCodeFor({ problems }: Report): number {
   const codes = problems.map(({ code }) => nodeExitCodeOf(new ConcordError(code as ErrorCode, '')))
   const worst = [NODE_EXIT.storage, NODE_EXIT.corrupted, EXIT.unexpected, NODE_EXIT.config]

@@ -1,10 +1,16 @@
 /**
- * How `concord recover` changes a data directory. It first writes the complete new contents to `recovering/`: a node
- * of a new incarnation, the only founder of a new cluster, with a snapshot of the state at a revision that none of the
- * lost members can have reached. Then they replace the old contents, which are kept in `before-<id>/`.
+ * Rewrites a data directory for `concord recover`. A cluster that has lost the majority of its members for good can
+ * accept no more writes. Recovery turns one surviving node into the only member of a new cluster with the same data.
  *
- * After an interruption at any point, the directory is either unchanged, or has no identity and does not start until
- * the command is run again and finishes the work.
+ * This directory may hold the last copy of the data, so the old files are not changed in place:
+ * 1. `write` builds a complete new data directory in `recovering/`, with a snapshot of the state and an empty log. The
+ *    node keeps its name, but gets a new "incarnation", which makes its id differ from that of the old member.
+ * 2. `verify` reads the new directory back.
+ * 3. `swap` moves the old files to `before-<id of the new cluster>/`, and the new files into their place.
+ *
+ * A node does not start on this data without the file `identity.json`, which says who the directory belongs to. `swap`
+ * moves the old file away first, and moves the new file in last. So after an interruption, no node can start on a
+ * mixture of old and new files. Running the command again then finishes the swap.
  */
 import { rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -29,8 +35,9 @@ export interface Recovered {
   readonly node: string
   readonly clusterId: string
   readonly previousClusterId: string
+  /** The index of the last log entry that the new snapshot covers. */
   readonly index: number
-  /** Revision of the store; null when a plugin that its state needs is missing here. */
+  /** The store's revision, which grows with each change. Null if a plugin that the state needs is missing here. */
   readonly revision: number | null
   /** Where the old data is. */
   readonly before: string
@@ -39,7 +46,11 @@ export interface Recovered {
 const buildingDir = (dir: string): string => join(dir, 'recovering')
 const beforeDir = (dir: string, clusterId: string): string => join(dir, `before-${clusterId}`)
 
-/** The end of the log in this directory: position and times of the last entry, and the membership at that point. */
+/**
+ * Returns the index, term and times of the last log entry in the directory, and the cluster's members at that point. If
+ * no entry follows the newest snapshot, they come from the snapshot. Without a snapshot either, they come from
+ * `founding`, the record of how the cluster was created.
+ */
 export function endOfLog({ content, snapshots, log }: Examined): SnapshotMeta {
   const newest = snapshots.at(-1)
   const { clusterId, founding } = content!.identity
@@ -51,7 +62,10 @@ export function endOfLog({ content, snapshots, log }: Examined): SnapshotMeta {
   return { index, term, clusterTime, wallTime, membership: membership ?? start.membership }
 }
 
-/** The directory must be locked, and `examined` free of problems. */
+/**
+ * Carries out the three steps of a recovery. `examined` has the contents of the directory, including the `machine`,
+ * which is the store's state in memory. The directory must be locked, and `examined` must be free of problems.
+ */
 export async function recoverDirectory(dir: string, examined: Examined): Promise<Recovered> {
   const { content, loaded, log } = examined
   const machine = loaded?.machine
@@ -59,6 +73,8 @@ export async function recoverDirectory(dir: string, examined: Examined): Promise
   assert(machine !== undefined && machine !== null, 'the state was read completely before the recovery')
   const building = buildingDir(dir)
   const old = endOfLog(examined)
+  // The revision is a counter that grows with each change. The lost members may have got further than this node, and
+  // clients may have seen their revisions. Skip far ahead, so that no such number is used again for another change.
   machine.revision += LATER_REVISIONS
   const storage = await openFileStorage({ dir: building, name: content.identity.name, ...systemPorts })
   let isWhole = false
@@ -72,6 +88,11 @@ export async function recoverDirectory(dir: string, examined: Examined): Promise
   return swap(dir, [...machine.slices.values()])
 }
 
+/**
+ * Fills the empty `storage` with the identity of a new cluster, a snapshot of `machine`, and a log that begins after
+ * the snapshot. `old` is the end of the old log. From the old Raft state it keeps `term`, the number of the latest
+ * election, and `wallMark`, which relates this machine's clock to the cluster's time.
+ */
 async function write(
   storage: FileStorage,
   machine: Machine,
@@ -81,6 +102,7 @@ async function write(
   const { identity, log, snapshots } = storage
   const { name, incarnation } = identity
   const { clock, entropy } = systemPorts
+  // Open the new, empty log. `recover` is the log's normal first step, and has nothing to do with `concord recover`.
   await log.recover(0)
   const address = addressOf(old.membership, name)
   const self = { name, incarnation, address }
@@ -92,7 +114,7 @@ async function write(
     outgoing: [],
     learners: [],
     members: { [id]: self },
-    // Includes the old id of this node: no member of the old cluster may ever join the new one.
+    // List all old members as removed, including this node's old id, so that none can join the new cluster.
     removed: addRemoved(old.membership.removed, Object.keys(old.membership.members)),
   }
   const { appliedIndex, appliedTerm, clusterTime, wallTime } = machine
@@ -106,7 +128,7 @@ async function write(
   await log.reset(meta, { term: Math.max(term, appliedTerm), votedFor: null, wallMark })
 }
 
-/** The node keeps the address of its old incarnation until it announces another one. */
+/** Returns the address that the node had in the old cluster. The node keeps it until it announces another one. */
 function addressOf({ members }: Membership, name: string): string {
   return Object.values(members).find((member) => member.name === name)?.address ?? ''
 }
@@ -118,22 +140,30 @@ async function verify(building: string, machine: Machine): Promise<void> {
   assert(loaded?.state?.hash === stateHash(machine), 'the recovered directory has the intended state')
 }
 
-/** Finishes a recovery that was interrupted after the old identity was moved; undefined when there is none. */
+/**
+ * Finishes a recovery that was interrupted during `swap`. Returns undefined if there is nothing to finish.
+ *
+ * @param slices loads the code with which plugins apply their data, which is needed to check the result.
+ */
 export async function resumeRecovery(
   dir: string,
   slices: () => Promise<readonly Slice[]>,
 ): Promise<Recovered | undefined> {
   const building = buildingDir(dir)
   if (!(await exists(identityPath(dir)))) {
-    // Without either identity this is not a data directory, and nothing in it is ours.
+    // If `recovering/` has no identity either, `dir` is not a data directory, so touch nothing in it.
     return (await exists(identityPath(building))) ? swap(dir, await slices()) : undefined
   }
-  // Left by an attempt that changed nothing, or by one that was interrupted before this last step.
+  // The identity is in place, so no swap is under way. Delete any `recovering/` that an interrupted attempt has left,
+  // either before its swap began or after its last rename.
   await retryWhileBusy(() => rm(building, { recursive: true, force: true }))
   return undefined
 }
 
-/** The order matters: from the first step to the last the directory has no identity, so no node starts on it. */
+/**
+ * Returns the renames of a swap, in order. The first takes `identity.json` away and the last puts the new one in place,
+ * so that no node starts in between. `latestIdentityPath` is a second file, which has the identity's latest changes.
+ */
 export function steps(dir: string, before: string): readonly (readonly [from: string, to: string])[] {
   const building = buildingDir(dir)
   return [
@@ -148,6 +178,7 @@ export function steps(dir: string, before: string): readonly (readonly [from: st
   ]
 }
 
+/** Moves the old files away and the new files in, and checks the result. Can be run again after an interruption. */
 async function swap(dir: string, slices: readonly Slice[]): Promise<Recovered> {
   const building = buildingDir(dir)
   const fresh = await readIdentity(nodeDisk, building)
@@ -156,6 +187,7 @@ async function swap(dir: string, slices: readonly Slice[]): Promise<Recovered> {
   const before = beforeDir(dir, clusterId)
   await nodeDisk.makeDir(before)
   for (const [from, to] of steps(dir, before)) {
+    // Skip a rename that an interrupted run has already done, or for which there is no file.
     if ((await exists(to)) || !(await exists(from))) continue
     await nodeDisk.rename(from, to)
     for (const each of [dir, before, building]) await nodeDisk.syncDir(each)
