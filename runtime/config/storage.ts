@@ -1,4 +1,13 @@
-/** The three kinds of `storage` in a resolved config: memory, a directory, PostgreSQL. */
+/**
+ * Answers questions about where a validated config keeps its data, so that callers need not take `storage` apart.
+ *
+ * `storage` has one of three forms: 'memory', the options of a data directory, or `{ postgres: { url, … } }`. One
+ * PostgreSQL database can hold several stores, which differ by `postgres.schema` and `postgres.name`. So this file also
+ * says how to identify such a store without revealing its password.
+ *
+ * Two rules that follow from the config are here too: after which failures a node is restarted, and how long a process
+ * may go without polling for new writes.
+ */
 import { ConcordError } from '../../core/errors.ts'
 import type { PasswordFunction } from './password.ts'
 import type { PostgresConfig as PostgresData, StorageConfig } from './types.ts'
@@ -15,18 +24,26 @@ export interface WithStorage {
   readonly storage: 'memory' | FileStorageConfig | { readonly postgres: PostgresConfig }
 }
 
-/** Undefined unless the data is in a directory. */
+/** Returns the options of the data directory, or undefined if the data is not in a directory. */
 export const filesIn = ({ storage }: WithStorage): FileStorageConfig | undefined =>
   storage === 'memory' || 'postgres' in storage ? undefined : storage
 
-/** Undefined unless the data is in PostgreSQL. */
+/** Returns the options of PostgreSQL, or undefined if the data is not in PostgreSQL. */
 export const postgresIn = ({ storage }: WithStorage): PostgresConfig | undefined =>
   storage !== 'memory' && 'postgres' in storage ? storage.postgres : undefined
 
 export const storageKindOf = (config: WithStorage): 'file' | 'memory' | 'postgres' =>
   config.storage === 'memory' ? 'memory' : postgresIn(config) === undefined ? 'file' : 'postgres'
 
-/** The values of `details.reason` of the failures after which a node starts again behind the same `db`. */
+/**
+ * Lists the failures after which Concord replaces the failed node with a new one, while the application keeps its `db`
+ * object. Each is a value of the error's `details.reason`:
+ * - `history-lost`: PostgreSQL has lost writes that this process has already applied, for example in a failover.
+ * - `removed`: the node was removed from its cluster.
+ * - `ended`: the cluster was stopped in an orderly way, and a new cluster continues from its last backup.
+ *
+ * The last two lead to a restart only if a plugin adds and removes the cluster's members (`membershipPlugin`).
+ */
 export const restartReasons = (config: Restartable): readonly string[] => [
   ...(postgresIn(config)?.onLostHistory === 'reload' ? ['history-lost'] : []),
   ...(config.membershipPlugin === undefined ? [] : ['removed', 'ended']),
@@ -34,13 +51,19 @@ export const restartReasons = (config: Restartable): readonly string[] => [
 
 type Restartable = WithStorage & { readonly membershipPlugin?: string | undefined }
 
-/** Which of `restartReasons` a failure has; undefined if no other node follows it. */
+/** Returns the error's reason if it is one of `restartReasons`. Undefined means that the node is not replaced. */
 export function restartReasonOf(config: Restartable, error: unknown): string | undefined {
   const reason = ConcordError.is(error) ? error.details?.['reason'] : undefined
   return restartReasons(config).find((each) => each === reason)
 }
 
-/** The longest time between two polls with which an idle process never refuses a token for lack of contact. */
+/**
+ * Returns how long an idle process may wait between two polls of PostgreSQL.
+ *
+ * With the plugin `auth`, a process refuses access tokens after `staleMs` without contact, because it may have missed
+ * that a token was revoked. Polls count as contact, so the limit is half of `staleMs`. There is no limit if the plugin
+ * is off, or if `staleReads` tells it to keep accepting tokens.
+ */
 export function longestPollMs(
   plugins: Readonly<Record<string, Readonly<Record<string, unknown>> | false>>,
 ): number {
@@ -48,10 +71,16 @@ export function longestPollMs(
   return typeof staleMs === 'number' && staleReads !== true ? staleMs / 2 : Infinity
 }
 
-/** Whether text may hold the password of a database: a URL of PostgreSQL, or the keywords of libpq. */
+/**
+ * Whether a text may contain the password of a database. That is so for a PostgreSQL URL, and for a string such as
+ * `host=db password=x`, which PostgreSQL's client library libpq accepts.
+ */
 export const isConnectionString = (text: string): boolean => /\bpostgres(?:ql)?:\/|\bpassword=/i.test(text)
 
-/** Also accepts a user without a host, as libpq does for a socket: `postgres://app@/db?host=/run/postgresql`. */
+/**
+ * Parses a PostgreSQL URL, and returns null if it is invalid. A URL for a Unix socket may have a user but no host, as
+ * in `postgres://app@/db?host=/run/postgresql`. `URL.parse` refuses that, so the second attempt inserts a host.
+ */
 export const parsePostgresUrl = (url: string): URL | null =>
   URL.parse(url) ?? URL.parse(url.replace('@/', '@localhost/'))
 
@@ -61,12 +90,15 @@ export function describeStore({ url, schema, name }: PostgresConfig): string {
   return `${host}:${port}/${database}, schema ${schema}, store ${name}`
 }
 
-/** Equal for configs of one store, whatever their password. Hosted poolers choose the database by the user, or by `options`. */
+/**
+ * Returns a string that identifies the store, and that does not depend on the password. It includes the user and the
+ * URL's parameter `options`, because a hosted connection pooler may choose the database by either of them.
+ */
 export function storeKeyOf(postgres: PostgresConfig): string {
   return JSON.stringify([serverOf(postgres.url), postgres.schema, postgres.name])
 }
 
-/** With the defaults of `pg` for what the URL leaves out. */
+/** Returns where a URL connects to, and as whom. What the URL leaves out gets the default of the driver `pg`. */
 function serverOf(url: string): Record<'host' | 'port' | 'user' | 'database' | 'options', string> {
   const { hostname, port, pathname, username, searchParams } = parsePostgresUrl(url)!
   const { PGHOST, PGPORT, PGUSER, PGDATABASE } = process.env

@@ -1,7 +1,12 @@
 /**
- * A cluster for development: several nodes on this machine, each in its own process, over links that can be
- * cut off. It does to nodes what happens to real ones: they are killed, paused, cut off, and recover from
- * that.
+ * Runs the local cluster of `concord dev`, with which a developer can watch how a cluster copes with failures. Its
+ * nodes can be killed, paused and cut off from the network, and then brought back.
+ *
+ * Each node runs in a process of its own, a `Child`. The nodes do not connect to each other directly, but through
+ * proxies in this process, which together are the `Mesh`. To cut a node off, the mesh stops passing on its traffic.
+ *
+ * `DevCluster` carries out the user's actions, and keeps a `NodeView` of each node for display. It updates the views
+ * after its own actions, when a child sends a message, and when a child exits.
  */
 import { join } from 'node:path'
 import type { SystemPorts } from '../system/system-ports.ts'
@@ -9,7 +14,11 @@ import { Child } from './child.ts'
 import { Mesh } from './mesh.ts'
 import type { DevConsole, DevNode, Facts, FromNode } from './messages.ts'
 
-/** `ended`: by itself, with `exitCode`. */
+/**
+ * A node is `starting` until it first reports its status. The process is gone in three states: `killed` after `kill`,
+ * `stopped` before the first start and after `close`, and `ended` if it has exited without being told to. The state
+ * `killed` is set as soon as the signal is sent, so the process may exist for a moment longer.
+ */
 export type NodeState = 'starting' | 'running' | 'paused' | 'killed' | 'stopping' | 'stopped' | 'ended'
 
 /** A node as it is seen from outside. */
@@ -18,14 +27,21 @@ export interface NodeView {
   readonly state: NodeState
   readonly isCutOff: boolean
   readonly pid: number | undefined
-  /** What it has reported last, in this run. */
+  /**
+   * The status that the current process has reported last, such as its Raft role, its term and who it takes for leader.
+   */
   readonly facts: Facts | undefined
-  /** The ports of its plugins. */
+  /** The ports on which its plugins listen, by the name of the plugin. */
   readonly ports: Readonly<Record<string, number>>
+  /** The URL of its web console, or the reason why it has none. */
   readonly console: DevConsole | undefined
+  /** Set in the state `ended`. It is 1 if a signal has ended the process. */
   readonly exitCode: number | undefined
 }
 
+/**
+ * `file` is the config file of the nodes, if any. `mode` selects a section of that config, such as `env.development`.
+ */
 export interface DevOptions extends Pick<DevNode, 'file' | 'mode'> {
   readonly names: readonly string[]
   /** Contains a data directory and a log file for each node. */
@@ -35,11 +51,11 @@ export interface DevOptions extends Pick<DevNode, 'file' | 'mode'> {
 }
 
 export interface DevEvents {
-  /** The state of a node has changed. */
+  /** A `NodeView` has been updated. */
   changed(): void
   /** A sentence for the user. */
   note(message: string): void
-  /** A node has ended by itself, and says why. */
+  /** A node has failed, or a signal from outside has ended it. `sentence` says why. */
   failed(name: string, sentence: string): void
 }
 
@@ -77,7 +93,11 @@ export class DevCluster {
     return [...this.#nodes.values()]
   }
 
-  /** The leader, when most nodes agree on it; and its term. */
+  /**
+   * The node that reports being the leader, with its Raft term. Undefined unless more than half of all nodes are
+   * running and name this leader in this term. So a cut-off node that still takes itself for the leader is not returned
+   * once the others have moved on.
+   */
   get leader(): { readonly name: string; readonly term: number } | undefined {
     const running = this.nodes.filter(({ state }) => state === 'running')
     for (const { name, facts } of running) {
@@ -95,7 +115,7 @@ export class DevCluster {
 
   // --------------------------------------------------------------------------------------- actions
 
-  /** Starts a node that does not run. */
+  /** Starts the process of a node. If the node was just killed, first waits for its old process to exit. */
   start(name: string): void {
     const { file, mode, names, dir, module } = this.#options
     const before = this.#children.get(name)
@@ -154,13 +174,13 @@ export class DevCluster {
     this.#change(name, { isCutOff: true })
   }
 
-  /** All nodes reach each other again. */
+  /** Reconnects all nodes that were cut off. */
   async heal(): Promise<void> {
     await this.#mesh.heal()
     for (const name of this.#nodes.keys()) this.#change(name, { isCutOff: false })
   }
 
-  /** Leadership goes to this node; from it, to another one. */
+  /** Asks the leader to hand the leadership to this node. If this node is the leader, it hands over to another one. */
   transfer(name: string): void {
     const { leader } = this
     if (leader === undefined) return this.#events.note('there is no leader now')
@@ -189,6 +209,7 @@ export class DevCluster {
 
   // -------------------------------------------------------------------- messages from the nodes
 
+  /** Returns the node's process, even a paused one. If it has none, tells the user so. */
   #running(name: string): Child | undefined {
     const child = this.#children.get(name)
     if (child === undefined) this.#events.note(`${name} is not running`)
@@ -199,23 +220,27 @@ export class DevCluster {
     const node = this.#nodes.get(name)!
     switch (message.kind) {
       case 'listens':
+        // Point the proxies that lead to this node at the address on which it now listens.
         void this.#mesh.lead(name, message.address).catch((error: Error) => this.#events.note(error.message))
         return
       case 'opened':
         return this.#change(name, { ports: message.ports, console: message.console })
       case 'facts':
-        // A report from before it was paused or killed.
+        // Ignore a report that arrives after the node was paused, killed or told to stop. It must not set `running`
+        // again.
         if (node.state !== 'starting' && node.state !== 'running') return
         return this.#change(name, { state: 'running', facts: message.facts })
       case 'note':
         return this.#events.note(`${name}: ${message.message}`)
       case 'failed':
-        // Another program may have taken a port: the next start chooses again.
+        // Forget the ports, so that the next start does not ask for the same HTTP port again. The node may have failed
+        // because another program has taken that port.
         this.#change(name, { ports: {} })
         this.#events.failed(name, message.sentence)
     }
   }
 
+  /** Records that the node's process has exited. `how` is its exit code, or the signal that has ended it. */
   #ended(name: string, how: number | NodeJS.Signals): void {
     const { state } = this.#nodes.get(name)!
     this.#children.delete(name)

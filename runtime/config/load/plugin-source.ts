@@ -1,9 +1,14 @@
 /**
- * Where the code of a plugin comes from: the table of built-ins, or an entry of the config's `use`.
+ * Finds out the name of a plugin and how to import it, if possible without running its code.
  *
- * A plugin that is off must not be imported, so its name has to be known without its code: from the package name,
- * `concord-plugin-<name>`, or from the field `concord.plugin` of its package.json. A package without either is
- * imported to find out.
+ * A plugin is either built in, or listed in the config's array `use`. An entry of `use` is a package name, a path, or
+ * the plugin object itself, which is called the "definition". This file turns each of these into a `Candidate`, which
+ * has the plugin's name and a function that imports the definition.
+ *
+ * The config turns plugins on by name, under `plugins`. A plugin that is off should not be imported, so its name is
+ * needed before its code. For a package, the name comes from the field `concord.plugin` of its package.json, or else
+ * from the package name: `concord-plugin-acme` contains the plugin `acme`. If neither gives a name, the module is
+ * imported at once to find out.
  */
 import { readFileSync } from 'node:fs'
 import * as nodeModule from 'node:module'
@@ -24,11 +29,17 @@ import { realFileAdvice } from './real-file.ts'
 /** An available plugin. Its code is not imported yet, unless that was needed to find its name. */
 export interface Candidate {
   readonly name: string
-  /** Options of the store's calls that it declares; undefined if they cannot be known without its code. */
+  /**
+   * The names of the options that the plugin adds to the store's calls, such as `db.get`. If the plugin is off and a
+   * call uses such an option, the error can then name the plugin. Undefined if they are unknown without its code.
+   */
   readonly callOptions?: readonly string[] | undefined
-  /** The operations and methods that it adds to the store, as far as they are known without its code. */
+  /**
+   * The names of the functions that the plugin adds to the store, as far as they are known without its code. Each name
+   * maps to what the function returns: 'promise' or 'stream'.
+   */
   readonly operations?: OperationNames | undefined
-  /** For messages: `built in`, `use[0]`, `use[0] (concord-plugin-acme)`. */
+  /** Where the plugin comes from, for messages: `built in`, `use[0]` or `use[0] (concord-plugin-acme)`. */
   readonly source: string
   /**
    * Imports the code.
@@ -40,7 +51,7 @@ export interface Candidate {
   readonly load: () => Promise<AnyDefinition>
 }
 
-/** An entry of the table of built-in plugins. */
+/** Makes the candidate for a built-in plugin. `builtin` is a function that imports it, with facts about it attached. */
 export function builtinPlugin(name: string, builtin: BuiltinPlugin): Candidate {
   const source = 'built in'
   const load = async () => named(name, source, await importing(name, source, builtin))
@@ -49,11 +60,12 @@ export function builtinPlugin(name: string, builtin: BuiltinPlugin): Candidate {
 }
 
 /**
- * One entry of `use`: a definition, or a package specifier resolved from `from`, which is the config file
- * or a directory with a slash at its end. `place` is `use[0]`.
+ * Makes the candidate for `item`, which is one entry of `use`.
  *
- * @throws `CONFIG_INVALID` - neither a definition nor a string. Also the errors of `load`, if the name
- *   is not known without it.
+ * @param place names the entry in messages, for example `use[0]`.
+ * @param from where a package name or path is resolved from: the config file, or a directory with a slash at its end.
+ * @throws `CONFIG_INVALID` - the entry is neither an object nor a string. `PLUGIN_INVALID` - it is an invalid
+ *   definition. Also the errors of `Candidate.load`, if the module has to be imported to learn the plugin's name.
  */
 export async function usedPlugin(item: unknown, place: string, from: string): Promise<Candidate> {
   if (typeof item !== 'string') {
@@ -70,6 +82,7 @@ export async function usedPlugin(item: unknown, place: string, from: string): Pr
   return { name, callOptions, operations, source, load: async () => named(name, source, await load()) }
 }
 
+/** Makes the candidate for a definition that is already imported. */
 function loaded(definition: AnyDefinition, source: string): Candidate {
   const { name, callOptions = [] } = definition
   const operations = { ...operationNames(definition), ...methodNames(Object.keys(definition.methods ?? {})) }
@@ -94,7 +107,10 @@ interface PackageDeclaration {
   readonly operations: OperationNames | undefined
 }
 
-/** What a package.json declares about its plugin, read without running any code of the package. */
+/**
+ * Returns what a package declares about its plugin under the key `concord` of its package.json. Runs no code of the
+ * package. A field of the wrong shape is ignored.
+ */
 function declaredByPackage(specifier: string, from: string): PackageDeclaration {
   let declared: PackageJson['concord']
   try {
@@ -103,7 +119,7 @@ function declaredByPackage(specifier: string, from: string): PackageDeclaration 
       file === undefined ? undefined : (JSON.parse(readFileSync(file, 'utf8')) as PackageJson | null)
     declared = json?.concord
   } catch {
-    // Not installed, or not readable: `locate` says so, if the plugin is wanted.
+    // The package is not installed, or not readable. That is reported later, if the plugin has to be imported.
   }
   const { plugin, callOptions, operations } = declared ?? {}
   const name = typeof plugin === 'string' ? plugin : CONVENTION.exec(specifier)?.[1]
@@ -131,7 +147,11 @@ const areOperationNames = (found: unknown): found is OperationNames =>
     ([name, gives]) => isOperationName(name) && (gives === 'promise' || gives === 'stream'),
   )
 
-/** The URL of the module. `require.resolve` is the only resolver that accepts a starting point. */
+/**
+ * Returns the URL of the module that `specifier` names. It uses `require.resolve`, because `import.meta.resolve` would
+ * search from this file instead of from `from`. As a result, it cannot find a package whose `exports` have only the
+ * condition "import".
+ */
 function locate(specifier: string, place: string, from: string): string {
   try {
     return pathToFileURL(nodeModule.createRequire(from).resolve(specifier)).href
@@ -160,6 +180,7 @@ function isPath(specifier: string): boolean {
   return /^\.{0,2}\//.test(specifier)
 }
 
+/** Imports a module by calling `load`, and returns the checked definition that the module exports. */
 async function importing(name: string, source: string, load: () => Promise<object>): Promise<AnyDefinition> {
   let module: object
   try {
@@ -173,6 +194,7 @@ async function importing(name: string, source: string, load: () => Promise<objec
   return checkDefinition(found) as unknown as AnyDefinition
 }
 
+/** Converts the error of a failed import into an error that names the plugin and, if possible, the remedy. */
 function notImported(name: string, source: string, error: unknown): ConcordError {
   const { code, message } = error as NodeJS.ErrnoException
   const details = { plugin: name, step: 'import' }
@@ -193,7 +215,11 @@ function notImported(name: string, source: string, error: unknown): ConcordError
   )
 }
 
-/** The default export if it is a plugin, else the one export that is. CommonJS nests its default. */
+/**
+ * Finds the definition among the exports of a module. The default export is preferred. In a module that was compiled to
+ * CommonJS, that export is at `default.default`. Otherwise, exactly one definition must be among the named exports and
+ * the fields of the default export. If not, the result is undefined.
+ */
 function definitionIn(module: object): object | undefined {
   const main = (module as { default?: unknown }).default
   for (const candidate of [main, (main as { default?: unknown } | undefined)?.default]) {
@@ -208,12 +234,16 @@ function looksLikeDefinition(value: unknown): value is object {
   return typeof value === 'object' && value !== null && 'name' in value && 'apiVersion' in value
 }
 
+/** Returns the definition. Throws if its name is not the one that was expected before the import. */
 function named(name: string, source: string, definition: AnyDefinition): AnyDefinition {
   if (definition.name === name) return definition
   return invalid(name, `${source} defines the plugin "${definition.name}", and must define "${name}"`)
 }
 
-/** The verbs of a third-party plugin begin with its name; the built-in plugins have words of their own. */
+/**
+ * Returns the definition, after checking the commands that it adds to the command line. Each must begin with the
+ * plugin's name, as in `concord acme sync`. Built-in plugins are exempt from this rule.
+ */
 function withOwnCommandNames(definition: AnyDefinition): AnyDefinition {
   const { name, commands = [] } = definition
   for (const command of commands) {

@@ -1,6 +1,13 @@
 /**
- * Splits a config into its options, the sections of its modes and `use`, and determines which plugins are on after
- * merging. Checks the parts that core's schema does not cover.
+ * Takes apart the fields of a config that the schema of Concord's own options does not cover, and checks their shape:
+ * - `env` has one section of options for each "mode". For example, `env.production` overrides the top-level options
+ *   when the mode is production.
+ * - `use` lists the plugins that are available besides the built-in ones. It is passed on unchecked.
+ * - `plugins` turns plugins on or off by name. `true` or an object of options means on, and `false` means off.
+ *
+ * `split` runs first, and separates `env` and `use` from the options. The caller then merges the options with the
+ * section of the mode and with the environment variables. Each of these can turn a plugin on or off, so `pluginsIn`
+ * reads the merged result. Both functions return mistakes as `problems`, so that all can be reported together.
  */
 import { didYouMean } from '../../../core/base/hints.ts'
 import { booleanHint } from '../validate/hints.ts'
@@ -9,8 +16,10 @@ import { listed } from '../options.ts'
 import { describe, placeOf, type Problem } from '../validate/problems.ts'
 
 export interface Parts {
+  /** The top-level options, including `plugins`. */
   readonly base: Tree
   readonly use: unknown
+  /** The sections of `env`, by the name of the mode. */
   readonly modes: ReadonlyMap<string, Tree>
   readonly problems: readonly Problem[]
 }
@@ -47,17 +56,25 @@ export function split(values: Tree): Parts {
   return { base, use, modes, problems }
 }
 
-/** A shallow copy in which `__proto__` is an ordinary key. */
+/** Makes a shallow copy without a prototype, so that `__proto__` is an ordinary key in it. */
 export const ownCopy = (values: Tree): Tree => Object.assign(Object.create(null) as Tree, values)
 
+/** The names of the plugins that a config turns on and off. A plugin that it does not mention is in neither list. */
 export interface Switched {
   readonly on: readonly string[]
   readonly off: readonly string[]
   readonly problems: readonly Problem[]
-  /** Problems of names that no plugin has. */
+  /**
+   * One problem for each name under `plugins` that no available plugin has. They are kept apart because the caller
+   * drops them if an entry of `use` has failed, which may be why the name is unknown.
+   */
   readonly unknown: readonly Problem[]
 }
 
+/**
+ * Reads which plugins the merged config turns on and off. `names` are the available plugins. `sources` tells which
+ * section or variable has set each value, so that a problem can point there.
+ */
 export function pluginsIn({ values, sources }: Merged, names: readonly string[]): Switched {
   const given = values['plugins']
   const on: string[] = []
@@ -67,6 +84,7 @@ export function pluginsIn({ values, sources }: Merged, names: readonly string[])
   const report = (path: string, message: string, to = problems) =>
     to.push({ path: placeOf(path, sourceOf(sources, path)), message })
   if (given !== undefined && !isPlainObject(given)) {
+    // For `plugins: 'http'` or `plugins: ['http']`, suggest the object that was probably meant.
     const [first = given] = [given].flat()
     const hint =
       typeof first === 'string' && names.includes(first) ? `. Write { ${JSON.stringify(first)}: true }` : ''
@@ -86,7 +104,7 @@ export function pluginsIn({ values, sources }: Merged, names: readonly string[])
   return { on, off, problems, unknown }
 }
 
-/** Plugins by what they are for. */
+/** Maps a name that a user may guess to the real name of the plugin for that purpose. */
 const PLUGIN_FOR: Readonly<Record<string, string>> = {
   watch: 'event-stream',
   events: 'event-stream',

@@ -1,4 +1,13 @@
-/** Compares the packages that the storage and the plugins of a config need with those that are installed. */
+/**
+ * Tells the user which npm packages to install for a config.
+ *
+ * Some features need a package that is not installed with Concord. For example, storage in PostgreSQL needs `pg`. A
+ * plugin declares what it needs in its function `packages`, which gets the plugin's options. A need is "unmet" if the
+ * package is missing, or if its version is outside the declared range.
+ *
+ * Failed imports would reveal the missing packages only one at a time. So this file looks for all of them on the disk,
+ * and reports them in one error, with one install command.
+ */
 import { join } from 'node:path'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
@@ -14,23 +23,32 @@ import { postgresIn } from '../storage.ts'
 import { installedPackage, isNotFound } from './installed.ts'
 import { addCommand, packageManagerOf } from './package-manager.ts'
 
+/**
+ * The parts of the config that matter here. `definitions` has the plugin objects of the plugins that are on, and
+ * `plugins` has their options. `use` names the plugins that the application supplies, which are not built in.
+ */
 type Plugins = Pick<ResolvedConfig, 'definitions' | 'plugins' | 'use' | 'baseDir' | 'storage'>
 
 const POSTGRES_DRIVER: NeededPackage = { name: 'pg', version: '^8.11.0' }
 
 /** A package that is missing, or whose version does not fit. */
 export interface UnmetPackage extends NeededPackage {
+  /** What needs the package, such as `storage.postgres` or `plugin "http"`. */
   readonly for: string
   /** The installed version; undefined if the package is missing. */
   readonly found: string | undefined
 }
 
 /**
- * Built-in plugins import from Concord's own place. Other plugins import from the application, or from beside Concord
- * where the config lies elsewhere.
+ * Returns the unmet needs of the storage and of the plugins that are on. An installed package whose version cannot be
+ * read counts as fitting.
  *
- * @param from the file from which the packages of built-in plugins are resolved.
- * @throws `PLUGIN_INVALID` - `packages` of a plugin has thrown, or has returned something else than packages.
+ * The packages of the storage and of built-in plugins are looked for from where Concord is installed. Those of other
+ * plugins are looked for from the config's directory first. Concord's location is tried second, because the config may
+ * lie outside the application.
+ *
+ * @param from the file that stands for Concord's location.
+ * @throws `PLUGIN_INVALID` - `packages` of a plugin has thrown, or has returned something other than packages.
  */
 export function unmetPackages(config: Plugins, from: string = import.meta.url): UnmetPackage[] {
   const check = (needed: NeededPackage, user: string, application?: string): UnmetPackage[] => {
@@ -53,6 +71,7 @@ export function unmetPackages(config: Plugins, from: string = import.meta.url): 
   ]
 }
 
+/** Calls the plugin's function `packages` with the plugin's options, and checks the result. */
 function declaredBy({ name, packages }: AnyDefinition, options: object): readonly NeededPackage[] {
   if (packages === undefined) return []
   let declared: unknown
@@ -68,7 +87,7 @@ function declaredBy({ name, packages }: AnyDefinition, options: object): readonl
   return checkPackages(name, declared)
 }
 
-/** One sentence for each user of packages: `plugins.backup.s3 needs a, b`. */
+/** Returns one sentence for each feature that lacks packages: `plugins.backup.s3 needs a, b`. */
 export function reasonsOf(unmet: readonly UnmetPackage[]): string[] {
   const wanted = ({ name, version, found }: UnmetPackage): string =>
     found === undefined ? name : `${name} ${version!}, and ${found} is installed`
@@ -77,21 +96,27 @@ export function reasonsOf(unmet: readonly UnmetPackage[]): string[] {
   )
 }
 
-/** The arguments of the install command, each package once. They need no quotes in any shell. */
+/**
+ * Returns the arguments of the install command, one for each package. They need no quotes in any shell. For example,
+ * the range `^8.11.0` of `pg` becomes `pg@8`.
+ */
 export function specifiersOf(unmet: readonly UnmetPackage[]): string[] {
   return [...Map.groupBy(unmet, ({ name }) => name)].map(([name, all]) => {
     const range = all.find(({ version }) => version?.startsWith('^'))?.version
     if (range !== undefined) return `${name}@${fixedNumbers(range).join('.')}`
-    // Without a tag, a manager keeps the version that package.json has.
+    // If a wrong version is installed, ask for `@latest`. Given only the name, a package manager would keep the version
+    // that package.json has.
     return all.some(({ found }) => found !== undefined) ? `${name}@latest` : name
   })
 }
 
 /**
- * Runs the setup of the plugins, and fails with all required packages that are unmet, not with the first one.
+ * Runs `setup`, which sets up the plugins. If a required package is unmet, the error lists all such packages, not just
+ * the first one.
  *
- * A wrong version is refused at once. A package that is not on the disk counts only when an import has failed: a loader may
- * provide it, or the plugin may do without it in this process.
+ * A package of the wrong version fails before `setup` runs. A package that is missing from the disk fails only if
+ * `setup` tries to import it and cannot. That is because a module loader may provide the package, or the plugin may not
+ * need it in this process.
  *
  * @throws `PLUGIN_FAILED` - with the specifiers to install in `details.packages`.
  */
@@ -113,8 +138,8 @@ export async function withPackages(config: Plugins, setup: () => Promise<void>):
 }
 
 /**
- * Imports the packages that the built-in plugins need to start, so that a later start need not wait for them. Never rejects:
- * that start reports what is missing.
+ * Imports the packages that the built-in plugins require, so that a later start of the plugins need not wait for them.
+ * A failed import is ignored, because that start reports what is missing.
  */
 export async function preloadPackages(config: Plugins): Promise<void> {
   if (isBundled()) return
@@ -127,5 +152,9 @@ export async function preloadPackages(config: Plugins): Promise<void> {
   )
 }
 
-/** In a bundle, the packages on the disk say nothing about those in use. A CommonJS bundle has no `import.meta.url`. */
+/**
+ * Whether Concord runs from a bundle, which shows in this file no longer having its own name. (In a CommonJS bundle,
+ * `import.meta.url` is undefined, which fails the pattern too.) A bundle may contain its packages, so those on the disk
+ * say nothing about those in use.
+ */
 const isBundled = (): boolean => !/\/packages\/unmet\.[jt]s(?:\?|$)/.test(import.meta.url)

@@ -1,4 +1,13 @@
-/** Checks that involve several options: bounds between them, names that must match. */
+/**
+ * Finds the mistakes in a config that a schema does not catch. Most of them involve several options. For example,
+ * `raft.leaseMs: 100` and `raft.heartbeatMs: 80` are each valid, but a lease must last at least two heartbeats.
+ *
+ * A `Problem` makes the config invalid. A warning is a plain string, and the config is still accepted.
+ *
+ * The checks share the parameter `sources`. It maps the path of each option that the user has set to where it was set:
+ * in the config itself, in a section such as `env.production`, or by an environment variable. An option without an
+ * entry has its default. `placeOf` adds that origin to the path in a message.
+ */
 import { isLoopback, parseAddress } from '../../../engine/helpers/address.ts'
 import type { CoreConfig } from '../types.ts'
 import { isThenable } from '../../../core/base/guards.ts'
@@ -7,10 +16,17 @@ import type { Option } from '../options.ts'
 import { unreplacedIn } from './odd-paths.ts'
 import { asUnset, describe, placeOf, type Problem } from './problems.ts'
 
-/** How far two monotonic clocks may drift apart within one lease: an election has to wait that much longer. */
+/**
+ * How far the monotonic clocks of two nodes may drift apart during one lease. A lease is the time in which a leader may
+ * answer reads without asking the other nodes. No new leader may be elected in that time, so the election timeout must
+ * exceed the lease by this margin.
+ */
 export const DRIFT_MS = 15
 
-/** Finds options that are promises, which their schemas would accept as empty objects. */
+/**
+ * Finds options that are promises, as after a forgotten `await`. A schema that expects an object would accept a promise
+ * as an empty one.
+ */
 export function problemsOfPromises(
   values: Tree,
   sources: ReadonlyMap<string, Layer>,
@@ -26,9 +42,9 @@ export function problemsOfPromises(
 }
 
 /**
- * Problems between options of a config whose defaults are filled in.
+ * Checks that the options fit together. The defaults must already be filled in.
  *
- * @param isManaged a plugin manages the members, so the defaults of instance-defaults.ts apply.
+ * @param isManaged whether a plugin, such as `autopilot`, adds and removes the members of the cluster.
  */
 export function checkTogether(
   config: CoreConfig,
@@ -39,6 +55,7 @@ export function checkTogether(
   const problems: Problem[] = []
   const wrong = (path: string, message: string) =>
     problems.push({ path: placeOf(path, sourceOf(sources, path)), message })
+  // Like `wrong`, but marks the problem as one that may only be due to an environment variable that is not set.
   const unset = (path: string, message: string) =>
     problems.push(asUnset({ path: placeOf(path, sourceOf(sources, path)), message }))
   const { raft, snapshot, limits, cluster } = config
@@ -64,6 +81,8 @@ export function checkTogether(
     const { queueBytes, valueBytes } = limits
     wrong('limits.queueBytes', `expected at least limits.valueBytes (${valueBytes}), found ${queueBytes}`)
   }
+  // With `shared`, several processes open one data directory. One of them runs the node, and another takes over when
+  // that process ends.
   if (config.shared && config.storage === 'memory') {
     wrong(
       'shared',
@@ -78,7 +97,11 @@ export function checkTogether(
   }
   if (cluster === undefined) return problems
 
+  // A cluster is created by its "founders". Either `members` lists them by name and address, or `expect` gives their
+  // number, and they find each other through `discovery`.
   const isOfSeveral = Object.keys(cluster.members ?? {}).length > 1 || (cluster.expect ?? 1) > 1
+  // An "instance" is one of several copies of an application that all have the same config. Its name and address come
+  // from its machine (instance-defaults.ts), so the config need not state them.
   const isInstance = isManaged && cluster.members === undefined
   if (isOfSeveral && !isInstance && !sources.has('node.id')) {
     const names = Object.keys(cluster.members ?? {}).join(', ')
@@ -92,6 +115,7 @@ export function checkTogether(
   const { discovery } = cluster
   const finds = discovery !== undefined && (discovery.dns !== undefined || discovery.multicast)
   for (const name of discovery?.dns ?? []) {
+    // Accept a name without a colon, or `host:port` with a port other than 0.
     if (!/:/.test(name) || /^[^:]+:(?!0$)\d{1,5}$/.test(name)) continue
     wrong('cluster.discovery.dns', `expected the name of a service or host:port, found "${name}"`)
   }
@@ -101,12 +125,16 @@ export function checkTogether(
       `expected dns or multicast${isInstance ? '' : ' with cluster.expect'}, how nodes find each other; found none`,
     )
   }
+  // By default, an instance listens on all interfaces only if it has a secret or TLS. This one has stayed on loopback,
+  // where other machines cannot reach it, so report the missing secret.
   if (isInstance && !sources.has('cluster.listen') && !isWildcard(cluster.listen)) {
     unset(
       'cluster.secret',
       'expected the secret of all instances, found none. Without it or cluster.tls, set cluster.listen',
     )
   }
+  // The other nodes need an address at which to reach this one. `cluster.listen` cannot serve as that address if it is
+  // a wildcard. An instance finds its own IP address, but still needs a fixed port.
   const findsAddress = isInstance && !cluster.listen.endsWith(':0')
   const hasAddress = cluster.members !== undefined || cluster.advertise !== undefined || findsAddress
   if (!hasAddress && isWildcard(cluster.listen)) {
@@ -123,6 +151,7 @@ export function checkTogether(
   for (const { member, other, address } of sharedAddresses(cluster.members ?? {})) {
     wrong(`cluster.members.${member}`, `expected an address of its own, found that of "${other}", ${address}`)
   }
+  // Check the ports of the members and of `cluster.listen`, which gets the name '' here. Only `listen` may have 0.
   for (const [member, address] of Object.entries({ ...cluster.members, '': cluster.listen })) {
     const port = Number(address.slice(address.lastIndexOf(':') + 1))
     const path = member === '' ? 'cluster.listen' : `cluster.members.${member}`
@@ -142,14 +171,17 @@ export function checkTogether(
   return problems
 }
 
-/** The options that let the system choose a port. By convention, a plugin listens on its option `port`. */
+/**
+ * Returns the paths of the options with port 0, which lets the system choose a port. By convention, a plugin that
+ * listens has an option named `port`.
+ */
 function randomPorts({ cluster }: CoreConfig, plugins: Readonly<Record<string, Tree | false>>): string[] {
   const names = Object.keys(plugins).filter((name) => valueAt(plugins, [name, 'port']) === 0)
   const ofPeers = cluster?.listen.endsWith(':0') === true ? ['cluster.listen'] : []
   return [...ofPeers, ...names.map((name) => `plugins.${name}.port`)]
 }
 
-/** The members that have the address of an earlier one. */
+/** Returns each member whose address is also that of an `other` member before it in the list. */
 function sharedAddresses(
   members: Readonly<Record<string, string>>,
 ): { readonly member: string; readonly other: string; readonly address: string }[] {
@@ -161,6 +193,9 @@ function sharedAddresses(
   })
 }
 
+/**
+ * Whether a listening address means "all interfaces" or "any port", so that it does not tell others where to connect.
+ */
 const isWildcard = (address: string): boolean =>
   /^(?:0\.0\.0\.0|\[::\]):/.test(address) || address.endsWith(':0')
 
@@ -169,7 +204,11 @@ export function warningsOf(config: CoreConfig, sources: ReadonlyMap<string, Laye
   return [...uselessInterval(config, sources), ...unreachable(config, sources)]
 }
 
-/** The default of `cluster.listen` is right only for a single member, on loopback, and behind a mapped port. */
+/**
+ * Warns if `cluster.listen` was left at its default, which is on loopback, while the other members connect to this node
+ * at another address, such as `10.0.0.5:4100`. This is not an error, because a forwarded port may lead from that
+ * address to the default one. A single member gets no warning.
+ */
 function unreachable({ node, cluster }: CoreConfig, sources: ReadonlyMap<string, Layer>): string[] {
   const address = cluster?.advertise ?? cluster?.members?.[node.id]
   const own = address === undefined ? undefined : parseAddress(address)
@@ -184,6 +223,7 @@ function unreachable({ node, cluster }: CoreConfig, sources: ReadonlyMap<string,
   ]
 }
 
+/** Warns if `storage.intervalMs` is set although `storage.fsync` is not 'interval'. */
 function uselessInterval({ storage }: CoreConfig, sources: ReadonlyMap<string, Layer>): string[] {
   const source = sources.get('storage.intervalMs')
   if (storage === 'memory' || storage.postgres !== undefined) return []
@@ -191,7 +231,10 @@ function uselessInterval({ storage }: CoreConfig, sources: ReadonlyMap<string, L
   return [`${placeOf('storage.intervalMs', source)} has no effect: storage.fsync is "${storage.fsync}"`]
 }
 
-/** Warnings about secrets that are nothing but a reference, which anyone could guess. */
+/**
+ * Warns about secrets whose whole value is a reference to a variable, such as `${SECRET}`. Concord does not replace
+ * such references. So this very text would be the secret, and anyone could guess it.
+ */
 export function unreplacedSecrets(
   values: Tree,
   options: readonly Option[],

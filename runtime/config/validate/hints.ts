@@ -1,17 +1,32 @@
-/** Corrections for common mistakes in a config, as sentences for the end of a message. */
+/**
+ * Guesses what the user meant by an invalid option, so that the error can say what to write instead.
+ *
+ * For example, `timeoutMs: '5s'` gets the hint " Write 5000.", and the unknown option `dataDir` gets the hint " Did you
+ * mean "storage.dir"?". A hint is a sentence with a leading space, ready to be appended to a message. A function that
+ * has no guess returns ''.
+ *
+ * In these functions, `data` is the value that the user wrote, and `schema` is the JSON Schema that it has failed.
+ * Concord's own keywords in a schema are `x-unit`, the unit of a number, and `x-path`, which marks a file path.
+ */
 import { didYouMean, numberHint } from '../../../core/base/hints.ts'
 import { isQuoted } from './odd-paths.ts'
 import { optionsOf, type Schema } from '../options.ts'
 import { configSchema } from '../schema.ts'
 import { isConnectionString } from '../storage.ts'
 
+/** Returns the schema, followed by its alternatives if it is a union. */
 const branchesOf = (schema: Schema): readonly Schema[] => [schema, ...(schema.anyOf ?? schema.oneOf ?? [])]
 
-/** The same value as another type: a number in quotes, a duration like "5s", another word for true. */
+/**
+ * Suggests the same value in the type that the schema expects. It knows a number or boolean in place of a string, a
+ * string in place of a list, words such as "yes", a number in quotes, a duration such as "5s", and a size such as
+ * "2mb". If `secret` is true, the hint does not repeat the value.
+ */
 export function rewritten(data: unknown, schema: Schema, secret = false): string {
   const types = branchesOf(schema).flatMap(({ type }) => type ?? [])
   if (typeof data === 'number' || typeof data === 'boolean') {
-    // YAML reads `id: 1` as a number, and has rounded a long one.
+    // YAML reads `id: 1` as a number, so suggest quotes. Do not repeat a number that is not a safe integer, because
+    // parsing may have changed its digits.
     const isSame = !secret && (typeof data === 'boolean' || Number.isSafeInteger(data))
     if (schema.type !== 'string' || schema.enum !== undefined) return ''
     return isSame ? ` Write "${data}", in quotes.` : ' Put it in quotes.'
@@ -32,14 +47,14 @@ export function rewritten(data: unknown, schema: Schema, secret = false): string
   return ` Write ${Math.round(Number(size[1]) * 1024 ** power)}.`
 }
 
-/** For text where true or false is expected. */
+/** Suggests true or false for a text such as "yes" or "off". */
 export function booleanHint(text: string): string {
   if (/^(?:true|false)$/.test(text)) return ` Write ${text}, without quotes.`
   if (/^(?:true|yes|y|on|enabled?)$/i.test(text)) return ' Write true.'
   return /^(?:false|no|n|off|disabled?|none)$/i.test(text) ? ' Write false.' : ''
 }
 
-/** Levels of other loggers. */
+/** Maps the log levels of other loggers to Concord's levels. */
 const OTHER_WORDS: Readonly<Record<string, string>> = {
   off: 'silent',
   none: 'silent',
@@ -49,14 +64,17 @@ const OTHER_WORDS: Readonly<Record<string, string>> = {
   verbose: 'debug',
 }
 
-/** For a word that is not one of those that an option accepts. */
+/** Suggests one of the `words` that an option accepts, for a synonym or a misspelling of it. */
 export function wordFor(found: string, words: readonly string[]): string {
   const other = OTHER_WORDS[found.trim().toLowerCase()]
   const isKnown = other !== undefined && words.includes(other)
   return isKnown ? ` Did you mean "${other}"?` : didYouMean(found, words)
 }
 
-/** If an object is expected: how to write the value as one, by the option of it that the value fits. */
+/**
+ * Suggests an object for a plain value that was given in place of one. It looks for the option inside the object that
+ * the value fits. For example, `log: 'debug'` gets `{ level: 'debug' }`, and `log: false` gets `{ level: 'silent' }`.
+ */
 export function inObject(data: unknown, schema: Schema): string {
   const object = branchesOf(schema).find(({ properties }) => properties)
   if (object === undefined) return Array.isArray(data) ? byName(data, schema) : ''
@@ -65,6 +83,7 @@ export function inObject(data: unknown, schema: Schema): string {
     const [name] = options.find(([, option]) => option.enum?.includes('silent') === true) ?? []
     return name === undefined ? '' : ` Write { ${name}: 'silent' }.`
   }
+  // A connection string may contain a password, so these hints do not repeat it.
   if (typeof data === 'string' && isConnectionString(data)) {
     if (object.properties?.['postgres'] !== undefined) return ' Write { postgres: { url } }.'
     return object.properties?.['url'] === undefined ? '' : ' Write { url }.'
@@ -78,11 +97,17 @@ export function inObject(data: unknown, schema: Schema): string {
   return name === undefined ? '' : ` Write { ${name}: ${inQuotes(data)} }.`
 }
 
-/** For an instance of a class where options are expected: the application's logger is often given as `log`. */
+/**
+ * Returns a hint for an instance of a class that was given in place of options, at the path `keys`. The only known case
+ * is an application that passes its logger as `log`.
+ */
 export const instanceHint = (keys: readonly string[]): string =>
   keys.join('.') === 'log' ? ' A pino logger belongs in log.logger: { log: { logger } }.' : ''
 
-/** For a list where an object of named values is expected, such as the addresses of the members. */
+/**
+ * Suggests an object for a list that was given in place of named values, such as the addresses of `cluster.members`.
+ * For example, `['n1=host:4100']` gets `{ n1: 'host:4100' }`. Only the first item is shown.
+ */
 function byName(data: readonly unknown[], schema: Schema): string {
   const [, name = 'NAME', value] = /^(?:([\w.-]+)=)?(.+)$/.exec(String(data[0])) ?? []
   const isMap = typeof schema.additionalProperties === 'object' && typeof data[0] === 'string'
@@ -91,7 +116,7 @@ function byName(data: readonly unknown[], schema: Schema): string {
 
 const inQuotes = (text: string): string => (text.includes("'") ? JSON.stringify(text) : `'${text}'`)
 
-/** Options that users look for at another place, or by another name. */
+/** Maps a path that users may guess to the real path of the option. */
 const MOVED: Readonly<Record<string, string>> = {
   data: 'storage.dir',
   dataDir: 'storage.dir',
@@ -121,10 +146,16 @@ const MOVED: Readonly<Record<string, string>> = {
   'plugins.http.cors': 'plugins.http.corsOrigins',
 }
 
-/** Names of options of core by their last step; undefined for one that two sections have. */
+/**
+ * Maps the last part of an option's path to the whole path, such as `fsync` to `storage.fsync`. A name that several
+ * options end in maps to undefined. The options of plugins are not included. The map is built at its first use.
+ */
 let byLastStep: Map<string, string | undefined> | undefined
 
-/** For an option that does not exist in the section `keys`, but elsewhere in the config. */
+/**
+ * Suggests the right path for the option `name`, which does not exist in the section at the path `keys`. It tries
+ * `MOVED` first. Then, except inside `plugins`, it looks for an option of that name in another section.
+ */
 export function placeElsewhere(name: string, keys: readonly string[]): string {
   const moved = [...keys, name].join('.')
   byLastStep ??= optionsOf(configSchema).reduce((found, option) => {

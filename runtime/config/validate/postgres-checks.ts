@@ -1,4 +1,13 @@
-/** Checks of `storage.postgres` that its schema cannot express. No message contains a part of the URL. */
+/**
+ * Finds the mistakes in a config with `storage.postgres` that its schema does not catch: a malformed URL, a schema name
+ * that PostgreSQL would refuse or shorten, and options that contradict each other.
+ *
+ * The URL may contain a password, so the messages describe what is wrong with it instead of quoting it.
+ *
+ * The parameter `sources` maps the path of each option that the user has set to where it was set, such as the config
+ * itself or an environment variable. An option without an entry has its default. `placeOf` adds that origin to the path
+ * in a message.
+ */
 import { type Layer, type Tree, sourceOf, valueAt } from '../load/layers.ts'
 import { longestPollMs, parsePostgresUrl, postgresIn, type WithStorage } from '../storage.ts'
 import type { CoreConfig } from '../types.ts'
@@ -10,6 +19,7 @@ type Checked = Pick<CoreConfig, 'cluster' | 'shared'> & WithStorage
 /** PostgreSQL truncates longer identifiers. */
 const MAX_SCHEMA_BYTES = 63
 
+/** Returns the problems of a config whose defaults are filled in. Returns none if it does not use PostgreSQL. */
 export function problemsOfPostgres(
   config: Checked,
   sources: ReadonlyMap<string, Layer>,
@@ -19,6 +29,8 @@ export function problemsOfPostgres(
   if (postgres === undefined) return []
   const { url, schema, tls, pollMs, password, passwordFile } = postgres
   const staleMs = valueAt(plugins, ['auth', 'staleMs']) as number | undefined
+  // One check for each path. A string is the message of a problem, and false or undefined means that the check has
+  // passed.
   const messages: Record<string, string | false | undefined> = {
     'storage.postgres.url': problemOfUrl(url),
     'storage.postgres.passwordFile':
@@ -44,13 +56,17 @@ export function problemsOfPostgres(
   return Object.entries(messages).flatMap(([path, message]) => {
     if (typeof message !== 'string') return []
     const problem = { path: placeOf(path, sourceOf(sources, path)), message }
+    // An empty URL may come from an environment variable that is not set on this machine. `asUnset` records that, so
+    // that `concord config validate` can tell it from a mistake in the file.
     return path === 'storage.postgres.url' && url === '' ? asUnset(problem) : problem
   })
 }
 
+/** Returns what is wrong with the URL, or undefined if nothing is. */
 function problemOfUrl(url: string): string | undefined {
   const expected = 'expected postgres://user:password@host:port/database'
   if (url === '') return `${expected}, found an empty text`
+  // Look for a reference such as `${DATABASE_URL}`, which Concord does not replace with the value of the variable.
   const unreplaced = unreplacedIn(url)
   if (unreplaced?.isWhole)
     return `nothing replaces ${unreplaced.reference} here. Leave the option out, and set the variable CONCORD_STORAGE_POSTGRES_URL`
@@ -58,10 +74,13 @@ function problemOfUrl(url: string): string | undefined {
     return `${expected}, found a line end after it. Remove it from the secret, or save the env file with Unix line ends`
   if (isQuoted(url) || url !== url.trim()) return `${expected}, found quotes or spaces around it`
   if (!/^postgres(?:ql)?:\/\//.test(url)) return `${expected}, found a text that begins otherwise`
+  // Look for a comma in the host part, as in `postgres://user@db1,db2/app`.
   if (/^[^/]*\/\/(?:[^/?#]*@)?[^/?#@]*,[^@]*$/.test(url))
     return `${expected}, found several hosts. Name one host: an address that leads to the primary`
   const parsed = parsePostgresUrl(url)
-  // A / ? or # in the password ends the host early: the rest would be taken for the database, and be printed.
+  // Refuse a URL whose password has an unencoded /, ? or #. Such a character ends the host early, which shows as an @
+  // after the host. For example, `postgres://app:12/34@db/x` parses as the host `app`, the port 12 and the database
+  // `34@db/x`. Messages that name the database would then reveal a part of the password.
   const isWhole =
     parsed !== null &&
     !parsed.hostname.includes(',') &&
@@ -80,14 +99,18 @@ function problemOfSchema(schema: string): string | undefined {
     : undefined
 }
 
-/** Warnings about options of files and of Raft, and about the schema in a URL of Prisma. */
+/**
+ * Returns warnings about settings that have no effect with PostgreSQL: the options under `raft`, the options of a data
+ * directory, and a `?schema=` in the URL.
+ */
 export function unusedWithPostgres(config: WithStorage, sources: ReadonlyMap<string, Layer>): string[] {
   const postgres = postgresIn(config)
   if (postgres === undefined) return []
   const warnings = [...sources]
     .filter(([path]) => /^(?:raft\.|storage\.(?!postgres\b))/.test(path))
     .map(([path, layer]) => `${placeOf(path, layer)} has no effect: storage.postgres is set`)
-  // Environments whose URLs differ only by this parameter would share one store.
+  // Prisma selects a schema with `?schema=` in the URL, but Concord ignores that parameter. So two environments whose
+  // URLs differ only in it would share one store. Warn, unless the user has chosen a schema or a name for the store.
   const schemaInUrl = parsePostgresUrl(postgres.url)?.searchParams.get('schema') ?? 'public'
   const isChosen = sources.has('storage.postgres.schema') || sources.has('storage.postgres.name')
   if (schemaInUrl !== 'public' && schemaInUrl !== postgres.schema && !isChosen)

@@ -1,6 +1,15 @@
 /**
- * Messages for the problems of a config: where, what was found, what was expected, what was probably meant. They
- * replace those of ajv, which knows neither the layers nor similar names.
+ * Words the errors for an invalid config. Each mistake becomes a `Problem`, which says where the mistake is, what was
+ * found, what was expected, and what was probably meant. `invalid` combines all problems into one error.
+ *
+ * Most mistakes are found by ajv, the JSON Schema validator. Its own messages are replaced here, because ajv cannot
+ * suggest similar names, and does not know where a value came from. A config is merged from "layers": the config
+ * object, its section for the active mode (such as `env.production`), and environment variables. The map `sources`
+ * gives the layer for the path of each option, so a problem can point at what the user has to change.
+ *
+ * In an error of ajv, `keyword` is the rule that has failed, `data` is the value, `instancePath` is the place of the
+ * value (such as `/storage/fsync`), and `parentSchema` is the schema that contains the rule. Concord's own schema
+ * keywords begin with `x-`. For example, `x-secret` marks a value that messages must not quote.
  */
 import type { ErrorObject } from 'ajv'
 import { ConcordError } from '../../../core/errors.ts'
@@ -22,19 +31,25 @@ export interface Problem {
 
 const unsetProblems = new WeakSet<Problem>()
 
-/** Marks a problem that a variable would solve: an option is missing, or a secret is empty. */
+/**
+ * Marks a problem that may only be due to an environment variable that is not set, such as a missing option or an empty
+ * secret. Returns the same problem.
+ */
 export function asUnset(problem: Problem): Problem {
   unsetProblems.add(problem)
   return problem
 }
 
-/** Whether the config of this error may be valid where its variables are set. */
+/**
+ * Whether all problems of this error were marked by `asUnset`. The config may then be valid on a machine that has its
+ * environment variables, such as the production server.
+ */
 export function lacksOnlyVariables({ details }: ConcordError): boolean {
   const problems = details?.['problems'] as readonly Problem[] | undefined
   return problems?.every((problem) => unsetProblems.has(problem)) === true
 }
 
-/** Whether ajv reports a missing option, or a secret such as `process.env.SECRET ?? ''`. */
+/** Whether an error of ajv is about a missing option, or about an empty secret, as from `process.env.SECRET ?? ''`. */
 export const isUnset = ({ keyword, data, parentSchema, instancePath }: ErrorObject): boolean =>
   keyword === 'required' ||
   (data === '' && (parentSchema?.['x-secret'] === true || looksSecret(pointerKeys(instancePath))))
@@ -42,7 +57,7 @@ export const isUnset = ({ keyword, data, parentSchema, instancePath }: ErrorObje
 /** A message lists no more problems than this; `details.problems` has all. */
 const MAX_LISTED = 40
 
-/** One error for all problems. `where` is the file, or a description of the object. */
+/** Makes one error that lists the problems. `where` is the config file, or a description of the config object. */
 export function invalid(where: string, problems: readonly Problem[]): ConcordError {
   const lines = problems
     .slice(0, MAX_LISTED)
@@ -55,19 +70,22 @@ export function invalid(where: string, problems: readonly Problem[]): ConcordErr
   return new ConcordError('CONFIG_INVALID', message, { details: { where, problems } })
 }
 
-/** Each problem once, in the order found. */
+/** Removes duplicate problems, and keeps the order. */
 export function distinct(problems: readonly Problem[]): Problem[] {
   const byText = new Map(problems.map((problem) => [`${problem.path}\n${problem.message}`, problem]))
   return [...byText.values()]
 }
 
-/** The path as the user wrote it: with the section of the mode, or the variable, that set the value. */
+/**
+ * Adds to the path of an option the layer that has set it. For example, `log.level` becomes `env.production.log.level`
+ * or `CONCORD_LOG_LEVEL (log.level)`.
+ */
 export function placeOf(path: string, layer: Layer | undefined): string {
   if (layer === undefined || layer === 'default' || layer === 'config') return path
   return layer.startsWith('env.') ? (path === '' ? layer : `${layer}.${path}`) : `${layer} (${path})`
 }
 
-/** Describes a value briefly, and never reveals a secret. */
+/** Describes a value briefly, for a message. Does not quote a connection string, nor any value if `secret` is true. */
 export function describe(value: unknown, secret = false): string {
   if (typeof value === 'string') {
     if (secret) return `a secret of ${value.length} characters`
@@ -85,11 +103,11 @@ export function describe(value: unknown, secret = false): string {
 }
 
 /**
- * Converts the errors of ajv.
+ * Converts the errors of ajv to problems.
  *
  * @param secrets the places in the validated object whose values must not be quoted.
  * @param prefix the path of the validated object in the config.
- * @param plugins names of plugins, which are unknown options at the top of a config.
+ * @param plugins the names of the available plugins, to suggest `plugins.http` for an `http` at the top level.
  */
 export function problemsOf(
   errors: readonly ErrorObject[],
@@ -102,6 +120,7 @@ export function problemsOf(
     const place = pointerKeys(error.instancePath)
     const keys = [...prefix, ...place]
     const secret = isWithin(secrets, place) || error.parentSchema?.['x-secret'] === true || looksSecret(keys)
+    // ajv reports an unknown option at the object that contains it. Look up the layer of the option itself.
     const extra = extraKey(error)
     const path = keys.join('.')
     const layer = sourceOf(sources, extra === undefined ? path : [...keys, extra].join('.'))
@@ -111,9 +130,14 @@ export function problemsOf(
 }
 
 /**
- * Reduces the errors of one value to those that say most: of an instance, such as a logger, one for all of its fields;
- * of an option that has a list of words, the one with the list; of a union that did not match, those of its object
- * branch when an object was given, otherwise a single one for the whole union.
+ * Keeps the most helpful errors where ajv reports several for one mistake:
+ * - An instance of a class, such as a logger, gets an "unknown option" error for each field. Only the first is kept.
+ * - A value that is not in an `enum` may also have the wrong type. Only the `enum` error is kept, as it has the
+ *   choices.
+ * - The error of an `if` is dropped, because it only says that the `then` or `else` has failed.
+ * - A value that fits no branch of a union gets errors from each branch, and one from the union itself. If the value is
+ *   an object, the errors about its content are kept. So `storage: { fsync: 1 }` is told about `fsync`, and not that it
+ *   differs from 'memory'. If there are no such errors, or for any other value, only the union's error is kept.
  */
 export function withoutNoise(errors: readonly ErrorObject[]): ErrorObject[] {
   const hasWords = new Set(
@@ -129,10 +153,12 @@ export function withoutNoise(errors: readonly ErrorObject[]): ErrorObject[] {
     return isFirst
   })
   for (const union of errors.filter(({ keyword }) => keyword === 'anyOf' || keyword === 'oneOf')) {
+    // Whether another error is about the value of this union, or about a part of that value.
     const inside = (error: ErrorObject) =>
       error !== union &&
       error.schemaPath !== union.schemaPath &&
       (error.instancePath === union.instancePath || error.instancePath.startsWith(`${union.instancePath}/`))
+    // Whether an error only says that the value as a whole is not what a branch expects.
     const mismatch = ({ keyword, instancePath }: ErrorObject) =>
       instancePath === union.instancePath && ['type', 'const', 'enum'].includes(keyword)
     const telling = kept.filter((error) => inside(error) && !mismatch(error))
@@ -145,9 +171,13 @@ export function withoutNoise(errors: readonly ErrorObject[]): ErrorObject[] {
   return kept
 }
 
-/** Fields of a config besides the options of core; they are checked elsewhere, as `log.logger` is. */
+/**
+ * Valid top-level fields that the schema does not list, because they are checked elsewhere. They are added to the names
+ * that are suggested for an unknown option. The same is done for `logger` inside `log`.
+ */
 const BESIDE_CORE = ['plugins', 'use', 'env']
 
+/** Words one error of ajv. `keys` is the path of the value in the config. */
 function messageOf(
   error: ErrorObject,
   keys: readonly string[],
@@ -170,6 +200,7 @@ function messageOf(
       return unionMessage(schema, error.data, secret)
     case 'anyOf':
     case 'oneOf':
+      // ajv sets `passingSchemas` if a `oneOf` has failed because several branches fit.
       if (error.params['passingSchemas'] != null) return 'matches more than one of the forms it may have'
       return unionMessage(schema, error.data, secret)
     case 'additionalProperties':
@@ -217,10 +248,11 @@ function messageOf(
   }
 }
 
-/** How to write a value of the wrong type. It does not repeat a secret. */
+/** Suggests how to write a value of the wrong type, or returns ''. It does not repeat a secret. */
 const correction = (data: unknown, schema: Schema, secret: boolean): string =>
   rewritten(data, schema, secret) || (secret ? '' : inObject(data, schema))
 
+/** Words the error for a value that is none of the allowed alternatives, and lists these. */
 function unionMessage(schema: Schema, data: unknown, secret: boolean): string {
   const allowed = typeOf(schema)
   const words = [schema, ...(schema.anyOf ?? schema.oneOf ?? [])].flatMap(
@@ -230,7 +262,10 @@ function unionMessage(schema: Schema, data: unknown, secret: boolean): string {
   return `${describe(data, secret)} is not allowed. Expected ${allowed}.${near || correction(data, schema, secret)}`
 }
 
-/** A secret usually comes from `process.env`, so the config that lacks it looks complete. */
+/**
+ * Words the error for a missing required option. A secret gets an extra hint. A config usually says something like
+ * `secret: process.env.SECRET`, so it looks complete even if the variable is not set.
+ */
 function missingOption(name: string, section: Schema): string {
   const missing = `missing required option "${name}"`
   const { 'x-secret': isSecret, 'x-env': variable } = section.properties?.[name] ?? {}
@@ -244,18 +279,20 @@ function unknownOption(name: string, keys: readonly string[], known: readonly st
   return `unknown option ${quote(name)}.${all}`
 }
 
+/** Returns the name of the unknown option that an error is about, or undefined for any other kind of error. */
 function extraKey(error: ErrorObject): string | undefined {
   const { additionalProperty, unevaluatedProperty } = error.params as Record<string, string | undefined>
   return additionalProperty ?? unevaluatedProperty
 }
 
+/** Splits a JSON Pointer: `/storage/fsync` becomes `['storage', 'fsync']`. */
 const pointerKeys = (pointer: string) =>
   pointer
     .split('/')
     .slice(1)
     .map((key) => key.replaceAll('~1', '/').replaceAll('~0', '~'))
 
-/** `members.n1`, `hosts[0].name`. */
+/** Joins keys to a path for a message, such as `members.n1` or `hosts[0].name`. */
 export function written(keys: readonly string[]): string {
   return keys.reduce(
     (path, key) => (/^\d+$/.test(key) ? `${path}[${key}]` : path === '' ? key : `${path}.${key}`),

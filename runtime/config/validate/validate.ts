@@ -1,8 +1,15 @@
 /**
- * Validators: one for core, and one for each plugin. The build compiles those of core and of the built-in plugins.
+ * Checks the options of a config against their JSON Schemas with ajv, and returns the mistakes as `Problem`s.
  *
- * The validator of a plugin fills in its defaults. That of core does not: ajv ignores defaults inside a union, so
- * resolve.ts fills them in by the schema.
+ * "Core", which is Concord without its plugins, has one schema, and each plugin has its own. Loading ajv and compiling
+ * a schema would slow down each start. So the validators of core and of the built-in plugins are compiled ahead, by the
+ * build. ajv itself is imported only when another schema has to be compiled.
+ *
+ * The validator of a plugin also fills in the plugin's defaults. Core's validator does not, because ajv ignores
+ * defaults inside a union such as `storage`. resolve.ts fills in core's defaults instead.
+ *
+ * Two inputs serve only the messages. `sources` tells which part of the config or which environment variable has set
+ * each option. `marked(…, 'x-secret')` finds the secret values, which a message must not quote.
  */
 import type { Ajv2020 } from 'ajv/dist/2020.js'
 import { ConcordError } from '../../../core/errors.ts'
@@ -18,7 +25,7 @@ import { isUnset, problemsOf, type Problem, withoutNoise } from './problems.ts'
 /**
  * Checks a config without `plugins`, `use` and `env` against core's schema.
  *
- * @param plugins names of plugins, whose options may have been written at the top.
+ * @param plugins the names of the available plugins, to suggest `plugins.http` for an `http` at the top level.
  */
 export function validateCore(
   values: Tree,
@@ -29,7 +36,10 @@ export function validateCore(
   return problemsOf(compiledCore.errors ?? [], marked(configSchema, values, 'x-secret'), [], sources, plugins)
 }
 
-/** The same for an inactive mode: missing options and empty secrets are ignored, because another layer may set them. */
+/**
+ * Like `validateCore`, but for a mode that is not active, such as `env.production` during development. Missing options
+ * and empty secrets are ignored, because environment variables may supply them where that mode is used.
+ */
 export function validatePartial(
   values: Tree,
   sources: ReadonlyMap<string, Layer>,
@@ -41,8 +51,11 @@ export function validatePartial(
 }
 
 /**
- * Checks a plugin's options against its schema and fills in its defaults, in place. `isTrusted`: the schema is known to be
- * valid. A test checks those of built-in plugins, because validating a schema takes longer than compiling it.
+ * Checks a plugin's options against its schema, and writes the defaults into `options`. A plugin without a schema
+ * accepts no options.
+ *
+ * @param isTrusted skips the check that the schema itself is valid, which takes longer than compiling it. This is for
+ *   built-in plugins, whose schemas are checked by a test.
  */
 export async function validatePlugin(
   name: string,
@@ -64,6 +77,7 @@ export async function validatePlugin(
 const compiled = new WeakMap<object, Validate>()
 let forPlugins: Ajv2020 | undefined
 
+/** Returns the validator for a plugin's schema. Compiles it only if neither this process nor the build has done so. */
 async function compilePlugin(name: string, schema: object, isTrusted: boolean): Promise<Validate> {
   const before = compiled.get(schema)
   if (before !== undefined) return before
@@ -89,7 +103,12 @@ async function compilePlugin(name: string, schema: object, isTrusted: boolean): 
 }
 
 /**
- * Checks that the variables of a plugin have its name, by which they are recognized while it is off, and are unique.
+ * Checks the names of the environment variables that set a plugin's options. For the plugin `acme`, they must begin
+ * with `CONCORD_ACME_` or `CONCORD_PLUGINS_ACME_`. While a plugin is off, its schema is not loaded, so only this prefix
+ * tells whose variable it is.
+ *
+ * @param taken the variables of core and of other plugins, which this plugin must not use.
+ * @throws `PLUGIN_INVALID` - a variable has another prefix, is taken, or is one that Kubernetes sets.
  */
 export function checkVariables(name: string, options: readonly Option[], taken: ReadonlySet<string>): void {
   for (const { variable, path } of options) {
