@@ -1,4 +1,12 @@
-/** Runs a verb of a plugin that decides by itself whether it needs the node: `PluginCommand.runStandalone`. */
+/**
+ * Runs a plugin's subcommand (a "verb") that decides by itself whether it needs a node.
+ *
+ * Normally the command line connects to a running node, and calls the verb's `run`. That does not suit every verb. For
+ * example, the restore of a backup must also work while the node is stopped. Such a verb defines `runStandalone`. This
+ * file calls that function with an object through which the verb can ask for confirmation, connect to the node, start
+ * the node in this process, lock a directory, or run a child program. This file also closes whatever the verb has
+ * opened in these ways.
+ */
 import { ConcordError } from '../../core/errors.ts'
 import type { ConnectedNode, StandaloneCommandCall } from '../../engine/plugin.ts'
 import { DISCONNECT } from '../../engine/calls/internal.ts'
@@ -11,20 +19,26 @@ import { connectNode, localNode } from './connection.ts'
 import type { VerbWithCode } from './plugin-verbs.ts'
 import type { Parsed } from './watch/watch.ts'
 
+/** The steps that a standalone verb shares with ordinary verbs. The caller supplies them. */
 interface Steps {
-  /** Rejects if the verb may not use the selected store. */
+  /**
+   * Protects a store that the command line has only guessed, for lack of a usable config. If the verb replaces or
+   * deletes data in bulk, this rejects unless a person at the terminal accepts the guess.
+   */
   readonly guardStore: () => Promise<void>
   /** Calls the verb's `run` on the node. */
   readonly runOn: (node: RemoteStore, given: Parsed) => Promise<unknown>
-  /** Returns the exit code. */
+  /** Prints the verb's result, and returns the exit code. */
   readonly print: (result: unknown) => Promise<number>
 }
 
 /**
- * Closes the connection, and a node that was started, after the result is printed.
+ * Runs the verb and prints its result. Only then closes the connection, the locks and the node that the verb has
+ * opened.
  *
- * @param behind the command after `--`.
- * @returns the exit code.
+ * @param parsed the verb's arguments and options.
+ * @param behind the child program and its arguments, which the user wrote after `--`.
+ * @returns the exit code. If printing yields 0 and the verb has run a child program, this is the program's exit code.
  */
 export async function runStandalone(
   cli: Cli,
@@ -50,6 +64,8 @@ export async function runStandalone(
     clock: systemPorts.clock,
     hint: (text) => cli.hint(text),
     async confirm({ target, isForced = false } = {}) {
+      // A `target` names something other than the selected store, such as a directory of backups, so the store needs no
+      // guard. With `isForced`, the user is told what will change but is not asked to confirm it.
       if (target === undefined) await guardStore()
       if (isForced) await announceChange(cli, target)
       else if (verb.confirm !== undefined) await confirmChange(cli, verb.confirm, target)
@@ -77,6 +93,7 @@ export async function runStandalone(
   try {
     return (await print(await verb.runStandalone!(call))) || (command?.exitCode ?? 0)
   } catch (error) {
+    // If a signal came before the child program was started, return the exit code for that signal instead of the error.
     if (command?.isInterrupted === true) return command.exitCode
     throw error
   } finally {
@@ -86,9 +103,10 @@ export async function runStandalone(
   }
 }
 
-/** Throws all other reasons why the node cannot be reached. */
+/** Returns true if a connection failed because no node runs on the data directory. Rethrows any other error. */
 function isStopped(error: unknown): true {
-  // Only the error about a data directory without a node says whether the directory exists.
+  // `CANNOT_CONNECT` has several causes. We recognize this one by the detail `exists`, which says whether the directory
+  // exists. Its value does not matter here, but the other causes do not set it.
   if (ConcordError.is(error) && error.code === 'CANNOT_CONNECT' && error.details?.['exists'] !== undefined)
     return true
   throw error

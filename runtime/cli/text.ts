@@ -1,14 +1,22 @@
 /**
- * Text for terminals: tables, readable values, colours if enabled. Stored data may contain anything, so its control
- * characters are escaped.
+ * Formats the output of the command line: tables, values, durations and colours.
+ *
+ * Stored keys and values may contain anything, including control characters that would move the cursor or fake a line
+ * of output. So the functions for values and tables escape such characters. `escapeLine` makes text safe for one line,
+ * while `escapeText` keeps line breaks and tabs. Values that JSON cannot express, such as bytes, first go through
+ * `toJson`, which writes them as tagged objects.
  */
 import * as util from 'node:util'
 import { escapeLine, escapeText } from '../../engine/helpers/control-characters.ts'
 import { toJson } from '../../core/codec/tagged-json.ts'
 
+/** The width, in characters, below which the flexible column of a table is not cut. */
 const NARROW = 20
 
-/** Whether this stream gets colours: FORCE_COLOR, then NO_COLOR, then whether it is a terminal. */
+/**
+ * Whether to use colours on this stream. FORCE_COLOR turns them on, and takes precedence over NO_COLOR, which turns
+ * them off. Without either variable, a terminal gets colours.
+ */
 export function hasColor(stream: { readonly isTTY?: boolean | undefined }): boolean {
   const { FORCE_COLOR, NO_COLOR } = process.env
   if (FORCE_COLOR !== undefined && FORCE_COLOR !== '' && FORCE_COLOR !== '0') return true
@@ -23,17 +31,23 @@ const styled =
 export const bold = styled('bold')
 export const red = styled('red')
 
-/** A value as one line of JSON, for every reader of lines. */
+/** Formats a value as one line of JSON. It also escapes the unusual characters at which some programs split lines. */
 export const jsonLine = (value: unknown): string => escapeLine(JSON.stringify(toJson(value)))
 
-/** For a table cell: plain strings unchanged, everything else as JSON in one line. */
+/**
+ * Formats a value for a table cell. A non-empty string that needs no escaping stays as it is, and undefined gives an
+ * empty cell. Anything else becomes one line of JSON.
+ */
 export function inCell(value: unknown): string {
   if (typeof value === 'string' && value !== '' && escapeLine(value) === value) return value
   if (value === undefined) return ''
   return jsonLine(value)
 }
 
-/** For a value that is printed alone: line breaks and tabs are kept. */
+/**
+ * Formats a value that is printed by itself. A string stays as it is if it has no control characters other than line
+ * breaks and tabs. Anything else becomes JSON, which is indented if it is longer than 80 characters.
+ */
 export function readable(value: unknown): string {
   if (typeof value === 'string' && escapeText(value) === value) return value
   const json = toJson(value)
@@ -44,7 +58,7 @@ export function readable(value: unknown): string {
 export interface Column<Row> {
   readonly title: string
   readonly cell: (row: Row) => string
-  /** May be cut to make the table fit. */
+  /** This column may be cut to make the table fit. Only the first such column is cut. */
   readonly flexible?: boolean | undefined
 }
 
@@ -60,6 +74,7 @@ export function table<Row>(
     cells.reduce((widest, row) => Math.max(widest, row[at]!.length), title.length),
   )
   const flexible = columns.findIndex((column) => column.flexible === true)
+  // By how many characters the table is too wide. Two spaces separate the columns, and none follow the last column.
   const over = widths.reduce((sum, one) => sum + one + 2, -2) - width
   if (flexible >= 0 && over > 0) widths[flexible] = Math.max(NARROW, widths[flexible]! - over)
   const line = (row: readonly string[]): string =>
@@ -74,14 +89,17 @@ export function table<Row>(
 const cut = (cell: string, width: number): string =>
   cell.length <= width ? cell : `${cell.slice(0, Math.max(0, width - 1))}…`
 
-/** One line for each name and its value. Further lines of a value are indented, so that none looks like a name. */
+/**
+ * Formats names and their values in two columns. If a value has several lines, they are all indented to the second
+ * column, so that none of them looks like a name.
+ */
 export function facts(pairs: readonly (readonly [name: string, value: string])[]): string {
   const width = Math.max(...pairs.map(([name]) => name.length))
   const indented = (value: string): string => value.replaceAll('\n', `\n${' '.repeat(width + 2)}`)
   return pairs.map(([name, value]) => `${name.padEnd(width)}  ${indented(value)}`.trimEnd()).join('\n')
 }
 
-/** `1h 3m`, `12.5s`: for people. */
+/** Formats a duration for people, such as `12.5s` or `1h 3m`. */
 export function duration(seconds: number): string {
   if (seconds < 60) return `${Math.round(seconds * 10) / 10}s`
   const minutes = Math.floor(seconds / 60)

@@ -1,4 +1,14 @@
-/** Explains the value of an option: every layer that sets it, the one that takes precedence, the default. */
+/**
+ * Answers the question "why does this option have this value?", and prepares a config for printing.
+ *
+ * A config is merged from several sources, called layers. In rising precedence they are the config object, its `env`
+ * section for the current mode, and the `CONCORD_*` environment variables. An option that no layer sets has its
+ * default. For example, if the config sets `log.level` to `info` and CONCORD_LOG_LEVEL is `debug`, the explanation
+ * lists both layers, and names the variable as the source of the value.
+ *
+ * The results are meant to be shown, so secrets are hidden. The schemas of the options mark secrets with `x-secret`.
+ * `markedInConfig` finds the places with that mark, and `redact` hides the values there.
+ */
 import { ConcordError } from '../../core/errors.ts'
 import { closestTo } from '../../core/base/hints.ts'
 import { sourceOf, treeOf, valueAt, type Layer, type Tree } from './load/layers.ts'
@@ -9,14 +19,14 @@ import { configSchema } from './schema.ts'
 
 export interface Explanation {
   readonly path: string
-  /** The effective value; secrets are hidden. Undefined: it is not set, and has no default. */
+  /** The value that is in effect, with secrets hidden. Undefined if the option is not set and has no default. */
   readonly value: unknown
   /** The layer that the value comes from. */
   readonly source: Layer
   readonly default: unknown
-  /** The layers that set it, by rising precedence, with the value of each; secrets are hidden. */
+  /** The layers that set the option, lowest precedence first, each with its value. Secrets are hidden. */
   readonly layers: readonly { readonly layer: Layer; readonly value: unknown }[]
-  /** The environment variable that sets it. */
+  /** The environment variable that can set the option, whether or not the variable is set now. */
   readonly variable: string | undefined
   readonly type: string
   readonly unit: string | undefined
@@ -25,7 +35,8 @@ export interface Explanation {
 }
 
 /**
- * One option, by its path: `storage.fsync`, `plugins.http.port`, `cluster.members.n1`.
+ * Explains the option at `path`, such as `storage.fsync` or `plugins.http.port`. The path may also name one entry of an
+ * option that is a map, such as `cluster.members.n1`.
  *
  * @throws `INVALID_ARGUMENT` - there is no such option; the message suggests a similar one.
  */
@@ -33,6 +44,7 @@ export function explain(config: ResolvedConfig, path: string): Explanation {
   const { layers, options } = known(config)
   const option = options.find((one) => one.path === path) ?? options.find((one) => isInMap(one, path))
   if (option === undefined) throw unknownPath(path, options)
+  // For an entry of a map, the rest of the path is one key, even if it contains dots.
   const keys = option.path === path ? option.keys : [...option.keys, path.slice(option.path.length + 1)]
   const shown = (tree: object): unknown =>
     redact(valueAt(tree, keys), markedInConfig(tree, config.definitions, 'x-secret'), keys)
@@ -40,6 +52,7 @@ export function explain(config: ResolvedConfig, path: string): Explanation {
     path,
     value: shown(config),
     source: sourceOf(config.sources, path) ?? 'default',
+    // Secrets are found by their place in a config, so `treeOf` builds a config that holds only the default.
     default: redact(
       option.default,
       markedInConfig(treeOf(option.keys, option.default), config.definitions, 'x-secret'),
@@ -56,10 +69,10 @@ export function explain(config: ResolvedConfig, path: string): Explanation {
   }
 }
 
-/** Paths of all options that exist here: core's, and those of the plugins that are on. */
+/** Returns the paths of all options of this config: Concord's own options, and those of the plugins that are on. */
 export const optionPaths = (config: ResolvedConfig): string[] => known(config).options.map(({ path }) => path)
 
-/** The whole config for printing: secrets hidden, code by name. */
+/** Returns the whole config for printing. Secrets are hidden, and code is represented by its name. */
 export function printable(config: ResolvedConfig): Record<string, unknown> {
   const { file, mode, baseDir, use, plugins } = config
   const core = Object.keys(configSchema.properties).map((name) => [name, valueAt(config, [name])])
@@ -68,6 +81,10 @@ export function printable(config: ResolvedConfig): Record<string, unknown> {
   return { file, mode, baseDir, ...options, use }
 }
 
+/**
+ * Returns the layers and the list of options from which a config was resolved. They are remembered for that very
+ * object, so a copy of the config is refused.
+ */
 function known(config: ResolvedConfig) {
   const origin = originOf(config)
   if (origin === undefined) {
@@ -79,13 +96,14 @@ function known(config: ResolvedConfig) {
   return origin
 }
 
+/** Whether the option is a map with keys of the user's choice, and `wanted` is a path inside it. */
 const isInMap = ({ path, schema }: Option, wanted: string) =>
   typeof schema.additionalProperties === 'object' && wanted.startsWith(`${path}.`)
 
 function unknownPath(path: string, options: readonly Option[]): ConcordError {
   const paths = options.map((option) => option.path)
   const inside = paths.filter((one) => one.startsWith(`${path}.`))
-  // Suggests `storage.fsync` for `fsync`, too.
+  // If no whole path is similar, compare with the last part of each path. So `fsync` leads to `storage.fsync`.
   const byName = new Map(paths.map((one) => [one.slice(one.lastIndexOf('.') + 1), one]))
   const near = closestTo(path, paths) ?? byName.get(closestTo(path, byName.keys()) ?? '')
   const hint =

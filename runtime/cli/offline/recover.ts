@@ -1,7 +1,14 @@
 /**
- * `concord recover`: after a permanent loss of the quorum, turns one surviving member into a new cluster. Works
- * offline, on its data directory. Data that only the lost members had is gone, and if an old member continues there
- * are two clusters: so the command checks whether the others are alive, asks for confirmation, and says what to do next.
+ * The command `concord recover`, which is the last resort when a cluster has lost its majority for good.
+ *
+ * A cluster can commit writes only while a majority of its voting members run. If two of three machines are destroyed,
+ * the survivor would wait for ever. This command rewrites the data directory of the stopped survivor, so that it
+ * becomes the only member of a new cluster with the same data. The other nodes can then join it with empty directories.
+ *
+ * There are two dangers. Writes that only the lost members had are gone. And if old members continue after all, there
+ * are two clusters. So this file checks that the directory is sound and that the other members are down, shows what
+ * will be lost, and asks for confirmation. Then `recoverDirectory` rewrites the files, and the operator is told what to
+ * do next.
  */
 import { ConcordError } from '../../../core/errors.ts'
 import type { SnapshotMeta } from '../../../core/raft/index.ts'
@@ -14,6 +21,13 @@ import { checkIsListed, checkMembersAreDown } from './recover-peers.ts'
 import { type Recovered, recoverDirectory, resumeRecovery, endOfLog } from './recover-directory.ts'
 import { facts } from '../text.ts'
 
+/**
+ * Runs the command, and returns its exit code. If a previous recovery was interrupted while it replaced the files, the
+ * command only finishes that recovery, and asks nothing.
+ *
+ * @param given the data directory, if the user has named one.
+ * @param unasked continue even if it is not possible to check that the other members are down.
+ */
 export const recover = (
   cli: Cli,
   given: string | undefined,
@@ -33,12 +47,20 @@ const AFTERWARDS =
   'each when the previous one has joined it.\n' +
   'A member that starts on its old data is refused; two of them could go on as the old cluster.'
 
+/**
+ * Makes all checks, asks for confirmation, and then rewrites the directory. The caller holds the lock of the directory.
+ */
 async function recoverLocked(cli: Cli, dir: string, unasked: boolean): Promise<Recovered> {
   const examined = await examine(dir, () => slicesAt(cli, dir))
+  // Any problem in the directory stops the recovery, with one exception. A node may have been barred from starting
+  // (`DIVERGED`) merely because its history differs from that of its cluster. Its data is then intact, and can begin a
+  // new cluster.
   const isIntact = examined.content?.identity.hasOtherHistory === true
   const problem = examined.problems.find(({ code }) => !(isIntact && code === 'DIVERGED'))
   if (problem !== undefined) throw problem
   const { loaded } = examined
+  // The recovery writes a new snapshot of the whole state, so it needs the code of each plugin that has a part in that
+  // state.
   if (loaded?.needs) {
     const { plugin, found } = loaded.needs
     const why = `its state needs plugin ${plugin} ${found}, which no config here has`
@@ -47,16 +69,20 @@ async function recoverLocked(cli: Cli, dir: string, unasked: boolean): Promise<R
   const last = endOfLog(examined)
   checkRecoverable(dir, examined, last)
   const others = othersOf(examined, last)
-  const silent = await checkMembersAreDown(cli, examined.content!.identity, others, unasked)
+  const othersText = await checkMembersAreDown(cli, examined.content!.identity, others, unasked)
   await checkIsListed(cli, examined.content!.identity.name)
-  cli.hint(facts(recoveryPreview(dir, examined, last, silent)))
+  cli.hint(facts(recoveryPreview(dir, examined, last, othersText)))
   const names = others.map(({ name }) => name).join(', ')
   const question = `make ${examined.content!.identity.name} a cluster by itself, without ${names}?`
   await confirmChange(cli, question, `the store in ${dir}`)
   return recoverDirectory(dir, examined)
 }
 
-/** @throws when the directory cannot be recovered, or need not be. */
+/**
+ * Throws if the directory cannot be recovered, or need not be. `membership` lists the members as of the end of the log.
+ * A member's id is `name/incarnation`, where the incarnation tells apart the data directories that a node of this name
+ * has had.
+ */
 function checkRecoverable(dir: string, { content }: Examined, { membership }: SnapshotMeta): void {
   const { name, incarnation, clusterId } = content!.identity
   const id = `${name}/${incarnation}`
@@ -69,6 +95,7 @@ function checkRecoverable(dir: string, { content }: Examined, { membership }: Sn
   throw new CliError('USAGE', `${name} is a cluster by itself already`, `${COMMAND} start`)
 }
 
+/** Returns the members at the end of the log, without this node. */
 function othersOf({ content }: Examined, { membership }: SnapshotMeta) {
   const { name, incarnation } = content!.identity
   return Object.entries(membership.members)
@@ -76,15 +103,23 @@ function othersOf({ content }: Examined, { membership }: SnapshotMeta) {
     .map(([id, { name: other, address }]) => ({ id, name: other, address }))
 }
 
+/**
+ * The warning for a log that may have lost its last entries, because they were not yet on disk at a crash of the
+ * machine.
+ */
 const IN_DOUBT =
   'the machine went down with storage.fsync other than "always": writes that this node acknowledged may be missing. ' +
   'If a majority of the voters can run, start them with --accept-loss instead: the cluster goes on, nothing else is lost'
 
+/**
+ * Returns the labelled lines that the operator sees before confirming. `othersText` is the finding of
+ * `checkMembersAreDown`.
+ */
 function recoveryPreview(
   dir: string,
   examined: Examined,
   { index, term, wallTime, membership }: SnapshotMeta,
-  silent: string,
+  othersText: string,
 ): [string, string][] {
   const { content } = examined
   const { name, incarnation, clusterId } = content!.identity
@@ -95,7 +130,7 @@ function recoveryPreview(
     ['node', `${name}, ${isVoter ? 'a voter' : 'a learner'} of cluster ${clusterId}`],
     ['last entry', `index ${index} of term ${term}${since}`],
     ...(isInDoubt(examined) ? [['in doubt', IN_DOUBT] satisfies [string, string]] : []),
-    ['others', silent],
+    ['others', othersText],
     ['lost', 'every write that only the others have, acknowledged or not: everything after this last entry'],
     ['kept', 'everything in this log; its last writes may never have been acknowledged'],
     [

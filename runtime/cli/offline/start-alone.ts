@@ -1,7 +1,14 @@
 /**
- * Runs a stopped node inside the command, for one verb. The verb's changes go through the log as on any running node, so
- * they are atomic, and subject to the same rules and the same audit. The directory's lock keeps other nodes out.
- * On PostgreSQL the node is one more process of the store.
+ * Lets a command change a store while no node is running, for example to restore a backup into a new data directory.
+ *
+ * The command does not edit the files itself. Instead, this file starts the node inside the command's process, and the
+ * caller closes the node when the command is done. So the changes go through the log as on any running node. They are
+ * atomic, and are subject to the same rules and the same audit. Meanwhile the node holds the lock of its data
+ * directory, which keeps other nodes out.
+ *
+ * A member of a larger cluster is refused, because a change to one stopped member would contradict the other members.
+ * If the store is kept in PostgreSQL, there is no data directory to check. The node is then simply one more of the
+ * processes that use the database.
  */
 import { mkdtemp, readFile, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -22,25 +29,32 @@ import { configOfNode, refuseDataWithPostgres } from '../connection.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { endOfLog } from './recover-directory.ts'
 
-/** Plugins that listen on ports, or need one that does: clients must not take this node for a running one. */
+/**
+ * The plugins that listen on a port, or need a plugin that does. They are turned off where possible, so that clients do
+ * not mistake this short-lived node for one that is in service.
+ */
 const SERVERS = ['console', 'http', 'prometheus']
-/** A large log may take long to apply. */
+/** How long the node may take to become ready. It must first apply its log, which can be large. */
 const READY_MS = 600_000
 
 type Started = StartedNode & { close(): Promise<void> }
 
 /**
- * @param plugin is turned on, if the config has it off.
- * @param isDryRun a directory without a node stays as it is: the node then runs in a temporary one.
- * @throws `USAGE` - the node is a member of a cluster, its directory belongs to another user, or the user has named a
- *   directory and the config names PostgreSQL.
+ * Starts the node, and resolves when it is ready. The caller must close it.
+ *
+ * @param plugin the plugin whose command is running. It is turned on if the config has it off.
+ * @param isDryRun if the data directory holds no node yet, leave it as it is and run the node in a temporary directory.
+ * @throws `USAGE` - the node is a member of a cluster, its directory is damaged or belongs to another user, the storage
+ *   is `'memory'`, or the user has named a directory although the config names PostgreSQL.
  */
 export async function startAlone(cli: Cli, plugin: string, isDryRun: boolean): Promise<Started> {
   const config = await configFor(cli, plugin)
   if (config.storage === 'memory')
     throw new CliError('USAGE', "the config has storage: 'memory'", '--data DIR')
   refuseDataWithPostgres(cli, config)
-  // `start` ignores this variable on PostgreSQL. But here the user has confirmed a change of the directory that it names.
+  // Refuse CONCORD_DATA_DIR together with PostgreSQL. `concord start` merely ignores the variable in that case. But
+  // here the user has confirmed a change to the directory that the variable names, and we would change the database
+  // instead.
   if (cli.data !== undefined && postgresIn(config) !== undefined) {
     const why = 'CONCORD_DATA_DIR names a directory, but the config has storage.postgres. Nothing was changed'
     throw new CliError('USAGE', why, 'unset the variable to change the database, or name another config')
@@ -58,11 +72,16 @@ export async function startAlone(cli: Cli, plugin: string, isDryRun: boolean): P
   const removeScratch = async (): Promise<void> => {
     if (scratch !== undefined) await retryWhileBusy(() => rm(scratch, { recursive: true, force: true }))
   }
+  // Without a config file, an existing node keeps the name that is stored in its directory.
   const node = hasConfig || identity === undefined ? config.node : { ...config.node, id: identity.name }
   return run({ ...config, node, storage: { ...storage, dir: scratch ?? storage.dir } }, plugin, removeScratch)
 }
 
-/** @param cleanUp runs when the node has closed, or has failed to open. */
+/**
+ * Opens the node, which logs only errors, and waits until it is ready.
+ *
+ * @param cleanUp runs when the node has closed, or has failed to open.
+ */
 async function run(config: ResolvedConfig, plugin: string, cleanUp: () => Promise<void>): Promise<Started> {
   const node = await openResolved({ ...config, log: { ...config.log, level: 'error' } }).catch(
     async (error: unknown) => {
@@ -70,7 +89,7 @@ async function run(config: ResolvedConfig, plugin: string, cleanUp: () => Promis
       throw error
     },
   )
-  // A node does not keep its process alive.
+  // A node does not keep its process alive, so this timer does until the node is closed.
   const alive = setInterval(() => undefined, READY_MS)
   const close = async (): Promise<void> => {
     await node.close().finally(() => clearInterval(alive))
@@ -85,6 +104,11 @@ async function run(config: ResolvedConfig, plugin: string, cleanUp: () => Promis
   }
 }
 
+/**
+ * Loads the node's config with `plugin` turned on, and with the `SERVERS` turned off unless another plugin requires
+ * them. The first load shows which plugins are on. The second load overrides variables such as `CONCORD_PLUGINS_HTTP`
+ * to switch them.
+ */
 async function configFor(cli: Cli, plugin: string): Promise<ResolvedConfig> {
   const { definitions } = await configOfNode(cli)
   const others = Object.values(definitions).filter(({ name }) => !SERVERS.includes(name))
@@ -95,17 +119,24 @@ async function configFor(cli: Cli, plugin: string): Promise<ResolvedConfig> {
   const config = await configOfNode(cli, switches)
   const { backup } = config.plugins
   if (!backup) return config
-  // A backup after a change would save the state from before the restore, and could delete the backup that is to be restored.
+  // Turn off the extra backups that follow changes of keys. If the command is a restore, such a backup would save the
+  // state from before the restore. It could also cause the deletion of the backup that is to be restored.
   return { ...config, plugins: { ...config.plugins, backup: { ...backup, afterChangeMs: undefined } } }
 }
 
+/**
+ * Reads the file that says which node owns the directory. Returns undefined if the file is missing or cannot be read.
+ */
 async function identityIn(dir: string): Promise<Identity | undefined> {
   const path = identityPath(dir)
   const bytes = await readFile(path).catch(() => undefined)
   return bytes && decodeIdentity(bytes, path).identity
 }
 
-/** The config may not be the one that the node usually has, so the log decides. */
+/**
+ * Throws if the directory is damaged, or if its log shows a cluster of several members. It is not enough that the
+ * config has no section `cluster`, because the command may have been given another config than the node usually has.
+ */
 async function checkIsAlone(cli: Cli, dir: string): Promise<void> {
   const contents = await readLocked(dir)
   if (contents.problems[0] !== undefined) {
@@ -133,7 +164,10 @@ const ofCluster = (cli: Cli, why: string): CliError =>
     `start the members (${COMMAND} start${cli.targetFlags}), on empty directories if the cluster is lost, and run the same command again`,
   )
 
-/** Files that root creates in the directory would keep its node from starting. */
+/**
+ * Throws if the command runs as root and the directory belongs to another user. The files that we create would belong
+ * to root, and would later keep that user's node from starting.
+ */
 async function checkOwner(dir: string): Promise<void> {
   const own = process.geteuid?.()
   const owner = (await stat(identityPath(dir)).catch(() => stat(dir).catch(() => undefined)))?.uid

@@ -1,23 +1,45 @@
 /**
- * Reads ahead from a watch, up to a bound, while the command for earlier batches is still running. Groups the batches
- * into runs: one batch, a whole snapshot, or everything that is buffered.
+ * Buffers the changes for `concord watch … -- command`, and decides which of them each run of the command gets.
+ *
+ * A watch delivers changes in batches, and more batches may arrive while the user's command is still running. This file
+ * reads them ahead into a buffer of limited size. Normally each run then takes one batch. With `--latest`, a run takes
+ * everything that is buffered.
+ *
+ * A watch can also begin with a snapshot, which lists the current keys and may span several batches. The command should
+ * see a snapshot as a whole, so a run waits for the snapshot's last batch. For example, if the buffer holds the batches
+ * `begin`, `part`, `end` and then one change, the first run normally takes three batches and the second run takes one.
  */
 import { isInsideSnapshot } from '../../../engine/helpers/stream-rules.ts'
 import { jsonLine } from '../text.ts'
 
-/** Bound of the buffered JSON: reading pauses there, and a larger snapshot is split over several runs. */
+/** Reading pauses when the buffered JSON has this many characters. A larger snapshot is split over several runs. */
 const MAX_WAITING_CHARS = 16 * 1024 * 1024
 
-/** The fields that the command line uses of the records of a `resumable` operation. */
+/**
+ * One record of a watch, or of a similar stream that can resume after a lost connection. Only the fields that the
+ * command line uses are listed.
+ */
 export interface Batch {
+  /**
+   * The store's change counter. The stream has got this far, and can resume from here unless it is inside a snapshot.
+   */
   readonly revision: number
+  /**
+   * Identifies the store's history up to `revision`. A node can check by it that a resumed watch saw the same history.
+   */
   readonly mark?: string | undefined
   readonly changes?: readonly { readonly key?: unknown; readonly type?: unknown }[] | undefined
-  /** The records of `concord subscribe` have these two fields instead of `changes`. */
+  /** The records of `concord subscribe` have this field instead of `changes`. */
   readonly messages?: readonly unknown[] | undefined
+  /** In `concord subscribe`: messages before this record may have been skipped. */
   readonly isMissed?: true | undefined
+  /**
+   * Set in the batches of a snapshot. `isInsideSnapshot` is true for `begin` and `part`, because more batches follow.
+   */
   readonly snapshot?: 'begin' | 'part' | 'end' | undefined
+  /** For how long the node has had no leader. Set only in heartbeats, which are periodic records without changes. */
   readonly leaderlessMs?: number | undefined
+  /** For how long the client has had no connection to a node. It is 0 in the first record after a reported outage. */
   readonly disconnectedMs?: number | undefined
   readonly disconnectReason?: string | undefined
 }
@@ -35,7 +57,9 @@ export class Batches {
   readonly #waiting: Line[] = []
   #chars = 0
   #isReading = false
+  /** Set when the watch has ended, which always counts as an error. */
   #end: { readonly error: unknown } | undefined
+  /** Wakes a `take` that is waiting for more batches. */
   #wake: (() => void) | undefined
 
   /** @param takesAll a run gets everything that is buffered. */
@@ -45,7 +69,10 @@ export class Batches {
     this.#maxChars = maxChars
   }
 
-  /** The batches of the next run, at least one. After the last batch, rejects with the error of the watch. */
+  /**
+   * Waits for the batches of the next run, and removes them from the buffer. Returns at least one batch. If the watch
+   * has ended and the buffer is empty, rejects with the error of the watch.
+   */
   async take(): Promise<readonly Line[]> {
     this.#read()
     let count = this.#ready()
@@ -66,23 +93,26 @@ export class Batches {
     return this.#chars >= this.#maxChars
   }
 
-  /** How many of the buffered batches form the next run; 0 while it is incomplete. */
+  /** Returns how many of the buffered batches form the next run, or 0 if the run must wait for more. */
   #ready(): number {
-    const of = this.#waiting
-    const isBroken = this.#isFull || this.#end !== undefined
-    if (this.#takesAll) return isBroken || !isInsideSnapshot(of.at(-1)?.batch) ? of.length : 0
-    if (!isInsideSnapshot(of[0]?.batch)) return Math.min(1, of.length)
-    const end = of.findIndex(({ batch }) => !isInsideSnapshot(batch))
-    return end >= 0 ? end + 1 : isBroken ? of.length : 0
+    const waiting = this.#waiting
+    // If the buffer is full or the watch has ended, waiting would not complete a snapshot. The run then takes the part
+    // that is there.
+    const cannotWait = this.#isFull || this.#end !== undefined
+    if (this.#takesAll) return cannotWait || !isInsideSnapshot(waiting.at(-1)?.batch) ? waiting.length : 0
+    if (!isInsideSnapshot(waiting[0]?.batch)) return Math.min(1, waiting.length)
+    const end = waiting.findIndex(({ batch }) => !isInsideSnapshot(batch))
+    return end >= 0 ? end + 1 : cannotWait ? waiting.length : 0
   }
 
+  /** Starts to read in the background, unless reading is under way, the buffer is full or the watch has ended. */
   #read(): void {
     if (this.#isReading || this.#isFull || this.#end !== undefined) return
     this.#isReading = true
     void this.#fill()
   }
 
-  /** Never rejects. */
+  /** Reads until the buffer is full or the watch ends. Never rejects, but keeps the error in `#end` for `take`. */
   async #fill(): Promise<void> {
     try {
       while (!this.#isFull) {

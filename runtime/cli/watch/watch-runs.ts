@@ -1,6 +1,16 @@
 /**
- * `concord watch … -- command`: runs the command for each batch of changes, one run at a time and in order, and stores
- * the position. A signal is forwarded to the command, and ends the watch after that run.
+ * Implements `concord watch … -- command`, which runs the user's command for each batch of changes. The runs happen one
+ * at a time and in order. A signal is forwarded to the running command, and ends the watch after that run.
+ *
+ * With `--state FILE`, a restarted watch continues where it stopped. For this, the position is saved in the file after
+ * each successful run. A position consists of the cluster's id, a revision (the store's change counter) and a mark. The
+ * mark is a short text that identifies the store's history up to that revision. It lets the node refuse to resume if
+ * its own history is a different one.
+ *
+ * For example, if the run for revision 7 succeeds and the run for revision 8 fails, the file says 7. The watch ends,
+ * and its next start runs the command for revision 8 again.
+ *
+ * A watch may begin with a snapshot, which lists the current keys in one or more batches.
  */
 import { isInsideSnapshot } from '../../../engine/helpers/stream-rules.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -13,14 +23,15 @@ import { type Position, readPosition, writePosition } from './position-file.ts'
 export interface WatchRunsOptions {
   /** The program and its arguments. */
   readonly command: readonly string[]
-  /** One run gets everything that is buffered. */
+  /** One run gets all the batches that are waiting, instead of only the next one. */
   readonly latest: boolean
   /** A run that fails does not end the watch. */
   readonly keepGoing: boolean
   /** The file that stores the position. */
   readonly state: string | undefined
+  /** The id of the cluster that is being watched. */
   readonly clusterId: string | undefined
-  /** The command gets the marks of its batches. Default: only the state file does. */
+  /** Include the marks in the JSON that the command reads. By default they go only into the state file. */
   readonly showsMarks?: boolean | undefined
 }
 
@@ -37,9 +48,12 @@ export class WatchRuns {
   readonly #cli: Cli
   readonly #options: WatchRunsOptions
   readonly #stop = new AbortController()
+  /** The mark of each batch. It is kept here because it may have been removed from the batch itself. */
   readonly #marks = new WeakMap<Batch, string>()
   #run: CommandRun | undefined
+  /** The first signal that this process has received. */
   #caught: NodeJS.Signals | undefined
+  /** The position that was last written to the state file. */
   #kept: Position | undefined
 
   constructor(cli: Cli, options: WatchRunsOptions) {
@@ -48,18 +62,20 @@ export class WatchRuns {
   }
 
   /**
-   * Runs until a signal or an error.
+   * Watches and runs the command until a signal arrives or an error occurs.
    *
-   * @param isFresh the watch begins with a snapshot of the keys, and a position in another cluster is ignored.
+   * @param wantsSnapshot the user gave `--snapshot`. If the saved position is from another cluster or is unknown to the
+   *   store, the watch then starts over with a snapshot of the keys. Without the flag, such a position is an error.
    * @returns the exit code for the signal.
    */
-  async follow(watch: Watch, isFresh: boolean): Promise<number> {
-    const position = await this.#position(isFresh)
+  async follow(watch: Watch, wantsSnapshot: boolean): Promise<number> {
+    const position = await this.#position(wantsSnapshot)
     for (const signal of FORWARDED_SIGNALS) process.on(signal, this.#catch)
     try {
-      const batches = new Batches(this.#opened(watch, position, isFresh), this.#options.latest)
+      const batches = new Batches(this.#opened(watch, position, wantsSnapshot), this.#options.latest)
       while (this.#caught === undefined) await this.#processBatch(await batches.take())
     } catch (error) {
+      // A signal aborts the watch, which makes `take` reject. So an error after a signal is not reported.
       if (this.#caught === undefined) throw error
     } finally {
       for (const signal of FORWARDED_SIGNALS) process.off(signal, this.#catch)
@@ -68,8 +84,15 @@ export class WatchRuns {
     return codeOfSignal(this.#caught)
   }
 
-  /** Starts over if the store no longer knows the position and the watch may begin with a snapshot. */
-  async *#opened(watch: Watch, position: Position | undefined, isFresh: boolean): AsyncGenerator<Batch> {
+  /**
+   * Yields the batches after the saved position, if there is one. If the store does not know that position and the user
+   * gave `--snapshot`, opens the watch again without a position.
+   */
+  async *#opened(
+    watch: Watch,
+    position: Position | undefined,
+    wantsSnapshot: boolean,
+  ): AsyncGenerator<Batch> {
     try {
       yield* this.#marked(
         watch,
@@ -77,12 +100,12 @@ export class WatchRuns {
       )
     } catch (error) {
       const isLost = position !== undefined && ConcordError.is(error) && error.code === 'REVISION_UNKNOWN'
-      if (!isLost || !isFresh) throw error
+      if (!isLost || !wantsSnapshot) throw error
       yield* this.#marked(watch, {})
     }
   }
 
-  /** Opens the watch, and notes the marks of its batches if there is a state file. */
+  /** Opens the watch. If there is a state file, also asks the node for marks, and notes them in `#marks`. */
   async *#marked(watch: Watch, from: From): AsyncGenerator<Batch> {
     const { state, showsMarks = false } = this.#options
     const { signal } = this.#stop
@@ -95,11 +118,15 @@ export class WatchRuns {
     }
   }
 
-  async #position(isFresh: boolean): Promise<Position | undefined> {
+  /**
+   * Reads the saved position, if any. A position from another cluster is of no use, because its revision means nothing
+   * in this cluster.
+   */
+  async #position(wantsSnapshot: boolean): Promise<Position | undefined> {
     const { state, clusterId } = this.#options
     const found = state === undefined ? undefined : await readPosition(state)
     if (found === undefined || found.clusterId === clusterId) return found
-    if (isFresh) return undefined
+    if (wantsSnapshot) return undefined
     throw new CliError(
       'USAGE',
       `--state: ${state} holds a position in cluster ${found.clusterId}, and this is cluster ${clusterId}`,
@@ -107,13 +134,19 @@ export class WatchRuns {
     )
   }
 
-  /** Forwards the signal to the command, except Ctrl-C in a terminal, which reaches the command anyway. */
+  /**
+   * Stops the watch, and forwards the signal to the running command. SIGINT is not forwarded in a terminal, because
+   * Ctrl-C reaches the command there anyway.
+   */
   readonly #catch = (signal: NodeJS.Signals): void => {
     this.#caught ??= signal
     this.#stop.abort()
     if (signal !== 'SIGINT' || !process.stdin.isTTY) this.#run?.kill(signal)
   }
 
+  /**
+   * Runs the command once for these batches, if they have anything to report. Unless the run fails, saves the position.
+   */
   async #processBatch(lines: readonly Line[]): Promise<void> {
     const { batch } = lines.at(-1)!
     const { revision } = batch
@@ -121,6 +154,8 @@ export class WatchRuns {
       const code = await this.#runFor(lines)
       if (code !== 0) return this.#failed(code, revision)
     }
+    // Do not save a position in the middle of a snapshot. All its batches have the same revision, so a watch that
+    // resumed after that revision would never get the remaining keys.
     if (!isInsideSnapshot(batch)) await this.#keep(revision, this.#marks.get(batch))
   }
 
@@ -137,6 +172,7 @@ export class WatchRuns {
     }
   }
 
+  /** Handles a failed run. Throws, unless a signal is already ending the watch or the user gave `--keep-going`. */
   #failed(code: number, revision: number): void {
     const text = `${this.#options.command[0]} ended with ${code} at revision ${revision}`
     if (this.#caught !== undefined) return
@@ -157,7 +193,10 @@ export class WatchRuns {
   }
 }
 
-/** Key and type are set only for a run with a single change. */
+/**
+ * Returns the environment variables that describe a run. The key and the type are empty unless it has exactly one
+ * change.
+ */
 function variablesOf(lines: readonly Line[]): Record<string, string> {
   const changes = lines.flatMap(({ batch }) => batch.changes ?? [])
   const { key, type } = changes.length === 1 ? changes[0]! : {}
@@ -170,9 +209,13 @@ function variablesOf(lines: readonly Line[]): Record<string, string> {
   }
 }
 
-/** Whether the command runs for this batch. An empty batch only reports the position of the watch, unless messages were missed. */
+/**
+ * Whether the command should run for this batch. An empty batch normally only reports how far the watch has got, so it
+ * causes no run. It does cause one if it is part of a snapshot, or says that `concord subscribe` has missed messages.
+ */
 function hasChanges({ batch: { changes, messages, isMissed, snapshot, leaderlessMs } }: Line): boolean {
   const items = changes ?? messages
+  // A record with neither list causes a run unless it is a heartbeat, which we recognize by the field `leaderlessMs`.
   if (items === undefined) return leaderlessMs === undefined
   return items.length > 0 || snapshot !== undefined || isMissed === true
 }

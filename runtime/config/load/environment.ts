@@ -1,10 +1,21 @@
 /**
- * `CONCORD_*`: one layer for each variable that is set. Only the variables that schemas name are read,
- * converted to the option's type; a value that cannot be converted stays text, and validation reports it.
+ * Turns `CONCORD_*` environment variables into config values, and warns about variables that have no effect.
  *
- * Variables turn on an absent section if they give all that it requires. They turn on neither a plugin, nor a section that says
- * which store this is: such a variable that is left over in a shell has no effect except a warning. Unknown names cause a warning too, except those that Kubernetes injects for its Services and
- * those of the command line. Some variables have a second name, that of the Elixir original.
+ * An option's schema can name a variable that sets it. Each such variable that is set becomes a layer, which is a small
+ * config that is merged over the config file. For example, CONCORD_LOG_LEVEL=debug becomes `{ log: { level: 'debug' }
+ * }`. The text is converted to the option's type. Text that does not fit the type stays text, and validation reports it
+ * later.
+ *
+ * Some groups of options, called sections, are off while the config lacks them. Variables can turn on such a section,
+ * such as `cluster.tls`, if they supply all its required options. But a variable that is left over in a shell must not
+ * change which data a node uses, so variables cannot turn on `cluster` or `storage.postgres`. Nor does the variable of
+ * a plugin's option turn on the plugin, which has a separate switch for that. Such variables only cause a warning.
+ *
+ * An unknown `CONCORD_*` name causes a warning too, unless it belongs to the command line or Kubernetes has injected
+ * it.
+ *
+ * Concord derives from a project in Elixir, called "the original" here. Some variables are also read under the name
+ * that they have in the original. For example, CONCORD_API_PORT stands in for CONCORD_HTTP_LISTEN_PORT.
  */
 import {
   isPlainObject,
@@ -47,7 +58,8 @@ const ofService =
   /^CONCORD_(?:\w+_)?(?:SERVICE_HOST|SERVICE_PORT(?:_\w+)?|PORT_\d+_(?:TCP|UDP|SCTP)(?:_(?:ADDR|PORT|PROTO))?)$/
 
 /**
- * Also CONCORD_HTTP_PORT, which is the name of an option too: only its value, tcp://10.0.0.1:4000, tells them apart.
+ * Whether Kubernetes has injected this variable. Besides the names above, it sets names such as CONCORD_HTTP_PORT,
+ * which a user could also have meant as an option. These are recognized by a value such as tcp://10.0.0.1:4000.
  */
 const isOfKubernetes = (name: string, value: string | undefined) =>
   ofService.test(name) || (name.endsWith('_PORT') && /^(?:tcp|udp|sctp):/.test(value ?? ''))
@@ -59,7 +71,10 @@ export interface EnvironmentLayers {
   readonly warnings: readonly string[]
 }
 
-/** One layer for each option whose variable is set; `below` has the layers that they override. */
+/**
+ * Returns one layer for each option whose variable is set and has an effect. `below` holds the layers from the config
+ * itself, which the variables override.
+ */
 export function environmentLayers(
   env: Environment,
   options: readonly Option[],
@@ -80,12 +95,13 @@ export function environmentLayers(
     const text = env[variable]!
     if (overridden !== undefined && env[overridden] !== text)
       warnings.push(`${overridden} has no effect: ${variable} is set, too`)
-    const obstacle = overridingValue(option, [...below, ...layers], lacking)
+    const obstacle = whyIgnored(option, [...below, ...layers], lacking)
     if (obstacle === undefined) {
       const layer = variable as Layer
       try {
         const value = convert(text, option.schema)
-        // A line that is left over from the original must not turn auth off unnoticed.
+        // Warn if a variable with the original's name turns off something that the config turns on. For example, a
+        // CONCORD_AUTH_ENABLED=false that is left over from the original must not turn off authentication unnoticed.
         if (
           variable !== option.variable &&
           value === false &&
@@ -109,8 +125,9 @@ export function environmentLayers(
 }
 
 /**
- * The variables of an option that are set, its own first. An empty variable counts as unset: Compose files and shells
- * set a missing one to an empty string.
+ * Returns the names under which an option's variable is set: first our name, which takes precedence, and then the
+ * original's. An empty variable counts as unset, because Compose files and shells turn a missing variable into an empty
+ * string.
  */
 function variablesSet(env: Environment, { variable }: Option): string[] {
   if (variable === undefined) return []
@@ -119,19 +136,26 @@ function variablesSet(env: Environment, { variable }: Option): string[] {
   return [...(env[variable] ? [variable] : []), ...(isOriginalSet ? [original] : [])]
 }
 
-/** Returns the variables of a section's required options that are not set. */
+/**
+ * Lists the required options of a section that no variable sets. Each is given by the name of its variable, or by its
+ * path if it has no variable.
+ */
 type Lacking = (section: Section) => string[]
 
 /** With or without these sections a node has different data, so only the config turns them on. */
 const CHOOSE_THE_STORE: ReadonlySet<string> = new Set(['cluster', 'storage.postgres'])
 
-/** By section, the options that cannot be set together with it. Their variables are read before those of the section. */
+/**
+ * For a section, the options that cannot be combined with it. If one of them is set, variables do not turn the section
+ * on. The variables of these options are read before those of the section, so they are already in the layers by then.
+ */
 const ALTERNATIVES: ReadonlyMap<string, readonly string[]> = new Map([
   ['cluster.tls', ['cluster.secret']],
   ['plugins.backup.s3', ['plugins.backup.dir', 'plugins.backup.place']],
 ])
 
-function overridingValue(
+/** Returns why the variable of this option has no effect on top of `layers`, or undefined if it has an effect. */
+function whyIgnored(
   { section, path }: Option,
   layers: readonly ConfigLayer[],
   lacking: Lacking,
@@ -141,6 +165,12 @@ function overridingValue(
   return path === 'storage.dir' && isOnPostgres ? 'storage.postgres is set' : whyOff(section, values, lacking)
 }
 
+/**
+ * Returns why a section is off and variables cannot turn it on. Returns undefined if its variables may be used.
+ *
+ * `section.outer` is the section around it. An `optional` section is off while it is absent. Any other section is off
+ * only if another value replaces it, as in `storage: 'memory'`.
+ */
 function whyOff(section: Section | undefined, values: Tree, lacking: Lacking): string | undefined {
   if (section === undefined) return undefined
   const found = valueAt(values, section.keys)
@@ -148,6 +178,7 @@ function whyOff(section: Section | undefined, values: Tree, lacking: Lacking): s
   if (isPlainObject(found) || (found === true && !section.optional)) return undefined
   const path = section.keys.join('.')
   if (found !== undefined) return `${path} is ${JSON.stringify(found)}`
+  // The section is absent. See whether variables may create it.
   if (CHOOSE_THE_STORE.has(path)) return `the config has no "${path}"`
   const ofOuter = whyOff(section.outer, values, lacking)
   if (ofOuter !== undefined || !section.optional) return ofOuter
@@ -157,12 +188,12 @@ function whyOff(section: Section | undefined, values: Tree, lacking: Lacking): s
   return missing && `the config has no "${path}", and ${missing} is not set`
 }
 
-/** The reason why the value of a variable is refused, without the value, which may be secret. */
+/** Says why the value of a variable is refused. The message leaves out the value, which may be secret. */
 class Unconvertible extends Error {}
 
 /**
- * Whether plain text, such as a secret, has quotes or spaces around it. Paths are checked with those of the config
- * file.
+ * Whether a free-text value, such as a secret, has quotes or spaces around it, which is probably a mistake. Paths are
+ * left out here, because they are checked later together with the paths in the config file.
  */
 const isOddText = (text: string, { enum: words, ...schema }: Schema): boolean =>
   (schema.type === 'string' || isSecretOrList(schema)) &&
@@ -170,6 +201,7 @@ const isOddText = (text: string, { enum: words, ...schema }: Schema): boolean =>
   schema['x-path'] !== true &&
   (isQuoted(text) || text !== text.trim())
 
+/** Whether the option takes either one secret or a list of secrets. */
 const isSecretOrList = (schema: Schema): boolean =>
   schema['x-secret'] === true && String(schema.type) === 'string,array'
 
@@ -191,7 +223,10 @@ function convert(given: string, schema: Schema): unknown {
   return text
 }
 
-/** JSON, or `a,b` for a list, or `a=1,b=2` for a map. */
+/**
+ * Parses a list or a map. The text is JSON, or `a,b` for a list, or `a=1,b=2` for a map. Returns undefined if the text
+ * has none of these forms.
+ */
 function convertStructured(text: string, schema: Schema, types: ReadonlySet<string>): unknown {
   if (/^[[{]/.test(text)) {
     try {
@@ -200,7 +235,8 @@ function convertStructured(text: string, schema: Schema, types: ReadonlySet<stri
       throw new Unconvertible((error as Error).message)
     }
   }
-  // Its password would become the name of an option, and be printed.
+  // Do not split a PostgreSQL connection string into a map. Its password could end up in a key of the map, and error
+  // messages print keys.
   if (!types.has('array') && isConnectionString(text)) return undefined
   const parts = text.split(',').map((part) => part.trim())
   if (types.has('array')) return parts.map((part) => convert(part, schema.items ?? { type: 'string' }))
@@ -215,7 +251,7 @@ function convertStructured(text: string, schema: Schema, types: ReadonlySet<stri
   return Object.fromEntries(entries)
 }
 
-/** `perMinute` of `rate-limit` is PER_MINUTE of RATE_LIMIT. */
+/** Spells a name as it appears in a variable: `perMinute` becomes PER_MINUTE, and `rate-limit` becomes RATE_LIMIT. */
 export function variableWord(name: string): string {
   return name
     .replace(/([a-z0-9])([A-Z])/g, '$1_$2')
@@ -224,7 +260,10 @@ export function variableWord(name: string): string {
     .toUpperCase()
 }
 
-/** `CONCORD_PLUGINS_HTTP=true` turns a plugin on with the options it has, `false` turns it off. */
+/**
+ * Describes the switch of a plugin as an option. For example, `CONCORD_PLUGINS_HTTP=true` turns on the plugin `http`
+ * and keeps its options from the config, while `false` turns it off.
+ */
 export function pluginSwitch(name: string): Option {
   const keys = ['plugins', name]
   return {
@@ -242,15 +281,20 @@ export function pluginSwitch(name: string): Option {
 const FOR_COMMAND = /^CONCORD_(?:WATCH|LOCK)_/
 
 /**
- * The sorted names of unknown `CONCORD_*` variables, without those that Kubernetes injects or that a verb sets
- * for its command.
+ * Returns the sorted names of the unknown `CONCORD_*` variables. It leaves out those that Kubernetes injects, and those
+ * that match `FOR_COMMAND`.
  */
 export function strayVariables(env: Environment, isKnown: (name: string) => boolean): string[] {
   const names = Object.keys(env).filter((name) => name.startsWith('CONCORD_') && !isKnown(name))
   return names.filter((name) => !FOR_COMMAND.test(name) && !isOfKubernetes(name, env[name])).sort()
 }
 
-/** A warning for each `CONCORD_*` that is not read. */
+/**
+ * Returns a warning for each `CONCORD_*` variable that nothing reads, with advice where there is any. Also warns about
+ * variables of the original that lack this prefix.
+ *
+ * @param pluginsOff the names of the plugins that are off. The variables of their options are not in `options`.
+ */
 export function unknownVariables(
   env: Environment,
   options: readonly Option[],
@@ -259,6 +303,7 @@ export function unknownVariables(
   const all = new Set<string>([...options.flatMap(({ variable }) => variable ?? []), ...CLI_VARIABLES])
   const stray = strayVariables(env, (name) => all.has(name))
   const warnings = stray.flatMap((name) => {
+    // If this is a name from the original, find our name for it. If our name is in use, the variable is read after all.
     const ours = [...ORIGINAL_NAMES].find(([, original]) => original === name)?.[0]
     if (ours !== undefined && all.has(ours)) return []
     const ofOriginal = noCounterpart(name)
@@ -267,14 +312,18 @@ export function unknownVariables(
     if (meant !== undefined) return `${name} is not a variable of Concord. Did you mean "${meant}"?`
     const off = pluginsOff.find((plugin) => ownsVariable(plugin, ours ?? name))
     if (off === undefined) return `${name} is not a variable of Concord.${didYouMean(name, [...all])}`
-    // The original needs no switch for its HTTP API.
+    // For a name from the original, add how to turn the plugin on. The original serves HTTP without a switch, so its
+    // users may not expect one.
     const advice = ours === undefined ? '' : `. Turn it on with ${pluginSwitch(off).variable}=true`
     return `${name} has no effect: plugin "${off}" is off${advice}`
   })
   return [...warnings, ...unprefixedVariables(env, stray)]
 }
 
-/** The names that the path of an option suggests: CONCORD_HTTP_PORT for `plugins.http.port`, CONCORD_OTEL_ENABLED. */
+/**
+ * Returns the names that a user might guess for an option's variable, so that a warning can point to the real name.
+ * Examples are CONCORD_HTTP_PORT for `plugins.http.port`, and CONCORD_OTEL_ENABLED for the switch `plugins.otel`.
+ */
 function guessesFor({ keys }: Option): string[] {
   const isOfPlugin = keys[0] === 'plugins'
   const words = keys.map(variableWord)
@@ -283,11 +332,15 @@ function guessesFor({ keys }: Option): string[] {
 }
 
 /**
- * Belongs to the plugin `auth`, although the name does not say so: it is set before plugins are configured.
+ * The one exception to the naming rule in `ownsVariable`. This variable belongs to the plugin `auth`, although its name
+ * does not say so, because it is set before plugins are configured.
  */
 const BOOTSTRAP_TOKEN = 'CONCORD_BOOTSTRAP_TOKEN'
 
-/** Whether a plugin may use this variable. By this rule a variable can be attributed to a plugin that is off. */
+/**
+ * Whether a plugin may use this variable, which is so if the variable begins with the plugin's name. The schema of a
+ * plugin that is off is unknown, but this rule still tells us which variables are meant for it.
+ */
 export function ownsVariable(plugin: string, variable: string): boolean {
   if (variable === BOOTSTRAP_TOKEN) return plugin === 'auth'
   const word = variableWord(plugin)

@@ -1,14 +1,22 @@
 /**
- * Merges the layers of a config: the object in the file, its `env` section for the mode, one layer for each
- * environment variable. Records for every leaf which layer it came from.
+ * Merges a config from its sources, and remembers where each value came from, so that messages can name the source.
  *
- * Objects merge by key; arrays and scalars replace. For a plugin, `true` keeps the options of earlier
- * layers and `false` drops them. `storage.dir` and `storage.postgres` replace each other. `undefined` is ignored. The result shares no plain object or array
- * with its sources; everything else (a buffer, a function, an instance) is kept as it is.
+ * Each source is called a layer, and a later layer overrides an earlier one. The layers are the config object, then its
+ * `env` section for the current mode, and then one layer for each environment variable.
+ *
+ * Objects are merged key by key, while arrays and other values replace the earlier value. `undefined` is ignored. There
+ * are two special rules:
+ * - Setting a plugin to `true` keeps its options from earlier layers. So `http: { port: 80 }` followed by `http: true`
+ *   still has port 80. Setting it to `false` drops the options.
+ * - `storage.dir` and `storage.postgres` exclude each other. A layer that switches from one to the other replaces the
+ *   whole object `storage`.
+ *
+ * Plain objects and arrays are copied, so the result shares none with the layers. Anything else, such as a buffer, a
+ * function or an instance of a class, is kept as it is.
  */
 import { ConcordError } from '../../../core/errors.ts'
 
-/** `config` is the object itself, in a file or given to `open`. */
+/** The name of a layer. `config` is the config object itself, whether it is in a file or was given to `open`. */
 export type Layer = 'default' | 'config' | `env.${string}` | `CONCORD_${string}`
 
 export interface ConfigLayer {
@@ -22,6 +30,7 @@ export interface Tree {
 
 export interface Merged {
   readonly values: Tree
+  /** For the dotted path of each value, such as `log.level`, the layer that set it. */
   readonly sources: Map<string, Layer>
 }
 
@@ -33,6 +42,7 @@ export function mergeLayers(layers: readonly ConfigLayer[]): Merged {
   return merged
 }
 
+/** Merges `source` into `target`, which is at `path` in the result. Updates `sources` for each value that it sets. */
 function mergeObject(
   target: Tree,
   source: Tree,
@@ -57,7 +67,10 @@ function mergeObject(
   }
 }
 
-/** Copies a value to a path where nothing is merged with it; records its leaves. */
+/**
+ * Copies a value that is new at the path `at`, or replaces what was there. Records `layer` as the source of everything
+ * in it.
+ */
 function copyOf(value: unknown, at: readonly string[], layer: Layer, sources: Map<string, Layer>): unknown {
   if (isPlainObject(value) && Object.keys(value).length > 0) {
     const copy: Tree = {}
@@ -80,9 +93,11 @@ export function copyPlain(value: unknown, depth = 0): unknown {
 
 const isPluginSwitch = (path: readonly string[]) => path.length === 2 && path[0] === 'plugins'
 
+/** Whether `value` is a `storage` that switches from a directory to PostgreSQL, or back. */
 const isOtherStorage = (path: readonly string[], before: Tree, value: Tree): boolean =>
   path.join('.') === 'storage' && value[before['postgres'] === undefined ? 'postgres' : 'dir'] !== undefined
 
+/** Removes the recorded sources of a path and of everything below it. */
 function forget(sources: Map<string, Layer>, path: string): void {
   for (const known of sources.keys()) {
     if (known === path || known.startsWith(`${path}.`)) sources.delete(known)
@@ -106,7 +121,8 @@ export function setOwn(target: Tree, key: string, value: unknown): void {
 export function isPlainObject(value: unknown): value is Tree {
   if (typeof value !== 'object' || value === null) return false
   const prototype: unknown = Object.getPrototypeOf(value)
-  // The second test lets objects of another realm pass (a test runner's).
+  // Do not compare with our own `Object.prototype`. An object from another realm, such as a test runner's `vm` context,
+  // has a different one. So accept any prototype that has no prototype itself.
   return prototype === null || Object.getPrototypeOf(prototype) === null
 }
 
@@ -120,7 +136,7 @@ export function valueAt(tree: unknown, keys: readonly string[]): unknown {
   return at
 }
 
-/** An object with one value, at the end of a path. */
+/** Builds an object that holds one value at a path. For example, `treeOf(['a', 'b'], 1)` is `{ a: { b: 1 } }`. */
 export function treeOf(keys: readonly string[], value: unknown): Tree {
   return keys.reduceRight<unknown>((inner, key) => ({ [key]: inner }), value) as Tree
 }

@@ -1,8 +1,14 @@
 /**
- * Finds the config file: in a directory, or above it up to the nearest package.json.
+ * Finds the config file when the user has not named one.
  *
- * A config that exists but cannot be used must never be treated as missing: an unreadable file, a broken link, a
- * second config in the same directory, and a name or format that is not supported are errors.
+ * A config is a file such as `concord.config.ts`, or the key `concord` in a package.json. The search begins in the
+ * working directory and goes upwards. It ends at the first directory that has a config or a package.json.
+ *
+ * A config that exists but cannot be used must never be treated as missing, because the node would then silently run
+ * with other settings than the user wrote. So an unreadable file, a broken link and a second config in the same
+ * directory are errors. Much of this file detects one more case: a file that was probably meant as the config, but has
+ * the wrong name or format. For example, `concord-config.json` and `concord.config.toml` each cause an error that says
+ * what to do, unless the directory also has a proper config.
  */
 import type { Dirent } from 'node:fs'
 import { lstat, readdir, readFile } from 'node:fs/promises'
@@ -17,6 +23,7 @@ import { isPlainObject } from './layers.ts'
 const STEM = 'concord.config'
 /** Config formats of other tools, and the extension that Windows editors add to a name when extensions are hidden. */
 const UNREAD = ['jsonc', 'json5', 'hjson', 'toml', 'ini', 'xml', 'tsx', 'jsx', 'txt']
+/** Names that people may try instead of `concord.config`, such as `concord-config`, `concord.cfg` and `.concordrc`. */
 const OTHER_STEMS = /^\.?concord(?:[-_. ]?(?:configs?|configuration|conf|cfg)|[-_.]?rc)$/
 
 const EXTENSIONS = ['ts', 'mts', 'cts', 'mjs', 'js', 'cjs', 'json', 'yaml', 'yml']
@@ -41,7 +48,7 @@ export async function locateConfig(cwd: string): Promise<string | undefined> {
   }
 }
 
-/** True for a broken link, too. */
+/** Whether anything exists at this path. A broken link counts, so that it is reported when it is read. */
 async function exists(path: string): Promise<boolean> {
   try {
     await lstat(path)
@@ -54,14 +61,16 @@ async function exists(path: string): Promise<boolean> {
 }
 
 /**
- * For a directory without a file of exactly the right name: files whose names differ only in case.
+ * Searches a directory in which no config has exactly the right name. Returns the files whose names differ from a right
+ * name only in case, such as `Concord.config.js`. These are accepted as configs.
  *
- * @throws `CONFIG_NOT_LOADED` - there is none, but a file that was probably meant to be the config.
+ * @throws `CONFIG_NOT_LOADED` - there is no such file, but another file was probably meant to be the config.
  */
 async function findByListing(dir: string): Promise<string[]> {
   const entries = await readdir(dir, { withFileTypes: true }).catch(
     (cause: NodeJS.ErrnoException): Dirent[] => {
-      // A parent directory may not permit listing; files with the exact name were found without it.
+      // We may lack the permission to list a parent directory. That is no error, because the caller has already looked
+      // for the exact names, which needs no listing.
       if (['EACCES', 'EPERM', 'ENOENT', 'ENOTDIR'].includes(cause.code ?? '')) return []
       throw unreadable(dir, cause)
     },
@@ -77,7 +86,10 @@ async function findByListing(dir: string): Promise<string[]> {
 
 const KEY = 'concord'
 
-/** The key of a package.json that holds a config: `concord`, or one that was meant to be it. */
+/**
+ * Looks for a config in a package.json. Returns `concord` if that key exists. Otherwise returns a similar key that
+ * holds an object, such as `concordConfig`, so that the caller can report it. Returns undefined if there is neither.
+ */
 async function configKey(manifest: string): Promise<string | undefined> {
   const bytes = await readFile(manifest).catch((cause: unknown) => {
     throw unreadable(manifest, cause)
@@ -93,7 +105,8 @@ async function configKey(manifest: string): Promise<string | undefined> {
       (key) => /^concord(?:[-_.]?(?:kv|config))?$/i.test(key) && isPlainObject(parsed[key]),
     )
   } catch {
-    // An invalid package.json is only reported if it may contain a config.
+    // The file is not valid JSON. If it may contain a config, treat it as the config, so that loading it reports the
+    // error. Otherwise ignore it.
     return text.includes(`"${KEY}"`) ? KEY : undefined
   }
 }
@@ -124,14 +137,16 @@ function ambiguous(dir: string, found: readonly string[]): ConcordError {
 }
 
 /**
- * Why a file whose name resembles that of a config is not read. Undefined for any other name, and for names with a further
- * word, such as those of backups, examples, and configs of several nodes that are selected by `--config`.
+ * If a file was probably meant as the config, returns why it is not read and what to do. Otherwise returns undefined. A
+ * name with a further word, such as `concord.config.n1.js`, is taken to be deliberate. It may be a backup, an example,
+ * or the config of one of several nodes that is selected by `--config`.
  *
  * @param readable the extensions that are read, without their dots.
  */
 function misnamed(name: string, readable: readonly string[]): string | undefined {
   const { stem, formats } = split(name.toLowerCase(), [...readable, ...UNREAD])
-  // Without an extension, `concord-config` is a program and `concord.conf` belongs to another server.
+  // Without a known extension, only two exact names count. Similar names can have other uses: `concord-config` may be a
+  // program, and `concord.conf` may belong to another server.
   const isMeant = formats.length > 0 ? looksLikeStem(stem) : stem === STEM || stem === '.concordrc'
   if (!isMeant) return undefined
   const format = formats.find((one) => readable.includes(one))
@@ -146,7 +161,10 @@ function misnamed(name: string, readable: readonly string[]): string | undefined
   return `Concord does not read .${unread}. ${advice}`
 }
 
-/** `concord.config.ts.txt` has two formats. */
+/**
+ * Splits the known extensions off the end of a name. For example, `concord.config.ts.txt` has the stem `concord.config`
+ * and the formats `ts` and `txt`.
+ */
 function split(name: string, known: readonly string[]): { stem: string; formats: string[] } {
   const parts = name.split('.')
   const formats: string[] = []
@@ -154,6 +172,10 @@ function split(name: string, known: readonly string[]): { stem: string; formats:
   return { stem: parts.join('.'), formats }
 }
 
-/** One typing error at most, and nothing added: `concorde.config` and `concord.config2` are names of their own. */
+/**
+ * Whether a name without its extensions looks like an attempt at `concord.config`. It must match `OTHER_STEMS`, or have
+ * at most one typing error and be no longer than the right name. Longer names, such as `concorde.config` and
+ * `concord.config2`, are taken to be deliberate.
+ */
 const looksLikeStem = (stem: string): boolean =>
   OTHER_STEMS.test(stem) || (stem.length <= STEM.length && typingErrors(stem, STEM) <= 1)
