@@ -123,6 +123,7 @@ export type { CheckResult, ChecksCall } from './plugin-host/verbs/plugin-checks.
 export { operation } from './plugin-host/operations/operation.ts'
 export { operationRoute } from './plugin-host/routes/operation-route.ts'
 export type * from './plugin-host/operations/operation.ts'
+export type * from './plugin-host/operations/input-fields.ts'
 export {
   API_BASE,
   CONNECT_PATH,

@@ -3,7 +3,7 @@ import type { AnyDefinition } from './definition.ts'
 import { CORE_FLAGS } from './definition-checks.ts'
 import { KEYWORDS } from './operations/operation-definition.ts'
 import { takesTurn } from './operations/operation-order.ts'
-import type { Fields } from './operations/operation.ts'
+import type { Fields } from './operations/input-fields.ts'
 
 /** One message for each such part, which begins with its path. */
 export function* definitionWarnings({

@@ -18,7 +18,7 @@ import type { OperationNames } from '../contract.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { checkInput } from './operation-input.ts'
 import { checkOrder, takesTurn } from './operation-order.ts'
-import { type Field, type Fields, isRequired, kebab } from './operation.ts'
+import { type Field, type Fields, isRequired, kebab } from './input-fields.ts'
 import { checkAccessList } from '../access-list.ts'
 
 /** The properties that an operation's declaration may have. Any other property is refused. */

@@ -22,14 +22,8 @@ import { AbortError, ConcordError } from '../../../core/errors.ts'
 import type { Registered } from '../operations/operation-calls.ts'
 import { GUARD_IN_BODY, GUARD_IN_QUERY, acceptsGuard } from '../operations/operation-guard.ts'
 import { capitalized, schemaOf, toleratedFields } from '../operations/operation-input.ts'
-import {
-  type Field,
-  type Fields,
-  type Operation,
-  isRequired,
-  kebab,
-  remoteFields,
-} from '../operations/operation.ts'
+import type { Operation } from '../operations/operation.ts'
+import { type Field, type Fields, isRequired, kebab, remoteFields } from '../operations/input-fields.ts'
 import type { OperationStream } from '../operations/operation-stream.ts'
 import { type Route, type RouteCall, type RoutePermission, answer } from './routes.ts'
 import { invalidOption } from '../../calls/call-options.ts'

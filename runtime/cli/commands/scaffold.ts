@@ -10,7 +10,7 @@
  * are part of the generated files, and are meant for the plugin's author.
  */
 import { VERSION } from '../../../engine/helpers/version.ts'
-import { kebab } from '../../../engine/plugin-host/operations/operation.ts'
+import { kebab } from '../../../engine/plugin-host/operations/input-fields.ts'
 import { ownNames } from '../../../engine/calls/store-methods.ts'
 import { builtins } from '../../../plugins/index.ts'
 
