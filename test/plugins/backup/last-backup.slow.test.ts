@@ -52,6 +52,24 @@ test('an orderly stop of all instances loses no acknowledged write', async (t) =
   assert.deepEqual(lost, [])
 })
 
+test('a last voter whose config omits auth saves the writes of the other members', async (t) => {
+  const place = memoryPlace()
+  const plugins = { autopilot: true, backup: { place: () => place } }
+  const withAuth = { plugins: { ...plugins, auth: { embedded: 'trusted' } } } as const
+  const cluster = await localCluster(t, ['a', 'b'])
+  const [a, b] = await Promise.all([cluster.start('a', withAuth), cluster.start('b', { plugins })])
+  await a.ready(LONG)
+  await a.plugin('auth').createToken({ name: 'app', roles: ['admin'] })
+  await a.put('order', 'paid')
+  await a.close()
+  await b.close()
+  assert.equal((await b.closed).unsaved, undefined)
+
+  for (const name of ['a', 'b']) cluster.wipe(name)
+  const [next] = await cluster.startAll(withAuth)
+  assert.equal(await next!.get('order'), 'paid')
+})
+
 test('without a schedule, a start deletes old last backups and partial files, and no backup made on request', async (t) => {
   const dir = await temporary(t)
   const plugins = { autopilot: true, backup: { dir, keepCount: 1, keepDays: 0 } }
