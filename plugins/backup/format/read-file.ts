@@ -158,8 +158,9 @@ class ByteSource {
 
   async isAtEnd(): Promise<boolean> {
     if (this.#rest.length > 0) return false
-    const { done } = await this.#source.next()
-    return done === true
+    // Empty chunks may follow the last byte.
+    const { done, value } = await this.#source.next()
+    return done === true || (value.length === 0 && this.isAtEnd())
   }
 
   async close(): Promise<void> {

@@ -51,6 +51,19 @@ suite('an own storage for backups', () => {
     await assert.rejects(db.backup.list(), error)
   })
 
+  test('may yield empty chunks, as `final()` of a decipher does', async (t) => {
+    const place = memoryPlace()
+    const { read } = place
+    place.read = async function* (name, range) {
+      yield new Uint8Array()
+      yield* read(name, range)
+      yield new Uint8Array()
+    }
+    const db = await opened(t, () => place)
+    const { name } = await db.backup.create()
+    assert.equal((await db.backup.verify({ name })).problem, null)
+  })
+
   test('is asked once for the content of each backup, until it has another one under the same name', async (t) => {
     const place = memoryPlace()
     const times = new Map<string, number>()
