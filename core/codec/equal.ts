@@ -2,8 +2,8 @@
  * Compares two values by their content. A value that is read from the store is a decoded copy, so `===` cannot tell
  * whether it is the object that a caller expects, as in the option `expected` of a conditional write.
  *
- * Comparing the encoded bytes would not do either, because the encoding keeps the order of fields. For example, `{ a:
- * 1, b: 2 }` and `{ b: 2, a: 1 }` have different bytes, but are equal here.
+ * Comparing the encoded bytes would not do either, because the encoding keeps the order of fields. For example, the two
+ * objects `{ a: 1, b: 2 }` and `{ b: 2, a: 1 }` have different bytes, but are equal here.
  */
 import { assertNever } from '../base/assert.ts'
 import { MAX_DEPTH } from './format.ts'

@@ -6,8 +6,9 @@
  * value itself. A path can enter objects and arrays only. A field that is `undefined` counts as missing.
  *
  * An encoded value is an "envelope" (see stored.ts). Its first byte, the "form", is `SCALAR` for a primitive, `PACKED`
- * for a container such as an object, or names a compression. The "body" follows. In the body, each value begins with a
- * "tag", a byte that gives its type. An object lists all its field names first, and then their values.
+ * for a container such as an object, or names a compression. Then come the sizes, which `SCALAR` does not have, and
+ * then the "body". In the body, each value begins with a "tag", a byte that gives its type. An object lists all its
+ * field names first, and then their values.
  *
  * Containers are not validated when they are stored, so a path may lead to invalid bytes. The field then counts as
  * missing, on every node.

@@ -43,8 +43,9 @@ export const TEXT_LIMIT_BYTES = 4096
  * Points at the envelope in `buffer`, from offset `from` up to `to`. Only what `readEncoded` checks is known to be
  * valid.
  *
- * The buffer belongs to other code, which may overwrite it as soon as that code continues. The bytes stay valid for
- * good if they are `lasting`, as those of a log entry are, and the buffer is not from a pool (`isPooled` in slabs.ts).
+ * The buffer belongs to other code, which may overwrite it as soon as that code continues. `lasting` says that the
+ * owner leaves the bytes unchanged, as is the case for a log entry. Even then, a buffer from a pool is reused later. So
+ * the bytes stay valid for good if they are `lasting` and `isPooled` (slabs.ts) is false for the buffer.
  */
 export class Encoded {
   readonly buffer: Buffer

@@ -7,21 +7,20 @@
  * current term, except in PreVote. Results are matched by their term, so duplicate or late results are harmless. Terms,
  * indexes, rounds and offsets are integers from 0 to 2^53 - 1, and times are finite numbers of milliseconds.
  *
- * Terms used here:
- * - A "round" is one numbered set of heartbeats (or pre-votes) to the peers. Each result repeats the number.
- * - A "lease" is a time in which the leader answers reads on its own, because the voters have promised not to elect
- *   another node. "Drift" is the allowance for clocks that run at different speeds.
- * - "Cluster time" is the clock that each leader continues from the previous one (clock.ts).
- * - A "term start" describes the first entry of a term. It serves to compare histories (committed-conflict.ts).
- * - A "tombstone" is the id of a removed node, kept in the membership.
+ * A leader sends heartbeats to all peers in numbered "rounds", and each result repeats the number of its round. With
+ * its result, a voter promises not to elect another node for a while. That gives the leader a "lease", a time in which
+ * it answers reads on its own. Voters wait a little longer than the lease, to allow for the "drift" between clocks.
+ *
+ * A leader's messages also carry "cluster time", the clock that each leader continues from the previous one (clock.ts).
+ * And they carry "term starts", which describe the first entry of each recent term, so that the receiver can tell
+ * whether its log has the same history (committed-conflict.ts).
  *
  * Only two messages vary in size, and both also carry up to 64 term starts:
  * - AppendEntries has up to `maxMessageBytes` of entries, or a single larger entry. A sender has at most
  *   `inflightBytes` of entries, plus one message, in flight to one peer.
- * - InstallSnapshot has up to 64 KiB of data, and at most 1 MiB is in flight to one peer. The first chunk also has a
- *   membership, with at most 64 members (128 while the voters change) and 256 tombstones.
- *
- * Of the other messages there is one per heartbeat, read round or response.
+ * - InstallSnapshot has up to 64 KiB of data, and at most 1 MiB is in flight to one peer. The first chunk also has the
+ *   membership, which lists at most 64 members (128 while the voters change) and 256 "tombstones", the ids of removed
+ *   nodes.
  */
 import type { Entry, EntryId, Index, NodeId, SnapshotMeta, Term, TermStart } from './types.ts'
 

@@ -67,8 +67,8 @@ export interface Peer {
   /** When its last response in this term arrived. */
   heardAtMs: number
   /**
-   * For how long it promised in its last response to grant no votes (see `AppendEntriesResult`). 0 before its first
-   * response in this term.
+   * For how long it promised to grant no votes, in its answer to the heartbeat round `ackedRound`. 0 until it has
+   * answered a round in this term.
    */
   promiseMs: number
   /** The space that its disk will have left once it has written the entries up to `index`, from its last response. */

@@ -3,10 +3,10 @@
  * too few of the new voters were running (H60). The leader judges both by the responses of its peers.
  *
  * A new node first joins as a "learner", which receives the log but has no vote. Its speed is measured in catch-up
- * rounds (4.2.1), which progress.ts records. A round ends when the learner has all entries that were committed when the
- * round began, and the next round begins at once. Uncommitted entries are left out, because a new voter delays commits
- * only by as much as it lags behind the quorum. A learner has "caught up" if its last round took less than an election
- * timeout, or left it with every committed entry.
+ * rounds (4.2.1), which progress.ts records. The first round ends when the learner has the log as it was when the round
+ * began, and the next round begins at once. Each later round covers only the entries that were committed when it began,
+ * because a new voter delays commits only by as much as it lags behind the quorum. A learner has "caught up" if its
+ * last round took less than an election timeout, or left it with every committed entry.
  *
  * For example, a learner takes a minute to fetch a large log, during which more entries are committed. If it then
  * fetches those within an election timeout, it may be promoted.

@@ -6,13 +6,13 @@
  * Each role is an object with its own fields, and a change of role replaces the whole object. So votes, pending reads
  * and the like cannot survive into a role in which they are no longer valid.
  *
- * Terms used here:
- * - The "no-op" is the empty entry that a new leader appends first. The leader is "established" once that is committed.
- * - A "round" is one numbered set of heartbeats. It is "confirmed" when a quorum has answered it.
- * - A "lease" is a time after a confirmed round in which the leader may answer reads without asking the voters
- *   (read.ts).
- * - "Cluster time" is the clock that each leader continues from the previous one. Votes carry estimates of it, which
- *   are either certain or uncertain (clock.ts).
+ * A candidate also collects the voters' estimates of "cluster time", the clock that each leader continues from the
+ * previous one. An estimate is "uncertain" if its voter has heard from no leader since it started, or lacks some of the
+ * candidate's entries. Otherwise it is "certain" (clock.ts).
+ *
+ * A new leader first appends an empty entry, the "no-op", and is "established" once that entry is committed. It sends
+ * heartbeats in numbered "rounds". When a quorum has answered a round, the round is "confirmed". That gives the leader
+ * a "lease", a time in which it may answer reads without asking the voters (read.ts).
  *
  * Numbers such as 9.6 are sections of the Raft thesis, and marks such as H06 refer to docs/internals/hazards.md.
  */

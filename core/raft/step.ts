@@ -237,7 +237,7 @@ function onResult(raft: RaftState, from: NodeId, message: Result): void {
 /**
  * Called when a peer has come back with fewer entries than it had acknowledged, for example after a power failure. The
  * leader forgets those acknowledgements, and searches again for the last entry on which both logs agree. The peer does
- * not count towards a quorum until it has responded again.
+ * not count towards a commit or a new lease until it has responded again.
  */
 function onPeerRegressed(raft: RaftState, id: NodeId): void {
   if (raft.role.kind !== 'leader' || !raft.role.peers.has(id)) return

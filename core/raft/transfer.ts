@@ -4,7 +4,7 @@
  *
  * The leader stops accepting proposals, and waits until the successor has its whole log. It then sends the message
  * TimeoutNow, which tells the successor to start an election at once. It repeats that message at the heartbeat interval
- * until another node leads, and gives the transfer up after an election timeout.
+ * until it sees a higher term and steps down. It gives the transfer up after an election timeout.
  *
  * A "lease" is the time in which a leader may answer reads without asking the other nodes. Once a leader has sent
  * TimeoutNow, it has no lease for the rest of its term, even if the transfer fails. The message could still arrive, so

@@ -1,14 +1,18 @@
 /**
  * The basic types of Raft, the algorithm by which the nodes agree on one log of commands. The names follow Figure 3.1
- * of the Raft thesis, and numbers such as 4.3 are its sections. These terms are used below:
+ * of the Raft thesis, and numbers such as 4.3 are its sections. The algorithm in this folder, the "core", does no I/O.
+ * It returns what to send, write and apply as a `Ready`.
  *
- * - The "core" is the algorithm in this folder. It does no I/O, and returns what to send, write and apply as a `Ready`.
- * - A "voter" is a member that elects leaders and counts towards a quorum. A "learner" only receives the log.
- * - An entry is "durable" when it is on this node's disk, and "committed" when a quorum has stored it for good.
- * - A "snapshot" holds the state after some entry, so that the log up to that entry can be deleted ("compacted").
- * - "Cluster time" is a clock that each leader continues from the previous one (clock.ts). Keys expire by it.
- * - A "lease" is the time in which a leader may answer reads without asking the other nodes. It is safe because voters
- *   that have just heard from the leader refuse to elect another one for at least that long.
+ * The "voters" among the members elect a leader, while "learners" only receive the log. The leader appends entries, and
+ * sends them to the other members. An entry is "durable" when it is on this node's disk, and "committed" when a quorum
+ * of the voters has stored it for good. A "snapshot" holds the state after some entry, so that the log up to that entry
+ * can be deleted ("compacted").
+ *
+ * Each entry is stamped with "cluster time", the clock by which keys expire. Each leader continues that clock from the
+ * previous one (clock.ts).
+ *
+ * Voters that have just heard from the leader refuse to elect another one for a while. That gives the leader a "lease",
+ * a time in which it may answer reads without asking the other nodes.
  *
  * `Index` and `Term` are plain aliases of `number`. Where both are needed they travel as an `EntryId`, so that they are
  * not mixed up.
@@ -137,8 +141,8 @@ export interface SnapshotMeta {
 export interface RaftConfig {
   readonly id: NodeId
   /**
-   * The least time without a leader before a node starts an election. Each actual wait is random: at least this long,
-   * and less than twice as long.
+   * How long a node normally waits without a leader before it starts an election. Each actual wait is random: at least
+   * this long, and less than twice as long. The wait is shorter if the leader's process seems to have ended.
    */
   readonly electionTimeoutMs: number
   /** Interval of a leader's heartbeats; well below `electionTimeoutMs`. */
@@ -148,7 +152,7 @@ export interface RaftConfig {
    * well below `electionTimeoutMs`. By default a leader is never quiet.
    */
   readonly quietMs?: number | undefined
-  /** The length of a lease, counted from the sending of a round of heartbeats that a quorum has confirmed (6.4.1). */
+  /** The longest lease, counted from the sending of heartbeats that a quorum has answered (6.4.1). */
   readonly leaseMs: number
   /**
    * The longest `leaseMs` that this node may have used before it was started. The node grants no votes for that long
@@ -163,7 +167,10 @@ export interface RaftConfig {
   readonly driftMs: number
   /** The most bytes of entries in one AppendEntries message. A larger entry is sent alone. */
   readonly maxMessageBytes: number
-  /** The most bytes of entries that may have been sent to one follower without being acknowledged yet. */
+  /**
+   * The leader stops sending to a follower once this many bytes of entries await its acknowledgement. The last message
+   * may exceed the limit.
+   */
   readonly inflightBytes: number
   /** The most bytes of entries in one write to disk (a `Persist`). A larger entry is written alone. */
   readonly maxPersistBytes: number
@@ -200,8 +207,8 @@ export interface Recovered {
   readonly entries: readonly Entry[]
   /**
    * True if entries that this node has acknowledged may be missing from the end of its log. That can happen after a
-   * power failure under a relaxed fsync mode. The node then grants no vote and does not campaign until it has caught up
-   * with a leader.
+   * power failure, if writes were acknowledged before they were synced. The node then grants no vote and does not
+   * campaign until it has caught up with a leader. The only voter of a cluster ignores this.
    */
   readonly tailInDoubt?: boolean | undefined
   /**

@@ -80,7 +80,8 @@ export async function checkChangeFormat(disk: Disk, dir: string): Promise<void> 
 
 /**
  * Encodes the head that precedes the bytes of a block. It has four 32-bit fields: the checksum of the rest of the head,
- * the checksum of the bytes, their length, and a zero. Five doubles from `block` follow.
+ * the checksum of the bytes, their length, and a zero. Five doubles follow: the store's revision before the block and
+ * after it, and the index, term and time of the last Raft log entry that the block covers.
  */
 export function encodeBlockHead(block: ChangeBlock, bytes: Uint8Array): Buffer {
   const head = Buffer.allocUnsafe(HEAD_BYTES)

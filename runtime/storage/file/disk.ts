@@ -36,7 +36,8 @@ export interface DiskFile {
 }
 
 /**
- * `create` makes a new, empty file, which replaces an existing one. `update` opens an existing file for writing too.
+ * `create` makes a new, empty file, which replaces an existing one. `update` opens an existing file for reading and
+ * writing.
  */
 export type OpenMode = 'create' | 'update' | 'read'
 

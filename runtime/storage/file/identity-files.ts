@@ -63,8 +63,10 @@ export async function writeIdentity(disk: Disk, dir: string, content: IdentityFi
 
 /**
  * Whether `identity.json`, which contains `base`, can stay as it is when the identity changes to `content`. It can if
- * an earlier version would still start safely with it. That needs the same `lasting` fields, a promised lease that is
- * at least as long, and `MARK` in front of any run id. COMPAT(data, b806cff)
+ * an earlier version would still start safely with it. COMPAT(data, b806cff)
+ *
+ * That needs the same `lasting` fields, and `MARK` in front of any run id. It also needs a `promisedMs` that is not too
+ * low. That is the time for which a node grants no vote after a start, because of a promise to a leader.
  */
 function suffices(base: IdentityFile, content: IdentityFile): boolean {
   const { promisedMs = 0 } = content.identity
@@ -77,8 +79,10 @@ function suffices(base: IdentityFile, content: IdentityFile): boolean {
 
 /**
  * Returns the fields that must be up to date in `identity.json`, in a fixed order so that they can be compared as JSON.
- * The boot id is left out, because an old boot id only makes a node doubt its log unnecessarily. The other omitted
- * fields are merely informative, are upper bounds, or are unknown to earlier versions.
+ *
+ * The run's boot id, which tells whether the machine has been restarted since, is left out. An old boot id only makes a
+ * node suspect a power failure when there was none. `suffices` checks `promisedMs` and the run id separately. The other
+ * omitted fields are merely informative, or are unknown to earlier versions. COMPAT(data, b806cff)
  */
 const lasting = ({ identity, run, hasLog, dirtyRelaxed }: IdentityFile): unknown => {
   const {

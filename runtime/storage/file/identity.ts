@@ -3,14 +3,14 @@
  * encodes and validates the identity, and identity-files.ts stores it. The identity is replaced as a whole, and has its
  * own checksum.
  *
- * - A run lasts from one start of a node until it stops.
- * - The incarnation is a random id that is created with the identity. Raft counts votes by name and incarnation, so a
- *   node that has lost its data cannot vote as its former self (H44 in docs/internals/hazards.md). Because votes depend
- *   on it, a damaged identity is refused and never recreated.
- * - A founding is an attempt of the first members to create a cluster together.
- * - The relaxed fsync modes are `interval` and `never`, which acknowledge a write before it is on stable storage.
- * - A closing mark is a record that is appended to the Raft log at a clean stop, or when the log has been synced and is
- *   idle. A log that ends with a closing mark has lost no acknowledged write.
+ * The owner is known by its name and its "incarnation", a random id that is created with the identity. Raft counts
+ * votes by both, so a node that has lost its data cannot vote as its former self (H44 in docs/internals/hazards.md).
+ * Because votes depend on it, a damaged identity is refused and never recreated.
+ *
+ * A "run" lasts from one start of a node until it stops. The last run is recorded, so that the next one can tell
+ * whether a power failure may have lost acknowledged writes. That can happen in the "relaxed" fsync modes `interval`
+ * and `never`, which acknowledge a write before it is on stable storage. It has not happened if the Raft log ends with
+ * a "closing mark". That record is appended at a clean stop, or when the log has been synced and is idle.
  */
 import { crc32 } from '../../../core/codec/crc32.ts'
 import type { ConcordError } from '../../../core/errors.ts'
@@ -35,18 +35,30 @@ export interface Identity {
   readonly incarnation: string
   /** Empty until the node has founded or joined a cluster; then the id of `founding`. */
   readonly clusterId: string
-  /** The founding that this node has accepted. Once the cluster exists, this is the founding that created it. */
+  /**
+   * A "founding" is an attempt of the first members to create a cluster together. This is the founding that the node
+   * has accepted. Once the cluster exists, it is the founding that created it.
+   */
   readonly founding: Founding | null
-  /** `IdentityStore` and `IdentityChange` in engine/ports/identity.ts explain the fields from here to `history`. */
+  /** The option `cluster.name`. Absent until the node has known a leader, and on a single node. */
   readonly clusterName?: string | undefined
+  /** The term of the log's last entry when an operator accepted that acknowledged entries may be lost. */
   readonly lossTerm?: number | undefined
+  /** The run that recorded `lossTerm`. */
   readonly lossRun?: string | undefined
+  /** The cluster that removed the node's previous incarnation. The node joins only that cluster. */
   readonly formerClusterId?: string | undefined
+  /** The next start must set the data aside, and begin a new incarnation. */
   readonly mustRejoin?: boolean | undefined
+  /** With `mustRejoin`: the whole cluster has stopped for good, so the new incarnation may found or join another. */
   readonly hasEnded?: boolean | undefined
+  /** A cluster that has stopped for good, and whose data an earlier incarnation has set aside. */
   readonly endedClusterId?: string | undefined
+  /** Set to the cluster's id if the cluster started empty because it found no backup. */
   readonly unaskedClusterId?: string | undefined
+  /** The term in which this node, as the last voter, recorded that its cluster stops for good. */
   readonly endTerm?: number | undefined
+  /** What the members are known to have had on disk. It reveals a member that returns with an old copy of its data. */
   readonly history?: readonly MemberRecord[] | undefined
   /** Milliseconds since 1970 UTC. */
   readonly createdAt: number
