@@ -1,7 +1,7 @@
 /**
  * Keeps it cheap to pass one `AbortSignal` to many calls at once. `addEventListener` searches all listeners that a
- * signal already has. If 10,000 calls each added a listener to the application's signal, they would block the event
- * loop for seconds.
+ * signal already has. If each call added a listener to the application's signal, the total time would grow with the
+ * square of the number of calls. Tens of thousands of calls could then block the event loop for seconds.
  *
  * So this file adds just one real listener to a signal, the shared listener. It keeps the listeners of the calls in a
  * set, and the shared listener calls them when the signal aborts. The shared listener is added to the signal with the

@@ -103,7 +103,7 @@ export function didYouMeanOption(name: string, known: Iterable<string>): string 
   const same = options.find((option) => plain(option) === plain(meant ?? name))
   const option = same ?? closestTo(name, options)
   if (option === undefined) return ''
-  // Mention the unit if the caller probably had another one in mind. Most other names for a TTL stand for milliseconds
+  // Mention the unit if the caller probably had another one in mind. Many other names for a TTL stand for milliseconds
   // or for a point in time. A name that is the option plus `Ms` stands for milliseconds too.
   const isOtherUnit = (option === 'ttl' && same !== undefined) || name === `${option}Ms`
   return ` Did you mean ${JSON.stringify(option)}${isOtherUnit ? ', in seconds' : ''}?`

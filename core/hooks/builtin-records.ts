@@ -62,8 +62,9 @@ export class BuiltinRecords {
   }
 
   /**
-   * Whether the hook `read` is skipped for this value. It is skipped for a record. If the read has the option of
-   * only-records.ts, it is skipped for every key under a declared prefix.
+   * Whether the hook `read` is skipped for this value. It is skipped for a record. A plugin that looks only for its
+   * records gives its read the option `READS_ONLY_RECORDS`. The hook is then skipped for every key under a declared
+   * prefix, so that a hook function that throws for an application's key there cannot fail the plugin's read.
    */
   hidesRead(value: unknown, { key, options }: ReadRequest): boolean {
     const kind = this.#kindAt(key)

@@ -19,7 +19,7 @@ import { type Tap, type ObserverGuard, refusal, returnedPromise } from './taps.t
 
 /** A compressed value. */
 export interface CompressedBytes {
-  /** The algorithm that produced `data`. Every node can decompress all four algorithms. */
+  /** The algorithm that produced `data`. It is `zlib`, `gzip`, `zstd` or `brotli`, which every node can read. */
   readonly algorithm: Compression
   /** One complete stream of that algorithm, which decompresses to exactly the given bytes. */
   readonly data: Uint8Array

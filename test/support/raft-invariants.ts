@@ -67,8 +67,8 @@ function checkPointers(raft: RaftState): void {
   assert(log.base.index <= log.releasedIndex, 'base <= released')
   assert(log.releasedIndex <= Math.min(raft.appliedIndex, log.stagedIndex), 'released <= applied, staged')
   // `truncateFrom` is a truncation that the log on disk still needs. It is compared with the base, because it may be at
-  // or below the snapshot's index: a snapshot can become durable before the truncation that made room for the
-  // snapshot's last entry.
+  // or below the snapshot's index. For example, a node replaces its entries from 8 on in memory. A snapshot at the new
+  // entry 10 can then become durable before that truncation has been written.
   assert(log.truncateFrom === null || log.truncateFrom > log.base.index, 'truncated below the log')
   assert(log.ends.length === log.entries.length, 'one size for each entry')
 }

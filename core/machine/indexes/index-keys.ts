@@ -48,7 +48,8 @@ const NUMBER_UNITS = 9
 const MAX_UNITS = 256
 /**
  * In the index key of a text or of bytes, U+0000 is an escape character. `END` ends a complete text, `NUL` stands for a
- * U+0000 in the text itself, and `CUT` ends a truncated text. `END` is the lowest, so 'a' sorts before 'ab'.
+ * U+0000 in the text itself, and `CUT` ends a truncated text. `END` sorts before anything that could continue the text,
+ * so 'a' sorts before 'ab'.
  */
 const END = '\0\u0001'
 const NUL = '\0\u0002'

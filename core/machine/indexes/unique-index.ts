@@ -29,6 +29,10 @@ const SEED = 0x756e6971 // "uniq"
  */
 export type DecodedSlots = Map<number, ReadonlySet<string>>
 
+/**
+ * The table of one unique index. The space calls `inserted` after it has added a key, `replacing` before it changes a
+ * value, and `removing` before it removes a key.
+ */
 export class UniqueIndex implements Derived {
   readonly definition: IndexDefinition
   readonly #table = createTable()

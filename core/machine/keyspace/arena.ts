@@ -38,9 +38,10 @@ const GROWTH = 0.25
 /** If more than this fraction of the cells of one size are free, a slab of that size is emptied. */
 const MAX_FREE = 0.25
 /**
- * The most values that one `release` moves. The moves must keep up with the releases. Call the free cells beyond
- * `MAX_FREE` the surplus. A release adds 4/3 cells to the surplus: it frees one cell, and one used cell fewer allows a
- * third of a free cell fewer. Removing one surplus cell takes at most 3 moves, so 4 moves would keep up.
+ * The most values that one `release` moves. The moves must keep up with the releases. `MAX_FREE` allows one free cell
+ * for every three used ones. So 3 releases leave 4 free cells too many: the 3 that they free, and the one that those 3
+ * values allowed. Emptying a slab that is three quarters full takes 3 moves for each free cell that it gets rid of.
+ * That makes 12 moves for 3 releases, or 4 for each. The rest is a margin.
  */
 const MOVES = 8
 /** The most cells, used or free, that one `release` examines in the slab that is being emptied. */

@@ -32,13 +32,14 @@ export interface Holder {
   readonly pidNamespace?: string
   /** The process has also taken the kernel's lock on the directory. */
   readonly hasKernelLock?: boolean
-  /** Absent if the holder is of an earlier version, which answers no challenges. */
+  /** Absent if the holder is of an earlier version, which answers no challenges. COMPAT(data, e996b295) */
   readonly claim?: Claim
 }
 
 /**
- * Identifies one opening of a directory, by a random `id`. The other fields say where the holder runs, and under which
- * device and inode it sees the directory. They show whether another process uses the same mount.
+ * Identifies one opening of a directory, by a random `id`. The other fields say where the holder runs (`bootId` changes
+ * when its machine restarts), and under which device and inode it sees the directory. Another process compares them
+ * with its own, to learn whether both use the same mount.
  */
 export interface Claim {
   readonly id: string
@@ -118,7 +119,7 @@ export async function readHolder(path: string, disk: Disk = nodeDisk): Promise<H
  * holder would prevent that, the verdict can be `gone`, because the locks themselves then keep this process out.
  *
  * - `gone`: the holder does not use this directory.
- * - `running`: the holder is of an earlier version, and a process with its pid is running.
+ * - `running`: the holder has no `claim`, so it cannot be challenged, and a process with its pid is running.
  * - `unknown`: only a challenge can tell.
  */
 export function judgeHolder(holder: Holder | null, own: OwnHolder): 'gone' | 'running' | 'unknown' {

@@ -1,7 +1,7 @@
 /**
  * A second lock on a directory, beside the kernel's lock on a file (kernel-lock.ts). It is needed because a process
  * loses the kernel's lock when it opens and closes the locked file, for example while it backs up its own directory. It
- * is also the only lock that earlier versions know, so it makes those versions and this one exclude each other.
+ * also keeps out earlier versions of Concord that take no kernel lock. On Linux, they rely on these sockets alone.
  * COMPAT(data, b806cff)
  *
  * Only one process can listen at a socket's address, so listening works as a lock. On Linux, there are two sockets:

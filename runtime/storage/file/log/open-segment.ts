@@ -7,8 +7,8 @@
  * seal, which is a record that says that another segment follows.
  *
  * Data is durable once it is on stable storage. An `OpenSegment` tracks both how far it is written and how far it is
- * durable. The chain is a running checksum over the segment's records. record.ts describes records and batches, and the
- * numbers H33 and H34 refer to docs/internals/hazards.md.
+ * durable. A batch is the records of one write, and the chain is a running checksum over the segment's records (see
+ * record.ts). The numbers H33 and H34 refer to docs/internals/hazards.md.
  */
 import { join } from 'node:path'
 
@@ -49,7 +49,7 @@ export const frameOf = ({ header, end, durable, chain }: OpenSegment): Frame => 
   chain,
 })
 
-/** Returns the bytes left for batches. This excludes the space that is reserved for a seal or a closing mark. */
+/** Returns the bytes left for batches. The end of the file is reserved for a seal, or for the mark of a clean stop. */
 export const roomIn = ({ header, end }: OpenSegment): number => header.capacity - end - MARK_ROOM_BYTES
 
 /**

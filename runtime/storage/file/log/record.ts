@@ -92,7 +92,10 @@ export function writeSeal(writer: Writer, frame: Frame, sequence: number): numbe
   return writeRecords(writer, frame, (record) => record(RECORD.seal, () => writer.varint(sequence)))
 }
 
-/** Encodes a closing mark, which says that the node stopped cleanly. A run lasts from a start to the next stop. */
+/**
+ * Encodes a closing mark, which says that the node stopped cleanly. `runId` identifies the run that ends here, which is
+ * the time from one start of the node to its stop.
+ */
 export function writeClose(writer: Writer, frame: Frame, runId: string): number {
   return writeRecords(writer, frame, (record) => record(RECORD.close, () => writer.utf8(runId)))
 }
@@ -135,6 +138,9 @@ function writeRecords(writer: Writer, frame: Frame, fill: (record: Put) => void)
 /**
  * Completes a record whose payload has just been written: pads the payload, and fills in the header. The record begins
  * at `at` in the writer, and will lie at `position` in the segment. Returns the chain after the record.
+ *
+ * The header begins with five numbers of 4 bytes: the checksum of the rest of the header, the payload's checksum, the
+ * payload's length, `position` and `durable`. Then come one byte for the kind, one for the version, and two zeros.
  */
 function closeRecord(
   writer: Writer,

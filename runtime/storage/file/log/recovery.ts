@@ -129,14 +129,17 @@ export interface ReadLog {
   }[]
   /** Old segments that are no longer part of the log, and that the caller may delete. */
   readonly leftovers: readonly SegmentFile[]
-  /** Where the complete batches of the last segment end. See `SegmentScan` for the fields. */
+  /**
+   * `end` is the offset at which the complete batches of the last segment end, and `chain` is the segment's running
+   * checksum there. `durable` is the offset up to which the segment was durable when the last of them was written.
+   */
   readonly last: { readonly end: number; readonly chain: number; readonly durable: number }
   /** The bytes from `last.end` to `usedTo` belong to a batch that was never acknowledged. */
   readonly usedTo: number
   readonly cleanStop: boolean
   /**
    * The last complete batch is a closing mark of any run, or an idle mark, which a pause in the writes leaves. Either
-   * proves that nothing was acknowledged after it.
+   * proves that nothing was acknowledged after it, because the batch after a mark is acknowledged only once durable.
    */
   readonly isMarked: boolean
 }

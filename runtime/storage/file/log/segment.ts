@@ -29,7 +29,7 @@ const MAGIC = Buffer.from('CNCDLOG\n', 'latin1')
 const VERSION = 1
 /** The offset of the header's checksum. */
 const CRC_AT = 12
-/** The space for each of the two ids. One UTF-16 unit of a string takes at most 3 bytes in UTF-8. */
+/** The space for `clusterId`, and again for `incarnation`. One UTF-16 unit of a string takes up to 3 bytes in UTF-8. */
 const MAX_ID_BYTES = 200
 
 export interface SegmentHeader {

@@ -123,7 +123,7 @@ export class FileSnapshots implements SnapshotStore {
    * Called when a reader closes. If it was the last reader of an obsolete snapshot, deletes that snapshot now.
    * Otherwise the next snapshot would have to be written beside two others, and the volume may have no room for that.
    *
-   * If the deletion fails the storage, the next `create` reports the error.
+   * An error of the deletion is not thrown here. If it is fatal, `#failure` keeps it, and the next `create` throws it.
    */
   async #release(known: Known): Promise<void> {
     if (--known.readers === 0 && known.isObsolete === true) await this.prune().catch(() => undefined)

@@ -161,8 +161,8 @@ export class FileSnapshotWriter implements SnapshotWriter {
   }
 
   /**
-   * Returns the error to throw for a failed step. After a full disk it also aborts this snapshot, which frees its
-   * space, and the store carries on. All other errors are fatal for the store.
+   * Returns the error to throw for a failed step. After a full disk the store carries on, and this method aborts the
+   * snapshot unless the writer is closed already. All other errors are fatal for the store.
    */
   async #failed(action: string, error: unknown): Promise<ConcordError> {
     const failure = this.#context.fail(action, error)
