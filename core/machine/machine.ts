@@ -68,8 +68,10 @@ export interface Machine {
   /** The code of slices that this node has, by name. Not replicated. */
   readonly slices: ReadonlyMap<string, Slice>
   /**
-   * Declarations, by slice name, that a slice runs only for its own commands, although the settings that an earlier
-   * version stored for it do not say so. See `unmarkedSlice` in slices/unused-slices.ts. Not replicated.
+   * If a slice runs only for its own commands, a node needs its code only once it is used. A mark in the slice's
+   * settings says so, but earlier versions of Concord stored the settings without that mark. This map holds, by slice
+   * name, declarations that stand in for the missing mark (slices/unused-slices.ts). Not replicated.
+   * COMPAT(data, a02cb9ec)
    */
   readonly unmarked: ReadonlyMap<string, Slice>
   /** Index of the last entry that retired a slice; 0 if none has since the state was loaded. Not replicated. */

@@ -2,9 +2,10 @@
  * Turns the bytes of the change log back into objects, for readers of past changes such as watches. recorder.ts writes
  * these bytes, and describes their format. Incomplete or damaged bytes cause a `MalformedError`.
  *
- * The bytes are a sequence of records. A `put`, `touch`, `delete` or `expire` record is one change of a key. A touch
- * changes the key's deadline, which is the time at which it expires, and keeps its value. The other three kinds of
- * record apply to the changes that follow them:
+ * The bytes are a sequence of records. The lower three bits of a record's first byte give its kind, and the other bits
+ * are flags. A `put`, `touch`, `delete` or `expire` record is one change of a key. A touch changes the key's deadline,
+ * which is the time at which it expires, and keeps its value. The other three kinds of record apply to the changes that
+ * follow them:
  * - `entry` begins the changes of one log entry, and gives their times and first revision (the store's write counter);
  * - `caller` says who made the changes;
  * - `data` is a copy of the log entry's data, into which a `put` can point instead of repeating its key and value.
@@ -180,7 +181,7 @@ const uncompressedBytes = (buffer: Buffer, { from, to }: ByteRange): number =>
 const open = (buffer: Buffer, { from, to }: ByteRange): unknown =>
   from < 0 ? undefined : openEncoded(buffer, from, to)
 
-/** The key's record before the change; revision and version are 0 when there was none. */
+/** The key's state before the change. `revision` and `version` are 0 if the key did not exist. */
 interface Before {
   readonly revision: number
   readonly createRevision: number

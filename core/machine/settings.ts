@@ -7,8 +7,8 @@
  * One setting, the apply version, says which rules `apply` follows. A new release of Concord keeps to the old rules
  * until that setting is raised, so that old and new nodes agree during an upgrade.
  *
- * Only differences from the defaults are stored. Editing a default would therefore change the meaning of existing data.
- * To change a default, raise `APPLY_VERSION`, and make the new default depend on `applyVersion`.
+ * A setting is stored only once a command has set it. Editing a default would therefore change the meaning of existing
+ * data. To change a default, raise `APPLY_VERSION`, and make the new default depend on `applyVersion`.
  */
 import type { Stored } from '../codec/index.ts'
 import { UnsupportedByThisNode } from './unsupported.ts'

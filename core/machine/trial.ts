@@ -34,7 +34,8 @@ export class Trial {
   /**
    * Copies the machine in short steps. The node may apply entries to the original between the steps.
    *
-   * @param replaced the plan's `spaces`, if a restore will be tried. `copied` uses them to save memory.
+   * @param replaced the plugins' spaces that the restore will replace, if one will be tried. To save memory, the copy
+   * may omit the keys of a space that the restore would only empty.
    */
   static *of(machine: Machine, replaced?: RestorePlan['spaces']): Generator<void, Trial> {
     return new Trial(yield* copied(machine, replaced))

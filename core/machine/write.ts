@@ -203,7 +203,10 @@ function removeKey(
   addChange(run, run.changes, space, type, record, undefined, record, revision)
 }
 
-/** Copies a value unless its bytes are marked as `lasting`, because an event is read after its command has ended. */
+/**
+ * Returns the value in bytes that stay valid, because an event is read after its command has ended. Copies the bytes
+ * unless they are marked as `lasting`, as those of a log entry are.
+ */
 const lasting = (value: Encoded): Encoded => {
   if (value.lasting) return value
   const copy = Buffer.from(value.buffer.subarray(value.from, value.to))

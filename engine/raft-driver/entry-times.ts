@@ -35,7 +35,8 @@ export class CommitTimes {
   /** Emits the event if this entry was timed. Called for each committed entry, in the order of the log. */
   committed({ index, term, data }: Entry): void {
     if (this.#appended.length === 0) return
-    // Drop the listed entries before this index. They were not committed, but replaced in a later term.
+    // Drop the listed entries before this index, because no call for them will come any more. For example, a snapshot
+    // from a later leader may have covered them.
     const reached = this.#appended.findIndex((each) => each.index >= index)
     if (reached < 0) this.#appended = []
     else if (reached > 0) this.#appended.splice(0, reached)

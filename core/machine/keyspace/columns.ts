@@ -16,7 +16,8 @@ import { type Arena, createArena } from './arena.ts'
 
 /**
  * The numbers of a row take 32 bytes, which are accessed both as 4 floats and as 8 words of 32 bits. Floats 0 and 1 are
- * the revision and the creation revision. Words 4 to 7 are the fields whose indexes follow below.
+ * the revision and the creation revision. Words 4 to 7 are the version, a hash of the key and value (`CONTENT`), a hash
+ * of the key alone, and the record's index in the heap that orders the keys by expiry (`PLACE`).
  *
  * The words are signed, so that V8 needs no heap number for a hash. The version is meant to be unsigned, so it is read
  * with `>>> 0`.

@@ -11,7 +11,7 @@
  * Doubling one array with a million keys takes tens of milliseconds, during which all writes would wait. So a large
  * table consists of 256 small ones, called shards. The upper bits of the hash choose the shard. Each shard doubles at a
  * different load, which is the share of its positions that are in use. The shards fill evenly, so with one limit for
- * all of them, they would all double within a few hundred new keys.
+ * all of them, they would all double at about the same time.
  */
 import { type Columns, keyAt } from './columns.ts'
 

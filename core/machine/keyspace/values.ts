@@ -214,7 +214,8 @@ export function dropValue(columns: Columns, slot: number): void {
 /**
  * Returns bytes that can be kept for a large value. Normally they are a copy. But a very large value that fills most of
  * its buffer stays in that buffer, because copying it would cost more. That is safe only if the buffer will not be
- * overwritten, so the value must be `lasting`, and the buffer must not belong to a pool.
+ * overwritten, so the value must be marked as `lasting`, as the bytes of a log entry are, and the buffer must not
+ * belong to a pool of reused buffers.
  */
 function ownBytes({ buffer, from: start, to: end, bytes, lasting }: Encoded): Buffer {
   const isShared = lasting && bytes >= MIN_SHARED_BYTES && bytes >= buffer.buffer.byteLength * MIN_USED_SHARE

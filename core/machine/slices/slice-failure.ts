@@ -6,7 +6,8 @@
  * refuses the command. If the call only told the slice that a key expires, the key still expires.
  *
  * After a restart, a node applies its log again, possibly with a newer version of the plugin. Each call must then end
- * as it did the first time, because a client may already have its answer. A `SliceHistory` says what happened then:
+ * as it did the first time, because a client may already have its answer. The outcomes are written to the log
+ * afterwards, and a `SliceHistory` reports those that are known:
  * - A call that failed is not made again, and fails again. So a fixed plugin cannot accept a write that was refused.
  * - If a call that succeeded fails now, the node stops. So a new bug cannot silently drop an acknowledged write.
  */

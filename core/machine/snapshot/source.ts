@@ -265,7 +265,7 @@ type Numbers = Omit<RawRecord, 'key' | 'envelope'>
 /** Writes the metadata that ends a record. `readRecord` in frames.ts reads it. */
 function writeNumbers(writer: Writer, { revision, createRevision, version, expiresAt: at }: Numbers): void {
   writer.varint(revision)
-  // Store the difference, because most keys have not changed often, and a small number takes only one byte.
+  // Store the difference. It is 0 for a key that has not changed since its creation, and then takes only one byte.
   writer.varint(revision - createRevision)
   // The lowest bit says whether a deadline follows.
   writer.varint(version * 2 + (at === 0 ? 0 : 1))

@@ -146,7 +146,10 @@ export class MemberAdmission {
     return new ConcordError('IDENTITY_MISMATCH', message)
   }
 
-  /** Passes a request to join on to the leader. `passedOn` keeps the request from going in circles (H30). */
+  /**
+   * Passes a request to join on to the leader. `passedOn` keeps the request from going in circles (H30 in
+   * docs/internals/hazards.md).
+   */
   async #forward(node: NodeDescriptor, deadline: CallDeadline): Promise<void> {
     const { leader } = this.#node.status()
     if (leader === null) throw new ConcordError('NO_LEADER', 'no leader is known')

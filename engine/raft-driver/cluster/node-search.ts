@@ -200,8 +200,8 @@ export class NodeSearch {
 
   /**
    * Returns why the list from DNS does not account for all instances, or undefined if no reason is found. Every listed
-   * address must have answered, and the list must include this node. A list without this node is older than this node,
-   * so it may also lack other nodes that have started since.
+   * address must have answered, and the list must include this node. A list without this node may be older than this
+   * node, and so may also lack other nodes that have started since.
    */
   #gapIn(listed: readonly string[] | undefined, silent: readonly string[]): string | undefined {
     if (listed === undefined) return 'DNS to answer'

@@ -21,7 +21,10 @@ export type JoinRequest =
   | { readonly kind: 'who' }
   /** Asks a founder to accept this founding durably, and to accept no other until the coordinator has withdrawn it. */
   | { readonly kind: 'accept'; readonly founding: Founding }
-  /** Like `accept`, but sent to `node`, which is not among the founders. Sent only if that node has `canWitness`. */
+  /**
+   * Like `accept`, but sent to `node`, which is not among the founders. Its acceptance keeps it from taking part in a
+   * second founding. Sent only if that node has `canWitness`.
+   */
   | { readonly kind: 'witness'; readonly founding: Founding; readonly node: NodeDescriptor }
   /** All founders have accepted: the cluster exists. */
   | { readonly kind: 'founded'; readonly founding: Founding }
@@ -29,7 +32,8 @@ export type JoinRequest =
   | { readonly kind: 'welcome'; readonly founding: Founding }
   /**
    * Asks that `node` be made a member. Answer: `JoinAnswer`. A member that does not lead passes the request on to the
-   * leader, and sets `passedOn`. Such a request is not passed on again, so it cannot go in circles (H30).
+   * leader, and sets `passedOn`. Such a request is not passed on again, so it cannot go in circles (H30 in
+   * docs/internals/hazards.md).
    */
   | { readonly kind: 'join'; readonly node: NodeDescriptor; readonly passedOn: boolean }
 
