@@ -22,8 +22,8 @@ import {
   type Reached,
   decide,
   historyOf,
-  spentRecords,
 } from './decide.ts'
+import { spentRecords } from './deletable.ts'
 import { type Mark, NO_BACKUP, includes, newestOf, spentMarks } from './marks.ts'
 
 export interface KeeperParts {

@@ -4,6 +4,7 @@ import type { Mutant } from './mutant.ts'
 const POLICY = 'plugins/autopilot/policy.ts'
 const MANAGED = 'engine/raft-driver/managed'
 const DECIDE = 'plugins/backup/history/decide.ts'
+const DELETABLE = 'plugins/backup/history/deletable.ts'
 const LINEAGE = 'plugins/backup/history/lineage.ts'
 const OPEN = 'runtime/lifecycle/managed'
 const CLUSTER = 'engine/raft-driver/cluster'
@@ -347,7 +348,7 @@ export const deployMutants: readonly Mutant[] = [
     'A60',
     'lets retention delete across a fork',
     [
-      DECIDE,
+      DELETABLE,
       'const isPast = (backup: Backup): boolean => ',
       'const isPast = (backup: Backup): boolean => true || ',
     ],
@@ -398,7 +399,7 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A68',
     'lets a cluster that was given up delete what a founder would restore',
-    [DECIDE, 'choice.chosen !== heir.cluster', 'false'],
+    [DELETABLE, 'choice.chosen !== heir.cluster', 'false'],
     ENUMERATION,
   ),
 ]
