@@ -1,6 +1,6 @@
 /** Routes that transfer a backup as the body of a request or a response. */
 import { type Route, answer } from '../../engine/plugin.ts'
-import type { Backups } from './service.ts'
+import type { Backups } from './backups.ts'
 
 const path = '/backups/:name'
 const tag = 'Backups'

@@ -14,7 +14,7 @@
  */
 import { ConcordError, type Context, Timetable, untraced } from '../../engine/plugin.ts'
 import { type BackupConfig, invalidOption } from './options.ts'
-import type { Backups } from './service.ts'
+import type { Backups } from './backups.ts'
 import { withBackupLock } from './lock.ts'
 
 /** The key that holds the last scheduled time that has been handled, in ms since 1970 UTC. */

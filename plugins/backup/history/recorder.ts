@@ -4,7 +4,7 @@
  */
 import { type Context, untraced, withDeadline } from '../../../engine/plugin.ts'
 import { whenReady } from '../leftovers.ts'
-import type { Backups } from '../service.ts'
+import type { Backups } from '../backups.ts'
 import type { FoundingRecord } from './decide.ts'
 import { tagOf } from './records.ts'
 

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 
 import { CONTROL } from '../../../engine/calls/internal.ts'
-import { Backups } from '../../../plugins/backup/service.ts'
+import { Backups } from '../../../plugins/backup/backups.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import type { OpenNode } from '../../../runtime/lifecycle/embedded-node.ts'
 import { stopSystemClock } from '../../support/clock.ts'

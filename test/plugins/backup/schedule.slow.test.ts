@@ -6,7 +6,7 @@ import { type TestContext, suite, test } from 'node:test'
 import { type Context, Timetable, type TxnRequest } from '../../../engine/plugin.ts'
 import type { BackupConfig } from '../../../plugins/backup/options.ts'
 import { Schedule } from '../../../plugins/backup/schedule.ts'
-import type { Backups } from '../../../plugins/backup/service.ts'
+import type { Backups } from '../../../plugins/backup/backups.ts'
 import { ManualClock } from '../../support/clock.ts'
 
 const MINUTE = 60_000
