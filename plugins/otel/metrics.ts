@@ -74,8 +74,16 @@ export function recordMetrics(api: Api, ctx: Context, version: string): RecordRe
     }
     return instruments
   }
+  /**
+   * How long each open stream took to produce its first record, by the id of its call. That time is recorded as the
+   * stream's duration, because a watch can stay open for hours.
+   */
+  const firstRecordMs = new Map<number, number>()
+  ctx.telemetry.on('call.opened', ({ call, durationMs }) => void firstRecordMs.set(call, durationMs))
   ctx.telemetry.on('call.finished', (call) => {
-    const { code, durationMs, within } = call
+    const { code, within } = call
+    const durationMs = firstRecordMs.get(call.call) ?? call.durationMs
+    firstRecordMs.delete(call.call)
     // `within` is set if another operation made this call. That operation's duration already includes the call.
     if (within !== undefined || isPoll(call)) return
     current().calls.record(durationMs / 1000, {

@@ -10,6 +10,7 @@ import {
   PeriodicExportingMetricReader,
 } from '@opentelemetry/sdk-metrics'
 import { definePlugin } from '../../../engine/plugin.ts'
+import { stopSystemClock } from '../../support/clock.ts'
 import { memoryNode } from '../../support/node.ts'
 import { tracedNode } from './node.ts'
 
@@ -90,4 +91,27 @@ test("a plugin's metrics are exported, and its counts outlast the node", async (
     node,
     { boundaries: [1, 10], counts: [0, 1, 0] },
   ])
+})
+
+test('the duration of a watch ends at its first record, however long it stays open', async (t) => {
+  const clock = stopSystemClock(t)
+  const own = new PeriodicExportingMetricReader({
+    exporter: new InMemoryMetricExporter(AggregationTemporality.CUMULATIVE),
+  })
+  const provider = new MeterProvider({ readers: [own] })
+  t.after(() => provider.shutdown())
+  metrics.disable()
+  metrics.setGlobalMeterProvider(provider)
+  const { db } = await tracedNode(t, { metrics: true }, { 'event-stream': true })
+  for await (const _ of db.watch({ prefix: 'a' })) {
+    await clock.advance(60_000)
+    break
+  }
+  await db.close()
+  const [watches] = (await own.collect()).resourceMetrics.scopeMetrics
+    .flatMap((scope) => scope.metrics)
+    .flatMap(({ dataPoints }) => [...dataPoints])
+    .filter(({ attributes }) => attributes['db.operation.name'] === 'watch')
+  const { count, sum } = watches!.value as { readonly count: number; readonly sum: number }
+  assert.deepEqual({ count, sum }, { count: 1, sum: 0 })
 })
