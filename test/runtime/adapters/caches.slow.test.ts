@@ -97,6 +97,18 @@ for (const [version, create] of Object.entries(versions)) {
   })
 }
 
+test('with keyv 6, a number such as the id of a user is a key like its digits', async (t) => {
+  const db = await memoryNode(t, { plugins: { cache: true } })
+  const create = versions['keyv 6']!
+  const id = 42 as unknown as string
+  for (const keyv of [create('a', db), create('a', db, 'pages')]) {
+    assert.equal(await keyv.set(id, 'ada'), true)
+    assert.deepEqual(await keyv.getMany([id, '42']), ['ada', 'ada'])
+    await keyv.deleteMany([id])
+    assert.equal(await keyv.has('42'), false)
+  }
+})
+
 for (const library of [...Object.keys(versions), 'unstorage']) {
   function create(db: Store): {
     get(key: string): Promise<unknown>
