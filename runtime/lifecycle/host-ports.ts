@@ -4,8 +4,9 @@
  * that object.
  *
  * Plugins are set up while the node is still being opened, so most of the node's components do not exist yet. The
- * functions here therefore look a component up when they need it, and not in advance. Until it exists, they throw
- * `NOT_READY`, or reject with it. For example, a plugin can keep its store during setup, but cannot read from it yet.
+ * functions here therefore look a component up when they need it, and not in advance. Until it exists, most of them
+ * throw `NOT_READY`, or reject with it. For example, a plugin can keep its store during setup, but cannot read from it
+ * yet.
  *
  * A plugin can have two kinds of replicated state. Its "space" is a set of keys apart from the users' keys. Its "slice"
  * is state that the plugin's own code updates on every member, as commands from the replicated log are applied.
@@ -78,7 +79,8 @@ const ADMIN = [{ permission: 'admin' }] as const
  * of caller: plugins, plugins that act for the application, and clients.
  *
  * @param description the facts about the node that plugins may read.
- * @param sliceVersion returns the base version of a plugin's slice, or undefined if the plugin has no slice.
+ * @param sliceVersion returns the version at which a plugin's slice is normally activated (its "base version"), or
+ *   undefined if the plugin has no slice.
  */
 export function hostPortsOf(
   opening: OpeningNode,

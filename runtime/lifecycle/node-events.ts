@@ -4,7 +4,8 @@
  * writes a log message, emits a telemetry event, calls the hook functions of plugins, or notifies the listeners of
  * `db.on`. A few events also act on the node: `failed`, for example, stops it.
  *
- * A telemetry event `isWanted` while somebody listens to it. `node()[CONTROL]` is the node's internal interface.
+ * `isWanted` of a telemetry event is true while somebody listens to that event. `node()[CONTROL]` is the node's
+ * internal interface.
  */
 import { appliedBatch } from '../../core/hooks/applied.ts'
 import type { Hooks } from '../../core/hooks/hooks.ts'

@@ -1,6 +1,6 @@
 /**
  * Gives a node on PostgreSQL a local socket (an "endpoint"), through which the command line and other processes on the
- * machine can reach it. Other nodes record their socket in their data directory, but this node has none.
+ * machine can reach it. A node normally records its socket in its data directory, but this node has no such directory.
  *
  * So the node creates a private directory below the system's temporary directory, and removes it when it closes. The
  * directory's name includes a hash that identifies the store, so a client with the same config can find it.

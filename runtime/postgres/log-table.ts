@@ -57,9 +57,9 @@ export interface NewEntry {
  * - `compacted`: the entry at that position was deleted as too old. The caller must load a snapshot of the state.
  * - `forked`: the database has lost the entry at that position.
  *
- * `placedAt` is the index of the appended entry, which is then durable. It is undefined if this call has appended
- * nothing. `isReadOnly` is true if the server accepts no writes. It may then have been replaced by another server,
- * which has later entries.
+ * `placedAt` is the index of the appended entry, which is then durable. It is undefined after a read, and if the entry
+ * was neither appended nor found from an earlier attempt. `isReadOnly` is true if the server accepts no writes. It may
+ * then have been replaced by another server, which has later entries.
  */
 export type Round =
   | {

@@ -55,8 +55,8 @@ export interface ListedProcess {
 
 /**
  * Distinct texts, each with the positions in the roster of the processes that have it. The most common text comes first
- * and has no positions, because it applies to all processes that are not listed. For example, `[['a', null], ['b',
- * [2]]]` means that the third process has `b`, and all others have `a`.
+ * and has no positions, because it applies to all processes that are not listed. For example,
+ * `[['a', null], ['b', [2]]]` means that the third process has `b`, and all others have `a`.
  */
 type Groups = readonly (readonly [text: string, positions: readonly number[] | null])[]
 

@@ -7,7 +7,8 @@
  *
  * `openStore` also deals with two problems of an existing schema:
  * - A newer version of Concord may have created it. The table `concord_format` holds the format's `version`, and
- *   `oldest_reader`, the lowest format that a process must support to use the tables. Any other process is refused.
+ *   `oldest_reader`, the lowest format that a process must support to use the tables. A process that supports only a
+ *   lower format is refused.
  * - An administrator may have renamed it. The bodies of its functions then still name the old schema, and are
  *   rewritten.
  *

@@ -4,7 +4,8 @@
  * (`PeerSession`), which carries messages and calls until the socket closes.
  *
  * A "kept" connection is dialled again whenever an attempt fails or its session ends. By default, the pause before that
- * doubles from 50 ms to 2 s, with jitter. It returns to 50 ms after a session that has lasted at least `pingMs`. A
+ * doubles from 50 ms to 2 s, with jitter. It returns to 50 ms after a session that has lasted at least `pingMs`, the
+ * interval at which a silent connection is pinged. If such a session ends in a reset (see below), there is no pause. A
  * connection that is not kept is dialled only on request.
  *
  * A kept connection also detects that the peer's process has died. When a process dies, its kernel closes its sockets

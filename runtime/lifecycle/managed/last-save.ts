@@ -8,8 +8,9 @@
  * 2. It stores a "mark", which says that the cluster has ended with that backup. A node that later returns with its
  *   disk learns from the mark that it need not wait for the other members (end-watch.ts).
  *
- * Both steps share one time limit, and are retried within it. A leader that closes while other voters remain also saves
- * the state. But it tries only once, and stores no mark, because the cluster may continue.
+ * Both steps share one time limit, and are retried within it. If other voters remain, a closing leader that could not
+ * hand over its leadership also saves the state. But it tries only once, and stores no mark, because the cluster may
+ * continue.
  */
 import { within } from '../../../engine/helpers/deadline.ts'
 import { Backoff, sleep, withDeadline } from '../../../core/base/time.ts'
@@ -147,8 +148,8 @@ class Attempts {
    * Repeats `call` until an attempt succeeds, the time runs out, or `mayRepeat` returns false.
    *
    * An attempt that has not finished after half of the remaining time may hang, or may only be slow. So it is not
-   * aborted, and the next attempt runs beside it. For example, with 20 s left, a second attempt starts after about 10
-   * s, and a third after about 15 s. The success of any of them counts.
+   * aborted, and the next attempt runs beside it. For example, with 20 s left, a second attempt starts after about
+   * 10 s, and a third after about 15 s. The success of any of them counts.
    *
    * @param what names the call in log messages and errors.
    * @param slowMs an unfinished attempt runs at least this long before the next one starts.

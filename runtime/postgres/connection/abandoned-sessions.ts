@@ -38,8 +38,8 @@ const LEFT = `from ${OWN_SESSIONS}, pg_catalog.split_part(query, '*/', 1) as tag
  * - Its statement has run for more than `$3` ms, and it cannot be committing. That is so if it has written nothing (it
  *   has no `backend_xid`), or if it waits for its client or for a timer.
  *
- * Any other session is left alone, because its commit may be waiting until a synchronous standby (a replica) has the
- * data. Ending that wait would make a commit visible that is not replicated.
+ * Any other session is left alone. It may be about to finish, or its commit may be waiting until a synchronous standby
+ * (a replica) has the data. Ending that wait would make a commit visible that is not replicated.
  */
 const END = `select pg_catalog.pg_terminate_backend(pid) ${LEFT} and (
   state <> 'active' or wait_event_type = 'Lock'

@@ -5,9 +5,9 @@
  * the password and reads the TLS files anew for each connection. `Database` (database.ts) calls `newAttempt` whenever
  * it needs a connection, and takes care of timeouts and statements itself.
  *
- * Concord also honours some URL parameters of libpq, PostgreSQL's own client library, that it does not leave to `pg`.
- * For example, `db.example.com?hostaddr=10.0.0.5` connects to 10.0.0.5, but checks the server's certificate against the
- * name db.example.com. `passfile` names a file of passwords in the format of `~/.pgpass`.
+ * This file also implements some URL parameters that come from libpq, PostgreSQL's own client library. For example,
+ * `db.example.com?hostaddr=10.0.0.5` connects to 10.0.0.5, but checks the server's certificate against the name
+ * db.example.com. `passfile` names a file of passwords in the format of `~/.pgpass`.
  */
 import type pg from 'pg'
 import { formatAddress, isLoopback } from '../../../engine/helpers/address.ts'

@@ -6,8 +6,8 @@
  * would silently have no effect. For example, `gssencmode=require` would connect without the encryption that it
  * demands.
  *
- * `LIMITS` lists such parameters, with the values that do work. Any other value is an error at the start. A parameter
- * that is not listed is let through. docs/postgres.md lists what those parameters do.
+ * `LIMITS` lists such parameters, with the values that do work. Any other value is an error at the start. So is a list
+ * of several hosts or ports. All other parameters are let through, and docs/postgres.md says what they do.
  */
 import { ConcordError } from '../../../core/errors.ts'
 
