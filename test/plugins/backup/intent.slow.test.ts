@@ -41,13 +41,24 @@ async function fleetOf(t: TestContext) {
     })
     return reason ?? `${await db.get<string>('order', LONG)}`
   }
+  /**
+   * Resolves when the cluster is ready, and the record of its founding is stored. A founder waits only ten simulated
+   * seconds for that record, and these can pass while the record goes through a temporary file on the real disk.
+   */
+  const recorded = async (db: Concord): Promise<Concord> => {
+    await until(async () => {
+      const { ready, unsafe } = await db.status(LONG)
+      return ready && !unsafe.join().includes('is not recorded')
+    })
+    return db
+  }
   const retire = async (name: string): Promise<void> => {
     await cluster.stop(name)
     cluster.remove(name)
   }
   /** A cluster makes a backup of each order, and is lost. Resolves with their names. */
   const lostWith = async (orders: readonly string[], backup?: BackupOptions): Promise<string[]> => {
-    const db = await start(orders[0]!, backup)
+    const db = await recorded(await start(orders[0]!, backup))
     const names: string[] = []
     for (const order of orders) {
       await db.put('order', order, LONG)
@@ -60,7 +71,7 @@ async function fleetOf(t: TestContext) {
     [...place.files.keys()].filter((name) => name.startsWith(`concord_${kind}_`))
   const upload = (db: Concord, name: string, bytes: Buffer) =>
     cluster.settle(db.plugin('backup').receive(name, Readable.from([bytes]), t.signal))
-  return { place, cluster, until, start, outcome, retire, lostWith, files, upload }
+  return { place, cluster, until, start, recorded, outcome, retire, lostWith, files, upload }
 }
 
 test('a founding is not ready before it has recorded how it began, and then deletes the earlier record', async (t) => {
@@ -141,9 +152,9 @@ test('an upload holds up no restart, and is neither restored nor ignored by a fo
 
 for (const order of ['paid', 'open']) {
   test(`a founder waits for the only backup of the former cluster until ${order === 'paid' ? 'it is back' : 'its marks are deleted'}`, async (t) => {
-    const { place, start, outcome, retire, lostWith, files } = await fleetOf(t)
+    const { place, start, recorded, outcome, retire, lostWith, files } = await fleetOf(t)
     await lostWith(['open'])
-    await (await start('second')).put('order', 'paid', LONG)
+    await (await recorded(await start('second'))).put('order', 'paid', LONG)
     await retire('second')
     const last = files('backup').at(-1)!
     const bytes = place.files.get(last)!
@@ -158,8 +169,8 @@ for (const order of ['paid', 'open']) {
 }
 
 test('a backup that its own cluster gets back by an upload is restored', async (t) => {
-  const { place, cluster, start, outcome, upload } = await fleetOf(t)
-  const db = await start('first')
+  const { place, cluster, start, recorded, outcome, upload } = await fleetOf(t)
+  const db = await recorded(await start('first'))
   await db.put('order', 'paid', LONG)
   const { name } = await db.backup.create(LONG)
   const bytes = place.files.get(name)!
@@ -276,11 +287,10 @@ test('the retention of a cluster that was given up keeps the backup that the cho
 /** Three clusters that continue each other. The third runs, and has no backup. `chooseOn` chooses the first over the second. */
 async function threeInLine(t: TestContext) {
   const fleet = await fleetOf(t)
-  const { cluster, start, lostWith } = fleet
+  const { cluster, start, recorded, lostWith } = fleet
   await lostWith(['open'])
   await lostWith(['paid'])
-  const third = await start('third')
-  await third.ready(LONG)
+  const third = await recorded(await start('third'))
   const [second, first] = await third.backup.list(LONG)
   const chooseOn = (db: Concord) =>
     cluster.settle(db.plugin('backup').choose(first!.cluster!, second!.cluster!))
@@ -368,8 +378,8 @@ test('a disk that started empty at a wrong destination waits at the right one', 
 })
 
 test('a founder waits for the marked backup that a lost cluster had restored, until the named file is deleted', async (t) => {
-  const { place, start, outcome, lostWith, retire, files } = await fleetOf(t)
-  await (await start('first')).put('order', 'open', LONG)
+  const { place, start, recorded, outcome, lostWith, retire, files } = await fleetOf(t)
+  await (await recorded(await start('first'))).put('order', 'open', LONG)
   await retire('first')
   const earlier = files('founding')
   await lostWith(['paid'])
