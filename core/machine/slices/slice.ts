@@ -108,8 +108,9 @@ export interface SliceIndexes {
   /** Makes each node build the index's sorted list again. Returns false if no index has that name. */
   rebuild(name: string): boolean
   /**
-   * Continues to fill a unique index with the keys that existed before it was created, by up to `keys` keys. Returns
-   * undefined if no index has that name.
+   * Continues to fill a unique index with the keys that existed before it was created, by up to `keys` keys. A
+   * fraction is rounded down. If `keys` is not at least 1, this call takes all keys. Returns undefined if no index has
+   * that name.
    */
   build(name: string, keys: number): BuildStep | undefined
 }
@@ -258,7 +259,10 @@ function sliceIndexes(run: Run, sliceRun: SliceRun, undo: Undo, revision: number
     },
     build: (name, keys) => {
       prepare(name)
-      const step = buildIndex(machine, slice, name, keys, revision, undo)
+      // `buildIndex` needs a count from 1, or it would report the index as ready while keys are missing from it. Do not
+      // throw for another value, because a log may already hold such a command that has succeeded.
+      const max = keys >= 1 ? Math.floor(keys) : Infinity
+      const step = buildIndex(machine, slice, name, max, revision, undo)
       return step === undefined ? undefined : changed(step)
     },
   }

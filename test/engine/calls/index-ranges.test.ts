@@ -1,4 +1,4 @@
-// A scan by index with several ranges finds each key of their union once.
+// A scan by index with several ranges finds each key of their union once. An index that a slice builds has every key.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { definePlugin } from '../../../engine/plugin.ts'
@@ -47,4 +47,33 @@ test('ranges may share their start, overlap or contain each other', async (t) =>
   await check('12345', [1, 5], [1, 2])
   await check('123456', [1, 4], [3, 6])
   await check('1234589', [1, 5], [2, 3], [8, 9])
+})
+
+test('a slice builds a unique index from all keys, also if `keys` is missing or no positive integer', async (t) => {
+  const builder = definePlugin({
+    name: 'builder',
+    version: '1.0.0',
+    apiVersion: 1,
+    slice: {
+      version: 1,
+      apply({ indexes }, { keys }: { readonly keys?: number | undefined }) {
+        indexes.create('value', { prefix: '', paths: [[]], multi: false, unique: true })
+        let step = indexes.build('value', keys!)
+        while (step?.state === 'building') step = indexes.build('value', keys!)
+        return step
+      },
+    },
+    setup: (ctx) => ctx.slice,
+  })
+  const db = await memoryNode(t, { use: [builder], plugins: { builder: true } as never })
+  await db.putMany([1, 2, 3, 3].map((value, at) => ({ key: `k${at}`, value })))
+  for (const keys of [undefined, 0, -1, NaN, 0.5, 1.5]) {
+    const step = await db.plugin(builder).propose({ keys })
+    assert.deepEqual(step, { state: 'refused', keys: ['k2', 'k3'] }, `keys: ${keys}`)
+  }
+  await db.delete('k3')
+  assert.deepEqual(await db.plugin(builder).propose({}), { state: 'ready' })
+  await assert.rejects(db.put('other', 1), { code: 'NOT_UNIQUE' })
+  await db.delete('k0')
+  await db.put('other', 1)
 })
