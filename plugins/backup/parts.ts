@@ -59,13 +59,16 @@ export class PartUploads {
     this.#clock.cancel(upload.timer)
     if (isLast) {
       upload.content.end(bytes)
-      return upload.received
+      return upload.received.finally(() => this.#forget(name, upload))
     }
     upload.timer = this.#clock.after(SILENCE_MS, () => this.#cancel(name))
     if (!upload.content.write(bytes)) {
       // If the reader fails, the stream never drains, so wait for its result too.
       const drained = new Promise((resolve) => void upload.content.once('drain', resolve))
-      await Promise.race([drained, upload.received])
+      await Promise.race([drained, upload.received]).catch((error: unknown) => {
+        this.#forget(name, upload)
+        throw error
+      })
     }
     return { name }
   }
@@ -85,15 +88,9 @@ export class PartUploads {
     // `#cancel` may destroy the stream before the reader listens for errors. Without a listener, that error would crash
     // the process. The reader still gets the error when it begins to read.
     content.on('error', () => undefined)
-    const received = this.#receive(name, content, isTemporary).finally(() => {
-      const upload = this.#uploads.get(name)
-      // This upload may have been cancelled, and a new one may have taken its name.
-      if (upload?.content !== content) return
-      this.#clock.cancel(upload.timer)
-      this.#uploads.delete(name)
-    })
-    // A call of `add` that is waiting reports a failure. Between two parts no call waits, so avoid an unhandled
-    // rejection.
+    const received = this.#receive(name, content, isTemporary)
+    // A failure between two parts has no call that waits for it, so avoid an unhandled rejection. The upload stays in
+    // `#uploads`, so that the call for the next part reports the cause.
     received.catch(() => undefined)
     const upload: OpenUpload = { content, received, at: 0, timer: undefined }
     this.#uploads.set(name, upload)
@@ -109,11 +106,16 @@ export class PartUploads {
     })
   }
 
+  #forget(name: string, upload: OpenUpload): void {
+    this.#clock.cancel(upload.timer)
+    // This upload may have been cancelled, and a new one may have taken its name.
+    if (this.#uploads.get(name) === upload) this.#uploads.delete(name)
+  }
+
   #cancel(name: string): void {
     const upload = this.#uploads.get(name)
     if (upload === undefined) return
-    this.#uploads.delete(name)
-    this.#clock.cancel(upload.timer)
+    this.#forget(name, upload)
     upload.content.destroy(new ConcordError('TIMEOUT', `the upload of ${name} was not finished`))
   }
 }

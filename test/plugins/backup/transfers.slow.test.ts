@@ -1,13 +1,16 @@
 // Transfers of backups: over HTTP, with a client, and on the command line.
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
+import fs from 'node:fs'
 import { readFile, readdir, writeFile } from 'node:fs/promises'
+import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { type TestContext, suite, test } from 'node:test'
 
 import { type Concord, open } from '../../../runtime/index.ts'
 import { commands } from '../../support/cli/command.ts'
 import { atEnd, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 
 interface Home {
   readonly db: Concord
@@ -136,5 +139,27 @@ suite('a backup', () => {
     await assert.rejects(db.backup.upload({ name: '../a.backup', at: 0, bytes, isLast: true }), {
       code: 'INVALID_ARGUMENT',
     })
+  })
+
+  test('is uploaded in parts: the next part is told why the upload has failed meanwhile', async (t) => {
+    const { db, data } = await home(t)
+    const { statfs } = fs.promises
+    const spool = join(data, 'backup')
+    t.mock.method(fs.promises, 'statfs', async (path: string) =>
+      Object.assign(await statfs(path), path === spool ? { bavail: 0 } : {}),
+    )
+    syncBuiltinESMExports()
+    t.after(() => {
+      t.mock.restoreAll()
+      syncBuiltinESMExports()
+    })
+    const bytes = new Uint8Array(10)
+    // More uploads than may be open at a time, to show that each frees its place.
+    for (const name of ['a', 'b', 'c', 'd', 'e'].map((one) => `${one}.backup`)) {
+      await db.backup.upload({ name, at: 0, bytes })
+      await until('the temporary file is deleted', async () => (await readdir(spool)).length === 0)
+      await db.backup.list()
+      await assert.rejects(db.backup.upload({ name, at: 10, bytes }), { code: 'STORAGE_FULL' })
+    }
   })
 })
