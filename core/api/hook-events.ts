@@ -68,7 +68,7 @@ export interface CallRequest {
   /**
    * Lists the prefixes of the keys that the caller may read, if it may not read all keys. It applies to the
    * calls `status` and `members`. Their result then counts only these keys, and leaves out the hash of the
-   * state.
+   * state. If several plugins set a list, only the keys that all lists cover are counted.
    */
   visiblePrefixes?: readonly string[] | undefined
   /**

@@ -33,9 +33,11 @@ export function wrapAuthorize(tap: Tap): (request: CallRequest) => void {
   const fn = tap.fn as (request: CallRequest) => unknown
   return (request) => {
     try {
-      const earlier = request.visible
+      const { visible: earlier, visiblePrefixes: earlierPrefixes } = request
       const returned = fn(request)
       if (request.visible !== earlier) request.visible = narrowed(tap, earlier, request.visible)
+      if (earlierPrefixes !== undefined && request.visiblePrefixes !== earlierPrefixes)
+        request.visiblePrefixes = sharedPrefixes(earlierPrefixes, request.visiblePrefixes ?? [''])
       if (returned === undefined) return
       if (discardPromise(returned)) throw returnedPromise()
       // A tap that returns false probably means to refuse, so the call must not pass.
@@ -64,6 +66,16 @@ function narrowed(tap: Tap, earlier: Visible, own: Visible): Visible {
     }
     return earlier === undefined || earlier(key)
   }
+}
+
+/**
+ * Returns the prefixes of the keys that both lists cover, so that a tap can only narrow `visiblePrefixes`. For example,
+ * `['app/']` and `['app/a/', 'other/']` give `['app/a/']`.
+ */
+function sharedPrefixes(earlier: readonly string[], own: readonly string[]): string[] {
+  const within = (prefixes: readonly string[], outer: readonly string[]): string[] =>
+    prefixes.filter((prefix) => outer.some((one) => prefix.startsWith(one)))
+  return [...within(own, earlier), ...within(earlier, own)]
 }
 
 export function wrapRead(tap: Tap): (value: unknown, request: ReadRequest) => unknown {

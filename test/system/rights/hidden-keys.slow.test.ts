@@ -233,3 +233,28 @@ describe("a plugin's `visible`", () => {
     await assert.rejects(keysIn(late.entries()), { code: 'PLUGIN_FAILED', message: /"filter".*promise/ })
   })
 })
+
+test("a plugin's `visiblePrefixes` lets the status tell nothing of keys that the token may not read", async (t) => {
+  let prefixes: string[] | undefined
+  const filter = definePlugin({
+    name: 'filter',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup: ({ hooks }) => hooks.authorize.tap((request) => void (request.visiblePrefixes = prefixes)),
+  })
+  const db = await memoryNode(t, { use: [filter], plugins: { ...AUTH, filter: true } as never })
+  await db.putMany(['app/internal', 'app/public', 'secret/a'].map((key) => ({ key, value: 1 })))
+  const token = await narrowToken(db)
+  const cases: [string[] | undefined, number][] = [
+    [undefined, 2],
+    [[''], 2],
+    [['app/p', 'secret/'], 1],
+    [['secret/'], 0],
+  ]
+  for (const [given, count] of cases) {
+    prefixes = given
+    const { keys, stateHash } = await db.status({ token })
+    assert.deepEqual([keys, stateHash.hash], [count, ''])
+  }
+  assert.equal((await db.status()).keys, 1)
+})
