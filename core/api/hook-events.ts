@@ -57,6 +57,10 @@ export interface CallRequest {
    * key that changes whenever a permission is withdrawn. If that key has changed by the time the call takes
    * effect, Concord authorizes the call again. A write takes effect when it is applied, and a linearizable
    * read when the node has confirmed that its state is current.
+   *
+   * A call has only one such key, and `auth` sets it for each call with a token. If you replace that key, a
+   * token that has just been revoked may still read and write. So set this field with `??=`. Your own key is
+   * then checked only for calls without a token.
    */
   decidedBy: { readonly plugin: string; readonly key: Key } | undefined
   /**
