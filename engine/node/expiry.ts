@@ -1,8 +1,9 @@
 /**
  * Deletes keys whose time to live has run out. Such a key is called "due". All members must delete it at the same point
- * in the log, so one node proposes an `expire` command that names the due keys. Under Raft, that node is the leader. A
- * command names a limited number of keys, and only one command is under way at a time. The cost depends only on the
- * keys that expire, not on the size of the store.
+ * in the log, so a node proposes an `expire` command that names the due keys. Under Raft, only the leader does so. On
+ * PostgreSQL, one process normally does, and the others step in after a delay or for their own reads. A command names a
+ * limited number of keys, and a node has only one such command under way at a time. The cost depends only on the keys
+ * that expire, not on the size of the store.
  *
  * A command carries the term in which its keys were chosen, and has no effect in any other term. So a leader's decision
  * is not applied after the leadership has changed (H23 in docs/internals/hazards.md).

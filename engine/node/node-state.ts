@@ -98,8 +98,8 @@ export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow
   /** Schedules a turn of the loop, because there may be more to do. Default cause: `call`. */
   schedule(cause?: TurnCause): void
   /**
-   * Proposes a command for the node's own work, such as expiring keys. Unlike a user's command, it may use the reserved
-   * space. Default timeout: 5 seconds.
+   * Proposes a command for the node's own work, such as expiring keys. Unlike a user's command, it is not refused
+   * because the queue, the disk or the memory quota is full. Default timeout: 5 seconds.
    */
   proposeInternal<R = unknown>(encode: (writer: Writer) => void, timeoutMs?: number): Promise<R>
   /** Describes the snapshot of the state at an applied index. */
@@ -144,9 +144,9 @@ export interface NodeStart {
    * for a slice. Returns the reason why one of them objects, or `''` if none does.
    */
   readonly objectionOfStandbys?: ((slice: string) => string) | undefined
-  /** See `MemberState.plugins`. */
+  /** The names of the plugins that are on. The node reports them to the other members. */
   readonly plugins?: readonly string[] | undefined
-  /** See `MemberState.valuePlugins`. */
+  /** The names of the plugins that use the hook `write` or `read`, and so can change values. */
   readonly valuePlugins?: readonly string[] | undefined
   /** The URL at which clients reach each plugin, by the plugin's name. More may be added while the node runs. */
   readonly urls?: ReadonlyMap<string, string> | undefined
@@ -158,7 +158,9 @@ export interface NodeStart {
 }
 
 export interface NodeLimits {
+  /** Commands are gathered into log entries of up to this size. A larger command gets an entry of its own. */
   readonly entryBytes: number
+  /** While this many bytes of commands are waiting, further commands of callers are refused with `OVERLOADED`. */
   readonly queueBytes: number
   /** Bytes of log since the last snapshot after which the next one is taken. */
   readonly snapshotLogBytes: number
@@ -206,12 +208,13 @@ export interface RestoredKeys extends RestoreDone {
 
 /** Receives the events of a node. Its methods are synchronous, and must not throw. */
 export interface NodeListener {
-  /** Whether anyone watches. The node asks because building the `changes` for `applied` has a cost. */
+  /** Whether anyone watches keys. The node asks because building the `changes` for `applied` has a cost. */
   wantsChanges(): boolean
   applied(entry: Entry, revision: number, changes: readonly Change[], replay: boolean): void
   /** Transactions in an entry have failed because these keys had changed. The transactions may come from any node. */
   conflicts?(keys: readonly string[]): void
   leadership(leadership: Leadership): void
+  /** The event loop was blocked for this long. */
   stall(durationMs: number): void
   snapshot(done: SnapshotDone): void
   /**

@@ -1,16 +1,14 @@
 /**
  * The types of a node's identity: the facts about itself and its cluster that a node stores besides the log. A
  * restarted node needs them to know who it is and which cluster it belongs to, before it talks to any peer.
- * runtime/storage/file/identity.ts has their form on disk. These terms recur:
+ * runtime/storage/file/identity.ts has their form on disk.
  *
- * - An incarnation is the life of one data directory. A node that starts on an empty directory keeps its name, but is a
- *   new incarnation, and so a different member.
- * - A run lasts from one start of the node to its stop.
- * - A founding is one attempt to create a cluster. Its coordinator is the node that proposes it to the other first
- *   voters (engine/raft-driver/cluster/bootstrap.ts).
- * - A cluster whose members a plugin manages can "end". Its nodes all stop in order, and the last voter saves the
- *   state. A new cluster can then continue from that state (runtime/lifecycle/managed/end-watch.ts).
- * - A slice is a plugin's part of the replicated state machine.
+ * The identity begins with the data directory, for which the node generates a random "incarnation". A node that starts
+ * on an empty directory keeps its name, but is a new incarnation, and so a different member. A restart on the same
+ * directory keeps the incarnation, and only begins a new "run".
+ *
+ * The node then joins a cluster, or founds (creates) one with other nodes, and stores the cluster's id. Most other
+ * fields record unusual events that the node must still know of after a restart, such as a loss of log entries.
  */
 import type { EntryId, NodeId, Term } from '../../core/raft/types.ts'
 
@@ -22,7 +20,10 @@ export interface NodeDescriptor {
   readonly address: string
 }
 
-/** One attempt to found a cluster: its coordinator, and the exact members. Its id becomes that of the cluster. */
+/**
+ * One attempt to found a cluster. One node, the coordinator, proposes it to the other first voters. If the attempt
+ * succeeds, its id becomes the cluster's id.
+ */
 export interface Founding {
   readonly id: string
   /** The coordinator; only it may withdraw the attempt. */
@@ -49,13 +50,13 @@ export interface Failure {
 export interface ConfirmedVersions {
   /** The newest version of the rules for applying the log that the member supports; 0 if unknown. */
   readonly applyVersion: number
-  /** The slices that the member has, each at this version or above. */
+  /** The member's slices, each at this version or above. A slice is a plugin's part of the replicated state. */
   readonly slices: readonly (readonly [name: string, version: number])[]
 }
 
 /**
  * What a member is known to have had on its disk. With this record, a node recognizes a member that returns with an
- * older copy of its data (engine/raft-driver/cluster/member-history.ts). The entry and the runs stay true for good.
+ * older copy of its data (engine/raft-driver/cluster/member-history.ts).
  */
 export interface MemberRecord {
   readonly id: NodeId
@@ -87,8 +88,11 @@ export interface IdentityStore {
    */
   readonly formerClusterId?: string | undefined
   /**
-   * The id of a cluster that has ended, and whose data an earlier incarnation of this node has set aside. It is removed
-   * once this node has been ready in the next cluster.
+   * The id of a cluster that has ended, and whose data an earlier incarnation of this node has set aside. The field is
+   * cleared once this node has been ready in the next cluster.
+   *
+   * A cluster can "end" if a plugin manages its members. Its nodes all stop in an orderly way, and the last voter saves
+   * the state, from which a new cluster can continue (runtime/lifecycle/managed/end-watch.ts).
    */
   readonly endedClusterId?: string | undefined
   /**
@@ -104,8 +108,9 @@ export interface IdentityStore {
   /** `cluster.name`; absent until the node has known a leader, and on a single node. */
   readonly clusterName?: string | undefined
   /**
-   * Set when an operator accepts that the log may have lost acknowledged entries. It is the term of the log's last
-   * entry at that moment. It matters only until the log has an entry of a later term.
+   * Set when the node carries on although its log may have lost acknowledged entries, as in a power failure. Either an
+   * operator has accepted that, or the node is the only voter and has nobody to catch up with. The value is the term of
+   * the log's last entry at that moment. It matters only until the log has an entry of a later term.
    */
   readonly lossTerm?: Term | undefined
   /** The run that recorded `lossTerm`. Entries that the node acknowledged in that run are not part of the loss. */
@@ -115,8 +120,9 @@ export interface IdentityStore {
   /** The last failure, in this run or an earlier one. */
   readonly failure?: Failure | undefined
   /**
-   * The longest lease that this node may have confirmed to a leader, in ms. After a restart, the node grants no votes
-   * for that long, because the lease may still be running. See `RaftConfig.promisedMs`.
+   * The longest lease that this node may have confirmed to a leader, in ms. During a lease, the leader answers reads
+   * alone, trusting that no other leader is elected. So after a restart, the node grants no votes for this long,
+   * because the lease may still be running.
    */
   readonly promisedMs?: number | undefined
   /**

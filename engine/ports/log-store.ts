@@ -110,9 +110,9 @@ export interface LogStore {
    */
   readonly readEntries?: ((from: Index, through: Index) => Promise<readonly Entry[]>) | undefined
   /**
-   * Whether the log can take about `bytes` more. If not, the node must refuse new commands until there is space again.
-   * The node asks before it proposes each command, so this must be cheap. A store that has failed returns true, so that
-   * its next `append` reports the real error.
+   * Whether the log can take about `bytes` more. If not, the node must refuse its callers' commands until there is
+   * space again. The node asks before it proposes each of those, so this must be cheap. A store that has failed returns
+   * true, so that its next `append` reports the real error.
    */
   hasRoom(bytes: number): boolean
   /**

@@ -80,8 +80,9 @@ export interface TransportHandlers {
   /** Answers a call. If it rejects, the caller only learns that this node has failed. */
   answer(from: Caller, request: Uint8Array): Promise<Uint8Array>
   /**
-   * Reports that the peer's process has ended: a connection to it was reset, and an immediate attempt to dial it again
-   * found nothing listening. Called once for each lost connection. Not called for a peer that is merely silent.
+   * Reports that the peer's process seems to have ended: a connection to it was reset, and an immediate attempt to dial
+   * it again found nothing listening. Called once for each lost connection. Not called for a peer that is merely
+   * silent.
    */
   peerLost(id: NodeId): void
   report(notice: TransportNotice): void

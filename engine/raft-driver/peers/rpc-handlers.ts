@@ -35,8 +35,8 @@ import type { Pacing } from '../../node/pacing.ts'
 import type { Divergence } from '../divergence.ts'
 
 /**
- * How long this node works on a call. A call carries no deadline, because the calling node times out its callers
- * itself.
+ * How long this node works on a call. The calling node sends no deadline, because it enforces the deadlines of its own
+ * callers itself.
  */
 const TIMEOUT_MS = 10_000
 /** Most bytes of a block of the change log in one answer. */

@@ -1,11 +1,12 @@
 /**
- * Concord makes four promises about every call of a store, including the calls that plugins add. This file has one
- * check for each promise:
+ * Concord makes four promises about the calls of a store, including the calls that plugins add. This file has one check
+ * for each promise:
  *
- * - `checkStall`: a blocked event loop delays a call, but does not make it fail.
+ * - `checkStall`: a briefly blocked event loop delays a call, but does not make it fail.
  * - `checkClose`: `close()` lets the calls that were made before it finish.
  * - `checkOrder`: a caller's writes are applied in the order of its calls, even if it does not await each one.
- * - `checkFullStore`: the call still works when the application's keys have filled the store's memory quota.
+ * - `checkFullStore`: a store at its memory quota refuses new data, but calls such as locks keep working. The check
+ *   lists every call that rejects, so its caller must allow for the calls that add data.
  *
  * Each check takes a list of `CallSample`s, which describe the calls to make, and returns a `Breach` for each call that
  * has broken the promise. `pluginConformance`, the test for plugin authors, runs these checks on a plugin's calls. The

@@ -105,7 +105,7 @@ async function checkRefusal(cluster: TestCluster, { key, value }: Put, checks: C
   // Compare only lasting refusals by the plugin. A retryable one, as from a rate limit, may differ between nodes.
   if (!checks.isRefusal(refusal) || refusal.retryable) return
   const { db } = cluster.node('n2')
-  // Let n2 catch up. `ttl` is a linearizable read, so it returns only after n2 has applied all earlier writes.
+  // Let n2 catch up. With the default consistency, a read returns only after n2 has applied all earlier writes.
   await db.ttl(key).catch(() => {})
   if ((await checks.unlessRefused(db.put(key, value as Value))) === undefined) return
   const advice = 'state that decides on writes belongs in a slice'
