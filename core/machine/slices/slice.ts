@@ -6,7 +6,8 @@
  *
  * The code itself is not replicated. The state holds the name, the version and the settings of each slice that the
  * cluster has activated (`ActiveSlice`). A node that lacks the code, or has a lower version of it, stops, because it
- * could not reach the same state as the others. The exception is a slice that is still unused (unused-slices.ts).
+ * could not reach the same state as the others. The exception is an "unused" slice, which runs only for its own
+ * commands and has not had one yet (unused-slices.ts).
  *
  * If the slice throws, its writes are undone and the command is refused (slice-failure.ts). The same happens if it
  * returns a promise, because its later effects would be outside of the log, and different on every node.
@@ -66,7 +67,10 @@ export interface Slice {
   readonly applyVersion?: number | undefined
   /** Logs the unknown options of a scan. `more` names the options that this kind of scan has besides its range. */
   checkScan?(options: object | undefined, more?: readonly string[]): void
-  /** Set only on a placeholder without code, which `unmarkedSlice` in unused-slices.ts makes and explains. */
+  /**
+   * Set only on a placeholder without code. It declares that the slice runs only for its own commands while it has
+   * these settings, although they lack the mark that normally says so. See `unmarkedSlice` in unused-slices.ts.
+   */
   readonly unmarkedSettings?: string | undefined
   /** Carries out one command, and returns the answer for its caller. */
   apply(space: SliceSpace & { readonly indexes: SliceIndexes }, command: never, meta: SliceMeta): unknown
