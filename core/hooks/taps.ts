@@ -51,7 +51,8 @@ export function wrapAuthorize(tap: Tap): (request: CallRequest) => void {
 type Visible = CallRequest['visible']
 
 /**
- * Combines the function `visible` that a tap has set with the one that earlier taps have set. A key must pass both.
+ * A tap of `authorize` may set `request.visible`, a function that says which keys the caller may see in a scan. This
+ * combines the function that a tap has set with the one that earlier taps have set. A key must pass both.
  * Otherwise a plugin that only wants to hide some keys would lift the limits that `auth` has set for the token.
  */
 function narrowed(tap: Tap, earlier: Visible, own: Visible): Visible {
