@@ -81,6 +81,7 @@ export { ConcordError, AbortError } from '../core/errors.ts'
 export type { ErrorCode, ErrorOptions, Outcome } from '../core/errors.ts'
 export type * from './api/store.ts'
 export type * from '../core/api/types.ts'
+export type * from '../core/api/status.ts'
 export { parseGuard, withoutGuards } from './calls/write/guard.ts'
 
 // Contract: hooks

@@ -5,7 +5,8 @@
  * Everything is read-only but `actor` and `credential`, which the plugin that authenticates callers fills in.
  * TTLs are in milliseconds here, while the public API has seconds.
  */
-import type { CallOptions, Closed, Key, Revision } from './types.ts'
+import type { CallOptions, Key, Revision } from './types.ts'
+import type { Closed } from './status.ts'
 
 /**
  * What a caller may do. `read`, `write` and `delete` allow those actions on keys. `admin` allows managing the cluster,

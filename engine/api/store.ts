@@ -46,15 +46,12 @@ import type {
   IncrementOptions,
   IncrementResult,
   Key,
-  Member,
-  MemberStatus,
   PutIfOptions,
   PutItem,
   PutOptions,
   PutResult,
   ReadOptions,
   Revision,
-  Status,
   TouchItem,
   TouchResult,
   Transaction,
@@ -63,6 +60,7 @@ import type {
   Value,
   WriteOptions,
 } from '../../core/api/types.ts'
+import type { Member, MemberStatus, Status } from '../../core/api/status.ts'
 
 /**
  * The methods that operations of plugins add to every store, on nodes and in clients. A plugin adds its own:

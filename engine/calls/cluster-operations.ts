@@ -17,7 +17,7 @@
  *   call has had any effect, the call is authorized again.
  */
 import { type Call, NO_DETAILS, OPTIONS, throwIfAborted, withGrace } from './call-options.ts'
-import type { Status } from '../../core/api/types.ts'
+import type { Status } from '../../core/api/status.ts'
 import { describe, invalidArgument } from '../../core/base/arguments.ts'
 import { copyArgument } from '../../core/codec/copy-argument.ts'
 import { type Admitted, admitLinearizably } from './admission.ts'

@@ -3,7 +3,8 @@ import { ConcordError, type ErrorCode } from '../../core/errors.ts'
 import type { CallRequest } from '../../core/api/hook-events.ts'
 import { type Keyspace, countKeys } from '../../core/machine/index.ts'
 import type { Admission } from './admission.ts'
-import type { Key, MemberStatus, Status } from '../../core/api/types.ts'
+import type { Key } from '../../core/api/types.ts'
+import type { MemberStatus, Status } from '../../core/api/status.ts'
 
 /** The error for a unique violation whose other key the caller may not read; undefined for every other refusal. */
 export function hiddenViolation(

@@ -4,7 +4,8 @@
  * key-operations.ts, those on the cluster in cluster-operations.ts.
  */
 import type { Effect, StatusReader } from '../../core/api/operations.ts'
-import type { Consistency, Key, Status } from '../../core/api/types.ts'
+import type { Consistency, Key } from '../../core/api/types.ts'
+import type { Status } from '../../core/api/status.ts'
 import type { Clock } from '../../core/base/time.ts'
 import type { Budget } from '../../core/machine/index.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'

@@ -29,7 +29,7 @@ import {
   nextDueIn,
   noUse,
 } from '../../core/machine/index.ts'
-import type { MemoryLimits, MemoryStatus } from '../../core/api/types.ts'
+import type { MemoryLimits, MemoryStatus } from '../../core/api/status.ts'
 import type { NodeState } from './node-state.ts'
 import { PluginReserves, coveredByReserves, usesOfPluginSpaces, volumeReserveOf } from './plugin-reserves.ts'
 

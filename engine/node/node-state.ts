@@ -11,7 +11,7 @@
  * history that watches read. A turn is one pass of the node's main loop. A node drains before it closes: it refuses new
  * commands, and lets the waiting calls finish. To replay means to apply again the entries found at the start.
  */
-import type { MemoryLimits, MemoryStatus } from '../../core/api/types.ts'
+import type { MemoryLimits, MemoryStatus } from '../../core/api/status.ts'
 import type { NodeChangeLog } from '../change-log/change-log.ts'
 import type { Writer } from '../../core/codec/bytes.ts'
 import type { ConcordError } from '../../core/errors.ts'

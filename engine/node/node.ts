@@ -15,7 +15,8 @@
  *
  * Most fields and methods that have no comment here are described in node-state.ts and replicated-log.ts.
  */
-import type { Consistency, MemberStatus } from '../../core/api/types.ts'
+import type { Consistency } from '../../core/api/types.ts'
+import type { MemberStatus } from '../../core/api/status.ts'
 import { keepAliveDuring, within } from '../helpers/deadline.ts'
 import { waitAtMost } from '../../core/base/time.ts'
 import type { Writer } from '../../core/codec/bytes.ts'

@@ -15,7 +15,7 @@
  * The data must also fit on each member's volume, the disk that holds its log and snapshots. A small volume therefore
  * lowers the quota for all bytes.
  */
-import type { MemoryLimits } from '../../core/api/types.ts'
+import type { MemoryLimits } from '../../core/api/status.ts'
 import { openEncoded } from '../../core/codec/decode-value.ts'
 import { type DeclaredRecords, pluginOfRecord } from '../../core/hooks/builtin-records.ts'
 import {

@@ -12,7 +12,7 @@
  *
  * Each node has one `Readiness`. The node calls `update`, which wakes the callers that wait for readiness.
  */
-import type { ReadinessState } from '../../core/api/types.ts'
+import type { ReadinessState } from '../../core/api/status.ts'
 import { within } from '../helpers/deadline.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { Clock } from '../ports.ts'

@@ -25,7 +25,6 @@ import type {
   DeleteResult,
   Entry,
   Key,
-  MemoryStatus,
   PutOptions,
   PutResult,
   ReadOptions,
@@ -34,6 +33,7 @@ import type {
   Value,
   WriteOptions,
 } from '../../core/api/types.ts'
+import type { MemoryStatus } from '../../core/api/status.ts'
 import type { PluginTelemetry } from '../../core/telemetry.ts'
 import type { Plugin, PluginName, ServiceOf } from './contract.ts'
 import type { Access, NodeEvents } from '../../core/api/hook-events.ts'

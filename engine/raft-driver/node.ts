@@ -11,7 +11,8 @@
  * loop.ts drives the node. Events are collected in `inputs`. A "turn" passes them to Raft, and carries out what Raft
  * asks for. A "tick" does the periodic work, and then runs a turn.
  */
-import type { Consistency, Member } from '../../core/api/types.ts'
+import type { Consistency } from '../../core/api/types.ts'
+import type { Member } from '../../core/api/status.ts'
 import { assert } from '../../core/base/assert.ts'
 import type { ConcordError } from '../../core/errors.ts'
 import {

@@ -1,5 +1,5 @@
 /** The messages between `concord dev` and the processes of its nodes. */
-import type { Status } from '../../core/api/types.ts'
+import type { Status } from '../../core/api/status.ts'
 
 /** Descriptor of the pipe on which a paused process waits. */
 export const PAUSE_FD = 4

@@ -1,5 +1,5 @@
 /** What a node is told by the code that opens the next one when it fails. */
-import type { Closed } from '../../core/api/types.ts'
+import type { Closed } from '../../core/api/status.ts'
 import type { OpenNode } from './embedded-node.ts'
 import type { NodeLog } from './node-log.ts'
 

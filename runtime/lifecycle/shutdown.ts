@@ -17,7 +17,7 @@
  * - In a "managed" cluster, a plugin adds and removes the members. A closing node tries to hand its vote to another
  *   member first, which is its "departure".
  */
-import type { Closed, KeptVote } from '../../core/api/types.ts'
+import type { Closed, KeptVote } from '../../core/api/status.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
 import { type MethodRunner, timeLeft } from '../../engine/plugin-host/client-methods.ts'
 import type { PluginHost } from '../../engine/plugin-host/host.ts'

@@ -16,7 +16,8 @@
  * "Cluster time" is the store's clock, which comes from the database server. A key is "due" when its TTL has run out by
  * that clock. An "epoch" is a period in which the server has run without a restart or a failover.
  */
-import type { Consistency, Member } from '../../core/api/types.ts'
+import type { Consistency } from '../../core/api/types.ts'
+import type { Member } from '../../core/api/status.ts'
 import type { ConcordError } from '../../core/errors.ts'
 import type { Log } from '../../engine/plugin-host/context-types.ts'
 import { type CommittedEntry, nextDue } from '../../core/machine/index.ts'

@@ -23,7 +23,7 @@
  * statement. A cut in the wrong place leaves brackets unbalanced, so parsing fails here. The caller then reads the
  * whole rows.
  */
-import type { MemoryLimits } from '../../core/api/types.ts'
+import type { MemoryLimits } from '../../core/api/status.ts'
 import { isMemoryLimits } from '../../engine/node/member-checks/member-data.ts'
 import type { Support } from '../../engine/node/member-checks/support-check.ts'
 import type { IndexedHash, Place } from './process-table.ts'

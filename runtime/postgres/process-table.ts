@@ -11,7 +11,7 @@
  * The times in the table come from the server's clock. In the functions that build SQL, `s` is the quoted schema, and
  * `$1` is the store's id.
  */
-import type { MemberState } from '../../core/api/types.ts'
+import type { MemberState } from '../../core/api/status.ts'
 import { memberStateOf } from '../../engine/node/member-checks/member-data.ts'
 import type { Support, SupportQuestion } from '../../engine/node/member-checks/support-check.ts'
 import type { Database } from './connection/database.ts'

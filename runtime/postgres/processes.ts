@@ -19,7 +19,7 @@
  */
 import { hash } from 'node:crypto'
 import { hostname, networkInterfaces } from 'node:os'
-import type { Member, MemberState, MemberStatus } from '../../core/api/types.ts'
+import type { Member, MemberState, MemberStatus } from '../../core/api/status.ts'
 import { keepAliveDuring, within } from '../../engine/helpers/deadline.ts'
 import { retry } from '../../engine/helpers/retry.ts'
 import { type Clock, sleep } from '../../core/base/time.ts'

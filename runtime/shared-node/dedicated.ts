@@ -10,7 +10,7 @@
  * new node. For example, a node that was removed from its cluster may start again to rejoin it. `acrossRestarts` makes
  * such a series of nodes look like one node.
  */
-import type { Closed } from '../../core/api/types.ts'
+import type { Closed } from '../../core/api/status.ts'
 import { CONTROL } from '../../engine/calls/internal.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { restartReasonOf, restartReasons } from '../config/storage.ts'

@@ -18,7 +18,6 @@ import { isRegExp } from 'node:util/types'
 import type { Store, StoreDefaults } from '../../engine/api/store.ts'
 import type {
   CallOptions,
-  Closed,
   Entries,
   EntriesOptions,
   Entry,
@@ -28,6 +27,7 @@ import type {
   ReadOptions,
   Value,
 } from '../../core/api/types.ts'
+import type { Closed } from '../../core/api/status.ts'
 import { describe } from '../../core/base/arguments.ts'
 import type { Listeners } from '../../engine/helpers/listeners.ts'
 import { beginsAtCall } from '../../engine/helpers/stream-rules.ts'

@@ -1,5 +1,5 @@
 /** What the owner has of a node on another thread: its events and its end. Its state and its plugins are out of reach. */
-import type { Closed } from '../../core/api/types.ts'
+import type { Closed } from '../../core/api/status.ts'
 import type { Listeners } from '../../engine/helpers/listeners.ts'
 import type { Log } from '../../engine/plugin-host/context-types.ts'
 import { type ConcordEvents, checkListener, nodeListeners } from '../lifecycle/embedded-node.ts'

@@ -10,7 +10,7 @@
  * such as `code`, and a `ConcordError` would arrive as an ordinary `Error`.
  */
 import type { MessagePort } from 'node:worker_threads'
-import type { Closed } from '../../core/api/types.ts'
+import type { Closed } from '../../core/api/status.ts'
 import { ConcordError, type ErrorCode, type Outcome, messageOf } from '../../core/errors.ts'
 import type { StartAct } from '../lifecycle/accept-loss.ts'
 import type { ConcordEvents } from '../lifecycle/embedded-node.ts'

@@ -12,7 +12,7 @@
  */
 import type { Socket } from 'node:net'
 import { MessageChannel } from 'node:worker_threads'
-import type { Closed } from '../../core/api/types.ts'
+import type { Closed } from '../../core/api/status.ts'
 import { sleep } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { stoppedError } from '../../engine/node/state-errors.ts'

@@ -10,7 +10,7 @@
  *
  * Both drop a reader that has been idle for at least `IDLE_MS`. Its next read then throws `SNAPSHOT_TOO_OLD`.
  */
-import type { MemoryLimits } from '../../../core/api/types.ts'
+import type { MemoryLimits } from '../../../core/api/status.ts'
 import {
   type Budget,
   type Keyspace,

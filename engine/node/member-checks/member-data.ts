@@ -1,6 +1,6 @@
 /** Checks data from other members: they may run another version. */
 import { MalformedError } from '../../../core/codec/bytes.ts'
-import type { MemberState } from '../../../core/api/types.ts'
+import type { MemberState } from '../../../core/api/status.ts'
 import type { ConfirmedVersions } from '../../ports.ts'
 
 const NUMBERS = ['term', 'commitIndex', 'appliedIndex', 'lastIndex', 'snapshotIndex', 'revision'] as const

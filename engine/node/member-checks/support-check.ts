@@ -12,7 +12,7 @@
  * `OtherMembers`. `objectionTo` computes the answer to a `SupportQuestion`. Under Raft it runs on the member that is
  * asked. On PostgreSQL, the process that asks runs it on the report of each other process.
  */
-import type { MemberState, MemberStatus } from '../../../core/api/types.ts'
+import type { MemberState, MemberStatus } from '../../../core/api/status.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { type SettingBounds, checkSettings } from '../../../core/machine/settings.ts'
 import type { ConfirmedVersions } from '../../ports.ts'

@@ -12,7 +12,7 @@
  * 2. It writes the new compacted revision through the replicated log (`raise`).
  * 3. It polls the members until all that answer report that they have compacted (`confirm`).
  */
-import type { MemberStatus } from '../../../core/api/types.ts'
+import type { MemberStatus } from '../../../core/api/status.ts'
 import { invalidArgument } from '../../../core/base/arguments.ts'
 import { isTransient, retry } from '../../helpers/retry.ts'
 import { sleep } from '../../../core/base/time.ts'

@@ -14,7 +14,7 @@
  * A slice is "active" once the log has recorded that all members have it. It is "retired" when the cluster has been
  * told to do without it, so that the plugin can be turned off.
  */
-import type { MemberState, MemberStatus, MemoryLimits } from '../../../core/api/types.ts'
+import type { MemberState, MemberStatus, MemoryLimits } from '../../../core/api/status.ts'
 import { retry } from '../../helpers/retry.ts'
 import { type Membership, type NodeId, quorumValue } from '../../../core/raft/index.ts'
 import type { LeaderView, NodePorts, NodeState } from '../../node/node-state.ts'

@@ -7,7 +7,7 @@
  * leader, which orders the writes, and a majority of them must store each write. A learner keeps a copy of the data,
  * but does not vote. Elections are numbered, and that number is called the term.
  */
-import type { Member } from '../../../core/api/types.ts'
+import type { Member } from '../../../core/api/status.ts'
 import type { Cli } from '../cli.ts'
 import { confirmChange } from '../confirm.ts'
 import { withNode } from '../connection.ts'

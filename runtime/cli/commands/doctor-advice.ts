@@ -12,7 +12,7 @@
  */
 import { realpath, stat, statfs } from 'node:fs/promises'
 import { dirname, isAbsolute } from 'node:path'
-import type { MemberStatus, Status } from '../../../core/api/types.ts'
+import type { MemberStatus, Status } from '../../../core/api/status.ts'
 import { isLoopback } from '../../../engine/helpers/address.ts'
 import type { CheckResult } from '../../../engine/plugin.ts'
 import { type ResolvedConfig, unsafeSettings } from '../../config/index.ts'

@@ -11,7 +11,7 @@
  */
 import type { RemoteStore } from '../../client/remote-store.ts'
 import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
-import type { Status } from '../../../core/api/types.ts'
+import type { Status } from '../../../core/api/status.ts'
 import type { Cli } from '../cli.ts'
 import { CliError, COMMAND, EXIT, exitCodeOf } from '../failure.ts'
 import { withNode } from '../connection.ts'

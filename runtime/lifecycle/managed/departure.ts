@@ -10,7 +10,7 @@
  * voter and has no "successor", a member that could take its vote. If the node keeps its vote, `cluster.leave()`
  * rejects. `close()` logs the reason, and goes on closing.
  */
-import type { KeptVote } from '../../../core/api/types.ts'
+import type { KeptVote } from '../../../core/api/status.ts'
 import { addAbortListener, removeAbortListener } from '../../../core/base/abort-listeners.ts'
 import { waitAtMost } from '../../../core/base/time.ts'
 import { ConcordError } from '../../../core/errors.ts'

@@ -27,7 +27,8 @@ import {
 } from '../../../engine/node/replicated-log.ts'
 import { type Observer, relay } from '../../../engine/node/waiters.ts'
 import { asPromise } from '../../../engine/calls/write/postponed-writes.ts'
-import type { Consistency, Member, MemberStatus } from '../../../core/api/types.ts'
+import type { Consistency } from '../../../core/api/types.ts'
+import type { Member, MemberStatus } from '../../../core/api/status.ts'
 
 export class CatchUpLog implements ReplicatedLog {
   readonly #log: ReplicatedLog

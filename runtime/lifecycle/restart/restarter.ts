@@ -12,7 +12,7 @@
  *
  * The logger and the listeners of `db.on` belong to the `Restarter`, so that they outlive each node.
  */
-import type { Closed } from '../../../core/api/types.ts'
+import type { Closed } from '../../../core/api/status.ts'
 import type { Listeners } from '../../../engine/helpers/listeners.ts'
 import { Backoff, sleep } from '../../../core/base/time.ts'
 import { ConcordError, type ErrorCode, messageOf } from '../../../core/errors.ts'

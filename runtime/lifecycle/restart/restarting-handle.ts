@@ -17,7 +17,6 @@ import { firstBatchMs } from '../../../engine/helpers/first-batch.ts'
 import type { LocalReads, Store, StoreDefaults } from '../../../engine/api/store.ts'
 import type {
   CallOptions,
-  Closed,
   Entries,
   EntriesOptions,
   Entry,
@@ -27,6 +26,7 @@ import type {
   ReadOptions,
   Value,
 } from '../../../core/api/types.ts'
+import type { Closed } from '../../../core/api/status.ts'
 import { copyOptions } from '../../../core/codec/copy-argument.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { MethodRunner, methodsOfPlugins } from '../../../engine/plugin-host/client-methods.ts'
