@@ -55,6 +55,18 @@ for (const [name, open] of Object.entries(streams)) {
   }
 }
 
+test('a loop over entries gets no further entry after its signal has aborted', async (t) => {
+  const dir = await temporary(t)
+  const node = await fileNode(t, dir)
+  await node.putMany(['a', 'b', 'c'].map((key) => ({ key, value: 1 })))
+  const db = await clientOf(t, join(dir, 'data'))
+  const abort = new AbortController()
+  const entries = db.entries({ signal: abort.signal })
+  assert.equal((await entries.next()).value?.key, 'a')
+  abort.abort('enough')
+  await assert.rejects(entries.next(), { name: 'AbortError', outcome: 'not-applied', cause: 'enough' })
+})
+
 /** Runs the command through a client, reads its records, and disconnects when `isDue`. Returns the code of its call. */
 async function codeAfterDisconnect(
   t: TestContext,
