@@ -38,7 +38,8 @@ describe('a test cluster', () => {
       },
     })
     const config = { use: [mailer], plugins: { coordination: true, mailer: true } }
-    await using cluster = await testCluster({ nodes: 1, config })
+    const cluster = await testCluster({ nodes: 1, config })
+    t.after(() => cluster.close())
     const { db } = cluster.node('n1')
     const lock = await db.lock('job')
     const { name, token, release } = { ...lock }
