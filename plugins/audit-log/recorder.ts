@@ -3,7 +3,8 @@
  * thread, where any work delays other calls. So the recorder only gathers the data. It hands each batch to the queue,
  * which passes it to the writer, and the writer formats and stores the entries, normally on another thread.
  *
- * Writes and refused calls get an entry. Other reads are sampled: with `reads: 0.25`, every fourth one is logged.
+ * Writes, refused calls and downloads of backups get an entry. All other calls are reads, and are sampled: with
+ * `reads: 0.25`, every fourth one is logged. Messages that are published on a channel have their own option.
  *
  * If the writer cannot keep up and the queue is full, new entries are dropped and counted. Once there is room again, an
  * entry `audit.lost` records their number.
@@ -90,8 +91,8 @@ export class Recorder {
   #last: Kind | undefined
   #timer: Timer | undefined
   /**
-   * Each read that is subject to sampling adds `reads` to this. The read that brings it to 1 is logged, and subtracts
-   * 1.
+   * Each read that is subject to sampling adds `reads` to this sum. When the sum reaches 1, that read is logged, and
+   * the sum is reduced by 1.
    */
   #readShare = 0
   /** Resolves when the current batch is written, or cannot be written. */

@@ -27,6 +27,7 @@ import { addPluginMethod, ownNames, storeOperations } from '../../calls/store-me
  *   object as an operation's input, so no input field may have the name of an option.
  * @param service returns what the `setup` of a plugin has returned.
  * @param stateFor returns the object through which a call reads and writes the plugin's own keys for its caller.
+ * @param guard reports an error in one of an operation's auxiliary functions, if that error must not fail the call.
  * @throws `PLUGIN_INVALID` - a name is taken.
  */
 export function operationsOf(

@@ -64,6 +64,8 @@ const SLICE_MS = 5
 /**
  * Yields the backup's chunks unchanged, and checks the size before it yields each one.
  *
+ * @param state the bytes of the backup.
+ * @param log its `machine` is this node's copy of the store's current data.
  * @param kinds describes the keys that plugins keep among the application's keys. These have reserves too.
  * @param isFirst the backup becomes the first data of a new cluster. It then only has to fit into the memory of the
  *   members, even if the configured quota is lower.
@@ -107,7 +109,8 @@ export async function* withinQuota(
     checkFitsVolume(memory, before.bytes + stagedBytes, Math.max(lasting.bytes, after.bytes))
     yield chunk
   }
-  // The machine would accept a state that stops between two frames, and delete the keys that the rest contained.
+  // A backup is a series of blocks. If it is cut off exactly between two of them, the restore itself would not notice,
+  // and would delete the keys that were in the missing blocks.
   if (size.lacksEnd) throw new ConcordError('CORRUPTED', 'the saved state is incomplete: its end is missing')
 }
 

@@ -10,8 +10,8 @@
  * `handle` serves a request. It gathers the input, calls the operation, and sends the result as JSON. If the operation
  * returns a stream, each record is sent as one line of JSON.
  *
- * A request for a write may include a "guard". This is a condition that a certain key, usually a lock, still exists.
- * The write is applied only if the condition holds.
+ * A request for a write may include a "guard". This is a condition that a certain key, usually a lock, still exists and
+ * has not been created anew. The write is applied only if the condition holds.
  */
 import { escapeLine } from '../../helpers/control-characters.ts'
 import { derivedStream } from '../../helpers/derived-stream.ts'
@@ -90,7 +90,6 @@ export function operationRoute(plugin: string, name: string, operation: Operatio
   const schema = schemaOf(input)
   // If no input field is in the query, unknown query parameters are ignored. But an operation that declares `strict`
   // still refuses them. Otherwise a misspelt `?dryrun=true` would be ignored, and the call could really delete keys.
-  // `?dryrun=true` does not delete keys.
   const ignoresUnknown = inQuery.length === 0 && toleratedFields(operation) === undefined
   // Accept a guard in the body if the body has fields, and otherwise in the query, unless the query ignores unknown
   // parameters. Nodes of earlier versions do not know guards on these routes. In these two places they refuse a guard

@@ -5,7 +5,7 @@
  * that was cut off at the end of a line, or rewritten with new hashes, still has a valid chain. So the node regularly
  * saves the head of the log (the sequence number and hash of its newest entry) outside of the files, in the key-value
  * store. A saved head is called an anchor. If the anchor names entry 100 and the log ends at entry 90, entries were
- * removed.
+ * removed. The option `anchorMs` sets the interval. It is 0 by default, which turns the regular saving off.
  *
  * Once the log lacks the anchored entry, the node stores no new anchor, because that would overwrite the evidence. It
  * continues when an operator has accepted the loss.

@@ -103,7 +103,8 @@ export const shortened = (text: string): string =>
 /**
  * The builder collects the keys of up to this many entries before it reads them. When a call has ended, its key is
  * often no longer in the processor's cache, so the first look at the key waits for memory. In a short loop over many
- * keys, the processor loads several at once. So `add` avoids looking at a key, even with `typeof`.
+ * keys, the processor loads several at once. So `add` avoids looking at a key, even with `typeof`. It looks only at the
+ * first key of each run (see `#hasOneKey`).
  */
 const READ_AT_ONCE = 128
 export class BatchBuilder {

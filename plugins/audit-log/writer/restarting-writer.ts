@@ -125,7 +125,7 @@ export class RestartingWriter {
 
   /**
    * Sends a new thread its first message, which makes it open the log and write the entry `audit.start`. This is put
-   * off until another message waits, so that a node that fails to start leaves no entry.
+   * off until another message waits, so merely starting a thread writes nothing. That other message may be `close`.
    */
   #checkNewThread(): void {
     this.#port!.post({ kind: 'check', id: NO_MESSAGE_ID })
