@@ -15,8 +15,8 @@
 import type { Clock, Timer } from '../../engine/ports.ts'
 
 /**
- * How long the node has to answer a ping. This is longer than the nodes of a cluster wait for their leader, so a leader
- * that is silent for this long has been replaced.
+ * How long the node has to answer a ping. By default, the nodes of a cluster wait less than this for a silent leader.
+ * So if the node was the leader, it has normally been replaced by then.
  */
 export const SILENCE_MS = 3000
 /**

@@ -8,7 +8,8 @@
  * of about 2000 after 2 s. The first record after the outage has `disconnectedMs: 0`.
  *
  * A reader can ask for heartbeats, which are records that arrive every `heartbeatMs` even if nothing changes. That
- * reader gets a report in place of each heartbeat. Other readers get one report for each outage.
+ * reader gets a report in place of each heartbeat. Other readers get at most one report for each outage, and none if it
+ * ends within 2 s.
  */
 import { withDeadline } from '../../core/base/time.ts'
 import type { Clock } from '../../engine/ports.ts'

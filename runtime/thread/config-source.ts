@@ -108,8 +108,9 @@ export async function configFrom(source: ConfigSource, builtins: BuiltinPlugins)
 }
 
 /**
- * Returns what the two threads must agree on. `digestsOf` hashes the sections of the config, but leaves out the data
- * directory and the option `shared`, so those two are added as plain text.
+ * Returns what the two threads must agree on. `digestsOf` hashes the sections of the config, but leaves out what may
+ * differ between processes, such as `log`. The data directory and the option `shared` are left out too, but must not
+ * differ between the threads. So those two are added as plain text.
  */
 const comparable = (config: ResolvedConfig): ConfigDigests => ({
   ...digestsOf(config),

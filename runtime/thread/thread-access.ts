@@ -35,8 +35,8 @@ const RETRY_MS = 20
 
 /**
  * A client that connects as a "standby", which is the kind of client for a node that the application runs itself. That
- * lets it use `ready`. A node that stops also tells a standby which requests it has started, so the errors of the other
- * calls can say that they were not applied.
+ * has two benefits. A standby may send the request `ready`, which waits until the node is ready. And a node that stops
+ * tells a standby which requests it has started, so the errors of the other calls can say that they were not applied.
  *
  * A standby normally expects a successor when its node ends, and lets calls wait for that successor (`awaitsTakeover`).
  * This client does so only if the node can start again.

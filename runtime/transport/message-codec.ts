@@ -4,18 +4,19 @@
  * the data to a node that is too far behind.
  *
  * An encoded message consists of a format number (1 byte), a type (1 byte), the term, and the fields of that type. Most
- * numbers are varints, which store seven bits in each byte. Times are 8-byte floats in milliseconds. Log entries have
- * the same encoding as in the log (core/codec/entry.ts). core/raft/message.ts explains the fields, and
- * docs/internals/wire-format.md describes the format.
+ * numbers are varints, which store seven bits in each byte. Clock readings are 8-byte floats in milliseconds, such as
+ * `clusterTime`, from the clock that each leader continues from the previous one. Log entries have the same encoding as
+ * in the log (core/codec/entry.ts). core/raft/message.ts explains every field, and docs/internals/wire-format.md
+ * describes the format.
  *
  * A malformed message must not crash a node (H96 in docs/internals/hazards.md). So reading checks what can be checked
  * from the bytes alone: lengths, ranges, that times are finite, and that entries are consecutive. The Raft code can
  * then assert these properties, because only a bug could still violate them.
  *
  * A leader's AppendEntries and InstallSnapshot messages may end with "term starts". A term start is the index, term and
- * clock readings of the first entry of a term, and the leader lists them for the latest terms in its log. The list is
- * the same in all messages of one term. So a sender can send it once on a connection and then omit it, and
- * `readMessage` fills it in again.
+ * clock readings of the first entry of a term. The leader lists them for the latest terms in its log, so that the
+ * receiver can tell whether its own log has the same history. The list is the same in all messages of one term. So a
+ * sender can send it once on a connection and then omit it, and `readMessage` fills it in again.
  */
 import { assert, assertNever } from '../../core/base/assert.ts'
 import { MalformedError, type Reader, type Writer } from '../../core/codec/bytes.ts'
@@ -146,8 +147,11 @@ function writeAppendEntries(writer: Writer, message: AppendEntries): void {
 }
 
 /**
- * Writes a follower's answer to an AppendEntries. The last three fields are present only if the follower has refused,
- * because it lacks the entry that comes before the ones sent.
+ * Writes a follower's answer to an AppendEntries. `round` repeats the number of the leader's heartbeat, `promiseMs`
+ * says for how long the follower will grant no votes, and `roomBytes` is the space left on its disk.
+ *
+ * The last three fields are present only if the follower has refused, because it lacks the entry that comes before the
+ * ones sent. They tell the leader where in its log to try next.
  */
 function writeAppendResult(writer: Writer, message: AppendEntriesResult): void {
   const { round, matchIndex, receivedIndex, refusal, promiseMs, roomBytes } = message
