@@ -8,9 +8,10 @@
  * need `admin`.
  *
  * A hook may base its decision on a stored key, such as the record of the caller's token. But this node may lag behind,
- * and not know yet that the token was revoked. So if a hook has relied on such a key, the call is checked twice more:
+ * and not know yet that the token was revoked. So if a hook has relied on such a key, an `admin` call gets further
+ * checks:
  *
- * - Before an `admin` call begins, the node waits until its state is confirmed to be current (`log.readPoint`), and
+ * - Before the call begins, the node waits until its state is confirmed to be current (`log.readPoint`), and
  *   authorizes the call again.
  * - The token may still be revoked after that. So the calls that go through `operate`, and `cluster.retire`, carry
  *   `rights`, the revision of that key. If the leader or the state machine finds that the key has changed before the

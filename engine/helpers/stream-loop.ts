@@ -1,6 +1,7 @@
 /**
  * Keeps a long-lived stream, such as a watch, open across failures. The owner supplies a function `read`, which opens
- * the stream and reads it to its end. Whenever `read` returns or throws, the loop pauses and then calls it again.
+ * the stream and reads it to its end. Whenever `read` returns or throws, the loop pauses and then calls it again,
+ * unless `read` has returned `'done'`.
  *
  * Each pause is twice as long as the previous one, up to a limit. With `pausesMs: [100, 500]`, the pauses are 100, 200,
  * 400, 500, 500 ms and so on, until the owner calls `resetPause`. Each pause can also be shortened at random

@@ -57,7 +57,8 @@ export function settingsOf({ definitions, plugins }: ResolvedConfig): Record<str
  * and sends the answer as `unserved`, so no guess is needed and the list is empty.
  *
  * COMPAT(wire, e996b295): a node of an earlier version sends no `unserved`. The guess is then every plugin that has
- * settings, and whose config section has another digest on the node. The option that differs need not affect a setting.
+ * settings, and whose config section has another digest on the node. This guess may name too many plugins, because not
+ * every option affects the settings.
  */
 export const doubtedPlugins = (
   settings: Readonly<Record<string, WantedSettings>>,

@@ -3,8 +3,8 @@
  * client is not connected, or an earlier call is still loading the code of a plugin's method.
  *
  * Each call goes through three steps. Its arguments are copied, because the caller may change them meanwhile. It then
- * waits. Finally it is made on the real store, normally with the time that it has left. So a `put` with a timeout of 5
- * s that has waited for 2 s is made with a timeout of 3 s. Streams and `entries` keep their whole timeout.
+ * waits. Finally it is made on the real store, normally with the time that it has left. If a `put` has a timeout of
+ * five seconds and has waited for two, it gets three. Streams and `entries` keep their whole timeout.
  *
  * This file does not know what the calls wait for. The store that uses it supplies that in a `Deferral`.
  */
@@ -30,7 +30,7 @@ export interface Deferral {
    */
   readonly knowsTimeout: boolean
   /**
-   * Validates a call's options, of which `allowed` has the names. The result includes the call's deadline and signal.
+   * Validates a call's options. `allowed` lists the valid names. The result includes the call's deadline and signal.
    */
   readonly check: (options: unknown, allowed: ReadonlySet<string>) => Call
   /**

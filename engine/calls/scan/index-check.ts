@@ -40,8 +40,8 @@ import { tryRead } from '../transforms.ts'
 const STEP_KEYS = 256
 const STEP_BYTES = 256 * 1024
 /**
- * If a write makes more keys than this wait, the check forgets them to save memory, and walks over all keys again. It
- * then recognizes the changed keys by their revisions.
+ * The most keys that may wait to be checked after a write. Beyond that, the check forgets its list to save memory, and
+ * walks over all keys again. It then recognizes the changed keys by their revisions.
  */
 const MAX_CHANGED = 16_384
 /** The most checks, for different callers, that are kept for one index. */

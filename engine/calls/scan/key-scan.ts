@@ -156,8 +156,8 @@ export class KeyScan<T> implements Scan<T> {
    * Chooses the keys to read, and opens the view. Returns undefined if the limit allows no results.
    *
    * This is a separate method so that its variables, such as the index, are not kept by the generator. A slow reader
-   * keeps the generator alive, and would so keep these parts of the node's state in memory after a restore has replaced
-   * them.
+   * keeps the generator alive. Its variables would then keep parts of the node's old state in memory after a restore
+   * has replaced that state.
    */
   async #begin(
     clusterTime: number,

@@ -81,7 +81,8 @@ async function firstResult<R>(
   }
   const recorded = await recordedResult(log, call, authorize, fingerprints).catch(() => undefined)
   if (recorded === undefined) throw refusal
-  // A recorded result may contain an old value that a compaction has since put out of reach. It becomes `COMPACTED`.
+  // After the history has been compacted, no caller may get the values that were replaced before that point. If the
+  // recorded result contains such a value, the caller gets the refusal `COMPACTED` instead.
   const result = unlessCompacted(log.machine, recorded)
   if ('refused' in result) throw refusedAs(result.refused, result.details)
   try {

@@ -1,5 +1,6 @@
 /**
- * Works out which value to write so that a key gets a stored value again, without losing data.
+ * Works out which value to write in order to store an existing value again without losing data. A plugin's operation
+ * asks for this through `call.beforeWriteHooks`, for example to undo a change.
  *
  * Plugins can transform values with hook functions, called taps. A `write` tap runs before a value is stored, and a
  * `read` tap runs before a caller gets it. That leaves two obvious candidates, and each can be wrong:

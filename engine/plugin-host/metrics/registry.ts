@@ -1,8 +1,9 @@
 /**
  * Holds the metrics of all plugins on one node, and implements `ctx.metrics`. Plugins declare counters, gauges and
  * histograms, and record values in them. An "exporter" is a plugin that passes these on to a monitoring system. It
- * calls `subscribe`, and can then read every metric, or have a listener called with the values as they are recorded. A
- * metric has one "series" of numbers for each combination of label values, such as `{ status: '404' }`.
+ * calls `subscribe`, and can then read every metric, or have a listener called with each value that a counter or
+ * histogram records. A metric has one "series" of numbers for each combination of label values, such as
+ * `{ status: '404' }`.
  *
  * Recording should cost next to nothing on a node without an exporter. But plugins are set up one after another, and
  * the exporter may come last. So the registry goes through three stages:

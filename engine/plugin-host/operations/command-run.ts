@@ -102,7 +102,8 @@ export async function runAsOperation<R>(
 function checkGiven(name: string, operation: Pick<Operation, 'input' | 'strict'>, given: unknown): void {
   if (!isNonArrayObject(given)) throw invalidArgument(name, given, 'an object')
   checkInput(name, remoteFields(operation.input), given)
-  // A `strict` operation refuses undefined fields, except the tolerated ones. For others, `tolerated` is undefined.
+  // A `strict` operation refuses fields whose value is undefined, except those in `tolerated`. If the operation is not
+  // strict, `tolerated` is undefined, and no field is checked.
   const tolerated = toleratedFields(operation)
   for (const field in given) if (tolerated?.includes(field) === false) checkDefined(name, field, given[field])
 }
