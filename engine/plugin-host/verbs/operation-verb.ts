@@ -36,7 +36,10 @@ export function commandsOf({
   return [...written, ...derived].sort((a, b) => a.at - b.at).flatMap(({ command }) => command ?? [])
 }
 
-/** Returns the name of an operation's verb, or undefined if it has none. By default `a.doIt` becomes `a do-it`. */
+/**
+ * Returns the name of an operation's verb, or undefined if it has none. By default, an operation `tickets.deleteMany`
+ * gets the verb `tickets delete-many`.
+ */
 export const verbName = (name: string, { verb }: Operation): string | undefined =>
   verb === false ? undefined : (verb?.name ?? kebab(name).replace('.', ' '))
 
