@@ -76,7 +76,7 @@ export class TokenUse {
 
   /**
    * Writes this node's record for one token, and removes the oldest records of other nodes beyond `MAX_NODES`. The
-   * record expires no later than the token, so that records of short-lived tokens do not accumulate for months.
+   * record gets at most the token's remaining time to live, so that records of short-lived tokens do not pile up.
    */
   async #writeOne(id: string, node: string, atMs: number): Promise<void> {
     const { space } = this.#ctx

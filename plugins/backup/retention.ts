@@ -7,6 +7,8 @@
  * was read and found intact. For example, if `keepCount` is 2 and the newest of five backups is damaged, the newest
  * three stay. A successful verification is remembered for a week (`VERIFIED_MS`).
  *
+ * A "run" applies the rules once. A scheduled run is the one that follows a scheduled backup.
+ *
  * The rules do not count "recent" backups, which the option `afterChangeMs` makes after keys have changed. The node
  * that makes those normally deletes them too.
  */
@@ -104,8 +106,9 @@ interface Run {
  * Selects the backups to delete, and counts only verified backups towards `keepCount`.
  *
  * If the rules leave nothing to delete, no file is read. Otherwise this verifies the backups that `keepCount` keeps,
- * unless they were verified within `VERIFIED_MS`. At least one backup is read in any case. If a scheduled run has used
- * up its reads, a backup that it would have to verify is neither counted nor deleted.
+ * unless they were verified within `VERIFIED_MS`. Even if all of them were, one is read again before anything is
+ * deleted. If a scheduled run has used up its reads, a backup that it would have to verify is neither counted nor
+ * deleted.
  *
  * @throws the error of a read, so that no backup is deleted while the place fails.
  */
