@@ -20,7 +20,7 @@ export interface Rate {
 export type Counter = readonly number[]
 
 export interface Algorithm {
-  /** Returns the counter as it is `elapsedMs` later. The given counter must not be empty, or have expired by then. */
+  /** Returns the counter as it is `elapsedMs` later. The given counter must be neither empty nor expired by then. */
   advance(counter: Counter, elapsedMs: number, rate: Rate): Counter
   /** The whole units that count against the limit. */
   used(counter: Counter): number

@@ -82,7 +82,7 @@ export class Tries {
     for (;;) {
       const { queues } = table
       const queue = queues?.get(name)
-      // How many more tickets would hold the lock at once. Undefined while the table is loading.
+      // How many more callers could take the lock without waiting. Undefined while the table is loading.
       const room = queues === undefined ? undefined : (queue?.roomFor(permits) ?? permits)
       const writing = this.#writing.get(name)
       // Go on to `place` if the ticket exists already, or if there is room beyond what other tries are about to take.

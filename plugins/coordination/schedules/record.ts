@@ -109,7 +109,7 @@ export interface ScheduleRecord extends Pick<ScheduleInfo, 'cron' | 'timeZone' |
   /** A random id. It lets a process tell whether two schedules of one name are in the same store (same-name.ts). */
   readonly id?: string
   readonly attempts?: readonly Attempt[]
-  /** The final attempt of the latest manual run that is done, with all its retries. */
+  /** The final attempt of the latest manual run that has succeeded or has used up its retries. */
   readonly lastManual?: StoredRun
   /** For each recent manual run, its last attempt that has ended. Callers who wait for their run find it here. */
   readonly manualRuns?: readonly StoredRun[]

@@ -108,10 +108,10 @@ export class Tickets {
     const kept = { ...found.value, stream: digest(stream) }
     const isFirst = found.value.stream === undefined
     if (!isFirst && found.value.stream !== kept.stream) throw invalidTicket(OTHER_STREAM)
-    // Save the write below if the ticket is bound already, and its TTL was extended within the last `RENEW_MS`.
+    // Skip the write below if the ticket is bound already, and its TTL was extended within the last `RENEW_MS`.
     const isKept = !isFirst && (found.ttl ?? 0) > KEPT_SECONDS - RENEW_MS / 1000
-    // If the write fails, check again from the start. A concurrent request may have bound the ticket first, and its
-    // selection then counts.
+    // If the stored ticket has changed since the read, check again from the start. A concurrent request may have bound
+    // the ticket first, and its selection then counts.
     if (!isKept && !(await this.#keep(key, kept, found.revision))) return this.admit(ticket, stream)
     let keptMs = this.#clock.monotonicMs()
     const renewIfDue = (): void => {

@@ -18,8 +18,8 @@ export interface DiffLine {
 /** How many unchanged lines are shown before and after a change. */
 const CONTEXT_LINES = 3
 /**
- * Splits a line into pieces of up to 500 characters, which are then compared like lines. For a large value without line
- * breaks, unchanged pieces can so be left out.
+ * Splits a line into pieces of up to 500 characters, which are then compared like lines. That way, unchanged parts can
+ * be left out even if a large value has no line breaks.
  */
 const PIECES = /[^]{1,500}/gu
 const MAX_EDITS = 1000

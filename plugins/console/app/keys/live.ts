@@ -102,7 +102,6 @@ export function useFeed(prefix: string, key: string | undefined, mayWatch: boole
   const rate = useMemo(() => ({ since: 0, changes: 0 }), [prefix])
   // When there are too many changes, `exceeded` is set to the current `rate` object, which stops the watch. A new
   // prefix gets a new `rate` object, so the watch is then tried again.
-  // The first message of a connection is reported as "any key", because changes before it may have been missed.
   const [exceeded, setExceeded] = useState<object>()
   const both = {
     selections: [
@@ -115,6 +114,7 @@ export function useFeed(prefix: string, key: string | undefined, mayWatch: boole
   const failure = useWatch<Batch>(isWatching ? selection : undefined, ({ changes }, isFirst) => {
     if (performance.now() - rate.since > 1000) Object.assign(rate, { since: performance.now(), changes: 0 })
     rate.changes += changes.length
+    // For a connection's first message, report that any key may have changed. Changes before it may have been missed.
     if (rate.changes > MAX_CHANGES_PER_SECOND) setExceeded(rate)
     else report(isFirst ? undefined : changes.map((change) => change.key))
   })
