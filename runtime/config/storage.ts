@@ -61,8 +61,9 @@ export function restartReasonOf(config: Restartable, error: unknown): string | u
  * Returns how long an idle process may wait between two polls of PostgreSQL.
  *
  * With the plugin `auth`, a process refuses access tokens after `staleMs` without contact, because it may have missed
- * that a token was revoked. Polls count as contact, so the limit is half of `staleMs`. There is no limit if the plugin
- * is off, or if `staleReads` tells it to keep accepting tokens.
+ * that a token was revoked. A poll counts as contact. The limit is half of `staleMs`, which leaves the other half for
+ * the poll to be answered. There is no limit if the plugin is off, or if `staleReads` tells it to keep accepting
+ * tokens.
  */
 export function longestPollMs(
   plugins: Readonly<Record<string, Readonly<Record<string, unknown>> | false>>,
@@ -98,7 +99,10 @@ export function storeKeyOf(postgres: PostgresConfig): string {
   return JSON.stringify([serverOf(postgres.url), postgres.schema, postgres.name])
 }
 
-/** Returns where a URL connects to, and as whom. What the URL leaves out gets the default of the driver `pg`. */
+/**
+ * Returns where a URL connects to, and as whom. What the URL leaves out comes from the variables that the driver `pg`
+ * reads, such as `PGHOST`, or else from a default. The user is '' if neither the URL nor `PGUSER` names one.
+ */
 function serverOf(url: string): Record<'host' | 'port' | 'user' | 'database' | 'options', string> {
   const { hostname, port, pathname, username, searchParams } = parsePostgresUrl(url)!
   const { PGHOST, PGPORT, PGUSER, PGDATABASE } = process.env

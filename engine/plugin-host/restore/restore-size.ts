@@ -49,7 +49,7 @@ import type { CheckOptions } from './whole-state-types.ts'
  */
 interface Scope extends Pick<CheckOptions, 'prefix' | 'spaces'> {
   readonly clock: Clock
-  /** Plugins whose data can be dropped, and so does not count against the quota. */
+  /** Plugins whose data may be dropped, such as a cache. The estimate of the result leaves their data out. */
   readonly transient: readonly string[]
   /**
    * Uploads the backup to all members ("stages" it), and knows how many bytes that has taken. Absent if nothing is
@@ -67,8 +67,8 @@ const SLICE_MS = 5
  * @param state the bytes of the backup.
  * @param log its `machine` is this node's copy of the store's current data.
  * @param kinds describes the keys that plugins keep among the application's keys. These have reserves too.
- * @param isFirst the backup becomes the first data of a new cluster. It then only has to fit into the memory of the
- *   members, even if the configured quota is lower.
+ * @param isFirst the backup becomes the first data of a new cluster. It may then exceed the configured memory quota,
+ *   as long as the members' memory and disks can hold it.
  * @throws `MEMORY_FULL` - as soon as the records so far do not fit. `CORRUPTED` - the backup's end is missing.
  */
 export async function* withinQuota(
@@ -104,7 +104,7 @@ export async function* withinQuota(
     }
     const grows = after.bytes > lasting.bytes || after.heapBytes > lasting.heapBytes
     const limits = (isFirst ? withLimitsOfHost : withReserves)(memory, [...kept, ...size.ofPlugins.values()])
-    // If the data does not grow, only the peak is checked, and not the size of the result.
+    // If the data does not grow, only the peak has to fit into memory. The result may then stay above the quota.
     checkFits('this restore', limits, grows ? after : noUse(), peak)
     checkFitsVolume(memory, before.bytes + stagedBytes, Math.max(lasting.bytes, after.bytes))
     yield chunk

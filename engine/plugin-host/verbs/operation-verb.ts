@@ -8,8 +8,8 @@
  * NAME`. The field `verb` of the declaration can adjust that, and `verb: false` means that the operation has no verb.
  *
  * The result is an ordinary `PluginCommand`, just like a verb that a plugin writes by hand. Its `run` converts the
- * words of the command line to an input, and calls the operation on the store. So a command line of another version
- * needs no special support to run it.
+ * words of the command line to an input, and calls the operation on the store. The `concord` program therefore need
+ * not know that a verb was derived, and can run it even if the program and the node have different versions.
  */
 import { secondsIn } from '../../../core/base/hints.ts'
 import { parseJsonOrText } from '../../../core/codec/tagged-json.ts'
@@ -104,9 +104,9 @@ function verbOf(plugin: string, name: string, operation: Operation): PluginComma
     },
     run,
     // A verb normally runs on the node. In two cases, `runAtClient` makes it run in the command line instead:
-    // - The operation is `strict`, which means that its input selects records. A node of another version ignores flags
-    //   that its own verb lacks, and a lost `--glob` would make `delete-where` delete more. If the command line builds
-    //   the input, the node refuses the unknown field instead.
+    // - The operation is `strict`. Plugins set that flag on operations whose input selects records, such as
+    //   `delete-where`. A node of another version ignores flags that its own verb lacks, and a lost `--glob` would make
+    //   `delete-where` delete more. If the command line builds the input, the node refuses the unknown field instead.
     // - The operation supports `--wait`. The wait has to continue even if the node at which it began stops.
     ...((operation.strict !== undefined || waitingMethodOf(name)?.plugin === plugin) && { runAtClient: run }),
   }
@@ -171,8 +171,10 @@ function inputOf(fields: readonly (readonly [string, Field])[], call: ClientComm
 
 /**
  * Converts what the user typed to the type of the field. A list is comma-separated or JSON. A field of the type `value`
- * is parsed as JSON if it is valid JSON, and otherwise stays text. Invalid input does not throw here, because the
- * operation checks its input anyway.
+ * is parsed as JSON if it is valid JSON, and otherwise stays text. Whether the result fits the field is not checked
+ * here, because the operation checks its input anyway.
+ *
+ * @throws `INVALID_VALUE` - the text is JSON that Concord refuses, such as an integer that would be rounded.
  */
 function read(field: Field, found: unknown): unknown {
   if (field.type === 'array') {

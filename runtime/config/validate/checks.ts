@@ -101,7 +101,7 @@ export function checkTogether(
   // number, and they find each other through `discovery`.
   const isOfSeveral = Object.keys(cluster.members ?? {}).length > 1 || (cluster.expect ?? 1) > 1
   // An "instance" is one of several copies of an application that all have the same config. Its name and address come
-  // from its machine (instance-defaults.ts), so the config need not state them.
+  // from its machine, so the config need not state them.
   const isInstance = isManaged && cluster.members === undefined
   if (isOfSeveral && !isInstance && !sources.has('node.id')) {
     const names = Object.keys(cluster.members ?? {}).join(', ')

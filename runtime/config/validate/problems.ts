@@ -1,6 +1,6 @@
 /**
- * Words the errors for an invalid config. Each mistake becomes a `Problem`, which says where the mistake is, what was
- * found, what was expected, and what was probably meant. `invalid` combines all problems into one error.
+ * Writes the error messages for an invalid config. Each mistake becomes a `Problem`, which says where the mistake is,
+ * what was found, what was expected, and what was probably meant. `invalid` combines all problems into one error.
  *
  * Most mistakes are found by ajv, the JSON Schema validator. Its own messages are replaced here, because ajv cannot
  * suggest similar names, and does not know where a value came from. A config is merged from "layers": the config
@@ -177,7 +177,7 @@ export function withoutNoise(errors: readonly ErrorObject[]): ErrorObject[] {
  */
 const BESIDE_CORE = ['plugins', 'use', 'env']
 
-/** Words one error of ajv. `keys` is the path of the value in the config. */
+/** Returns the message for one error of ajv. `keys` is the path of the value in the config. */
 function messageOf(
   error: ErrorObject,
   keys: readonly string[],
@@ -252,7 +252,7 @@ function messageOf(
 const correction = (data: unknown, schema: Schema, secret: boolean): string =>
   rewritten(data, schema, secret) || (secret ? '' : inObject(data, schema))
 
-/** Words the error for a value that is none of the allowed alternatives, and lists these. */
+/** Returns the message for a value that is none of the allowed alternatives. The message lists the alternatives. */
 function unionMessage(schema: Schema, data: unknown, secret: boolean): string {
   const allowed = typeOf(schema)
   const words = [schema, ...(schema.anyOf ?? schema.oneOf ?? [])].flatMap(
@@ -263,7 +263,7 @@ function unionMessage(schema: Schema, data: unknown, secret: boolean): string {
 }
 
 /**
- * Words the error for a missing required option. A secret gets an extra hint. A config usually says something like
+ * Returns the message for a missing required option. A secret gets an extra hint. A config usually says something like
  * `secret: process.env.SECRET`, so it looks complete even if the variable is not set.
  */
 function missingOption(name: string, section: Schema): string {
