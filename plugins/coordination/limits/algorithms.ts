@@ -64,10 +64,9 @@ const GROUPS = 32
  * Each call counts for one window after it was made. To save space, calls that are close in time form a group. A group
  * counts until one window after its last call, so grouping may delay a call but never admits too many.
  *
- * The counter is `[openMs, leftMs, units, leftMs, units, ...]`, with one pair for each group, oldest first. `openMs`
- * says for how long further calls still join the newest group, and is negative once that group is closed. For example,
- * `[-200, 400, 2, 800, 1]` means that 2 units are freed in 400 ms, and 1 more in 800 ms. The next call begins a new
- * group.
+ * The counter's first number says for how many ms further calls still join the newest group. It is negative once that
+ * group is closed. A pair `leftMs, units` follows for each group, oldest first. For example, `[-200, 400, 2, 800, 1]`
+ * means that 2 units are freed in 400 ms, and 1 more in 800 ms. The next call begins a new group.
  */
 const slidingWindow: Algorithm = {
   advance(counter, elapsedMs) {
