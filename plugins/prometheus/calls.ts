@@ -89,7 +89,7 @@ export class Calls {
    */
   readonly #own = new Map<string, number>()
 
-  /** @param watchEnded called with the `call.finished` event of each watch. */
+  /** @param watchEnded is called when a watch ends, with its error code or `OK`. */
   constructor(
     { operations, telemetry, clock }: Pick<Context, 'operations' | 'telemetry' | 'clock'>,
     watchEnded: (code: FailureCode | 'OK') => void,

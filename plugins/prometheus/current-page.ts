@@ -5,8 +5,8 @@
  *
  * The exporter collects the data in `Sources`, and each function here writes one group of metrics from it.
  * `page.family(…)` begins a metric, and the calls that follow add its samples. For example,
- * `page.family(raft.members).add(3, 'role="voter"')` writes two header lines and `concord_raft_members{role="voter"}
- * 3`. Times are kept in milliseconds, and are divided by 1000 because Prometheus expects seconds.
+ * `page.family(raft.members).add(3, 'role="voter"')` writes two header lines and then the line
+ * `concord_raft_members{role="voter"} 3`. Times in milliseconds are divided by 1000, as Prometheus expects seconds.
  */
 import type { NodeFigures } from '../../engine/plugin.ts'
 import type { Calls } from './calls.ts'

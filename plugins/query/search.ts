@@ -197,8 +197,8 @@ const keeping = (call: Call): Call => ({
 })
 
 /**
- * Adds `offset` to the limit, because the matches that are skipped have to be found too. With `offset: 20` and `limit:
- * 10`, the search must find 30 matches. A limit of 0 stays 0.
+ * Adds `offset` to the limit, because the matches that are skipped have to be found too. With an offset of 20 and a
+ * limit of 10, the search must find 30 matches. A limit of 0 stays 0.
  */
 function withSkipped(input: QueryInput): QueryInput {
   const { limit, offset = 0 } = input
@@ -269,8 +269,8 @@ async function drain(scan: Scan<unknown>): Promise<void> {
 }
 
 /**
- * After this many entries, `take` makes the consumer await `next` again, so that the event loop gets a chance to run
- * other work even within a long page.
+ * After this many entries, `take` returns undefined, so the consumer has to call `next` again. Concord's stream, which
+ * is that consumer, can pause at that point, so the event loop runs other work even within a long page.
  */
 const MAX_AT_ONCE = 32
 

@@ -45,9 +45,9 @@ export interface Build {
   readonly endedAt: number
   /** The secret that `res.revalidate()` of Next.js sends in the header `x-prerender-revalidate` of its request. */
   readonly revalidateSecret: string
-  /** The cache keys of the pages that the Pages Router did not find during the build. */
+  /** The pages that the Pages Router did not find during the build, as paths in the form that `asKeys` gives. */
   readonly notFound: ReadonlySet<string>
-  /** The cache keys of the built pages whose route has `dynamicParams = false`. */
+  /** The built pages whose route has `dynamicParams = false`, in the same form. */
   readonly withoutFallback: ReadonlySet<string>
   /** Loads private modules from the application's installation of Next.js. */
   readonly modules: NextModules
@@ -167,6 +167,7 @@ function readBuild(serverDir: string): Build {
 /**
  * Converts URL paths to the keys under which Next.js caches the pages. The key of `/` is `/index`. To stay distinct
  * from it, `/index` becomes `/index/index`, and `/index/a` becomes `/index/index/a`. Other paths are their own keys.
+ * Next.js may put a prefix that begins with `/route-cache/` before such a key, and page-cache.ts removes that prefix.
  */
 const asKeys = (paths: readonly string[]): ReadonlySet<string> =>
   new Set(paths.map((path) => (path === '/' ? '/index' : path.replace(/^\/index(?=\/|$)/, '$&$&'))))

@@ -52,8 +52,8 @@ export class CommandRun {
     const { stdin } = this.#child
     this.ended = new Promise((resolve, reject) => {
       this.#child.once('error', (error) => reject(cannotRun(file, error)))
-      // Wait for `exit`, not for `close`. A background process that the command has started may keep its stdin open,
-      // and that could delay `close`.
+      // The run ends when the command itself exits. A background process that the command has started may still hold
+      // the other end of the stdin pipe, so close our end instead of waiting for that process to read it.
       this.#child.once('exit', (code, signal) => {
         stdin?.destroy()
         resolve(code ?? codeOfSignal(signal!))

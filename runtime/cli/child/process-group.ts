@@ -3,8 +3,8 @@
  * This matters, for example, for a command that may run only while `concord` holds a lock.
  *
  * On Unix, the command leads a new process group, whose ID is the command's pid. Its descendants join that group, so
- * one signal reaches them all. When the command exits, or `stop` is called, the group gets SIGTERM. Whatever is left
- * after a grace period gets SIGKILL.
+ * one signal reaches them all, except any that start a group of their own, as daemons do. When the command exits, or
+ * `stop` is called, the group gets SIGTERM. Whatever is left after a grace period gets SIGKILL.
  *
  * If this process is killed, it cannot send these signals. So it first starts a "watchdog", a small shell script that
  * reads a pipe from this process. If the pipe closes unexpectedly, the watchdog kills the group.

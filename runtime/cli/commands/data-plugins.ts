@@ -6,7 +6,7 @@
  * `concord init` uses `pluginsForData` to turn the plugins on in a new config. `concord doctor` uses `checkDataPlugins`
  * to compare them with an existing config. Both get three facts from `neededPlugins`, which reads the directory:
  * - `slices` has the lowest slice version that the data needs, by the name of the plugin.
- * - `transient` lists those of these plugins that have marked their data with the flag `isTransient`.
+ * - `transient` lists those of these plugins that have declared their keys transient, so that backups leave them out.
  * - `hasTokens` says whether the `auth` plugin has stored anything. If so, a node whose config does not mention `auth`
  *   starts, but refuses its clients.
  */
