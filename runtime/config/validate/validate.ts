@@ -103,9 +103,9 @@ async function compilePlugin(name: string, schema: object, isTrusted: boolean): 
 }
 
 /**
- * Checks the names of the environment variables that set a plugin's options. For the plugin `acme`, they must begin
- * with `CONCORD_ACME_` or `CONCORD_PLUGINS_ACME_`. While a plugin is off, its schema is not loaded, so only this prefix
- * tells whose variable it is. The one exception is `CONCORD_BOOTSTRAP_TOKEN`, which belongs to the plugin `auth`.
+ * Checks the names of the environment variables that set a plugin's options. For the plugin `acme`, they must have the
+ * form `CONCORD_ACME_*` or `CONCORD_PLUGINS_ACME_*`. While a plugin is off, its schema is not loaded, so only this
+ * prefix tells whose variable it is. The one exception is `CONCORD_BOOTSTRAP_TOKEN` of the plugin `auth`.
  *
  * @param taken the variables of core and of other plugins, which this plugin must not use.
  * @throws `PLUGIN_INVALID` - a variable has another prefix, is taken, or is one that Kubernetes sets.
