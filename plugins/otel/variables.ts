@@ -22,7 +22,7 @@ export type Signal = 'traces' | 'metrics'
 
 /**
  * Reads a setting for OTLP, the protocol that sends the data to a collector. The variable for one signal wins over the
- * general one. For example, `OTEL_EXPORTER_OTLP_TRACES_TIMEOUT` wins over `OTEL_EXPORTER_OTLP_TIMEOUT`.
+ * general one. For example, the variable that ends in "OTLP_TRACES_TIMEOUT" wins over that ending in "OTLP_TIMEOUT".
  */
 export function otlpSetting<T>(
   signal: Signal,
