@@ -3,10 +3,13 @@
  *
  * - Faulty retries and reloading pages open more and more watches. So each caller may have only a limited number.
  * - A slow consumer can miss changes, and would notice only when it is too late. Watches read the node's "history", a
- *   log of recent changes that drops the oldest ones by size and age. So a timer checks how close the slowest watch is
- *   to the end at which changes are dropped, and logs a warning.
+ *   log of recent changes that drops the oldest ones when it exceeds `retainBytes`. So a timer checks how close the
+ *   slowest watch is to the end at which changes are dropped, and logs a warning.
  *
- * For example, if the history is limited to 100 MB and a watch has 85 MB still to read, its margin by size is 15 %.
+ * For example, if the history is limited to 100 MB and a watch has 85 MB still to read, 15 % of the history is "left"
+ * for it. The share can be higher while those changes are younger than `retainMs`, because the log then keeps them
+ * even beyond its size.
+ *
  * The list also provides the numbers for `db.status()` and for metrics.
  */
 import type { Clock, Context, Log, Revision, Timer } from '../../engine/plugin.ts'

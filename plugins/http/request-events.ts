@@ -9,7 +9,7 @@
  * - `request.answered`: a response has been sent. The event has the sizes of the request's body and of the response.
  *
  * `RequestSpans` gives requests their tracing spans. Public routes, such as health probes, need no token. They get no
- * spans, and no `request.refused` or `request.answered`.
+ * spans and no `request.refused`. They get `request.answered` only for a streamed response.
  */
 import type { FastifyReply, FastifyRequest, onRequestHookHandler } from 'fastify'
 import type {

@@ -87,8 +87,8 @@ function otlpOptions(
   connections: Connections,
   variables: Variables,
 ): object {
-  // For traces, `read('TIMEOUT', ...)` tries `OTEL_EXPORTER_OTLP_TRACES_TIMEOUT`, and then
-  // `OTEL_EXPORTER_OTLP_TIMEOUT`.
+  // `read` tries the variable for this signal, such as `OTEL_EXPORTER_OTLP_TRACES_<setting>`, and then the general
+  // `OTEL_EXPORTER_OTLP_<setting>`.
   const read = <T>(setting: string, reader: (name: string) => T | undefined): T | undefined =>
     otlpSetting(signal, setting, reader)
   read('ENDPOINT', (name) => checkEndpoint(exporter, name, variables))

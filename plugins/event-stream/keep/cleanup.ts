@@ -99,8 +99,8 @@ export async function evict(table: VersionTable): Promise<void> {
     for (const [at, version] of versions.entries()) {
       const { revision, change } = version
       if (change === undefined) continue
-      // A change needs the value that it replaced, so that it can be undone. Evicting a change therefore frees the next
-      // older version (`replaced`). It frees its own version (`own`) only if no newer change needs that value.
+      // A change needs the value that it replaced, so that it can be undone. Evicting a change therefore frees the
+      // version before it (`replaced`). It frees its own version (`own`) only if no newer change needs that value.
       const replaced =
         versions[at + 1]?.revision === change.previousRevision ? weightOf(id, versions[at + 1]!) : 0
       const own = versions[at - 1]?.change?.previousRevision === revision ? 0 : weightOf(id, version)

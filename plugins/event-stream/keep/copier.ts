@@ -143,7 +143,7 @@ export class Copier {
       }
     } catch (error) {
       if (this.#ctx.signal.aborted || (ConcordError.is(error) && error.code === 'STOPPED')) return
-      // `COMPACTED` means that the log no longer has the next changes, because of their age or size, a call of
+      // `COMPACTED` means that the log no longer has the next changes, because of its size limit, a call of
       // `compactHistory`, or a restore. Continue after that gap. After any other error, treat the changes that are in
       // the log now as unreadable, and continue after the newest one.
       const oldest = ConcordError.is(error) && error.code === 'COMPACTED' && error.details?.['oldest']

@@ -96,7 +96,7 @@ export class KeptVersions {
   }
 
   /**
-   * Returns a reader for the versions of a key, or undefined if the store has never saved any versions. The reader is
+   * Returns a reader for the versions of a key, or undefined if nothing has been written to the table. The reader is
    * valid only in this turn of the event loop.
    */
   of(key: Key): KeptKey | undefined {
@@ -211,9 +211,9 @@ export class KeptVersions {
     const { clock, signal } = this.#ctx
     const saving = this.#writes.run('', signal, async () => {
       if (!this.#ctx.figures().raft.isReady) return
-      // Finish each copier's current round, and then save what it has read since. A copier without versions may still
-      // save its cursor, the position from which the next start reads. If the change log has dropped that position by
-      // then, the next start may have to assume a gap.
+      // Save what each copier has set aside for an unfinished round, and then what it has read since. A copier without
+      // versions may still save its cursor, the position from which the next start reads. Saving it matters, because
+      // the change log may drop an old position, and the next start may then have to assume a gap.
       for (const copier of this.#copiers) {
         await copier.save()
         if (copier.beginRound()) await copier.save()

@@ -8,8 +8,8 @@
  * - `kept/versions/ID/REVISION` describes a version, and `kept/values/ID/REVISION` holds its value. `ID` stands for the
  *   user's key (see `idOf`).
  * - `kept/cursors/PREFIX` is a "cursor", which says how far the changes under a prefix have been copied here.
- * - `kept/state` holds four numbers: the three fields of `State`, and the revision at which `kept/origin` was written.
- * - `kept/origin` reveals that a backup has been restored.
+ * - `kept/state` holds four numbers: the three fields of `State`, and the first revision of `kept/origin`.
+ * - `kept/origin` reveals that a backup has been restored, because a restore gives it a new revision.
  *
  * To change the table, a member "plans" a transaction: it compares its local copy of the records with what they should
  * be. Every transaction checks that `kept/state` is unchanged, and writes it. So if another member has written first,

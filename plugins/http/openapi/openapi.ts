@@ -154,7 +154,7 @@ function responseOf(
   return { ...base, content }
 }
 
-/** The media types in which a `GET` below `/kv` can return a bare value, without the envelope. */
+/** The media types in which a read of a key can return its bare value, without the envelope. */
 const rawValues = { 'application/octet-stream': { schema: {} }, 'text/plain': { schema: { type: 'string' } } }
 
 /** Returns the schema of `{ status: 'ok', data }`. The listing `GET /kv` also has the field `page`, for paging. */

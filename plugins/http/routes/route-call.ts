@@ -220,7 +220,8 @@ export function tokenOf(headers: RouteCall['headers']): string | undefined {
   const bearer = authorization === undefined ? null : BEARER.exec(authorization)
   if (bearer !== null) return bearer[1]
   const key = headers['x-api-key']
-  // Tokens begin with `sk_`. Clients written for the original Concord send them as `api_sk_…`, so drop that prefix.
+  // Tokens begin with `sk_`. Concord descends from an Elixir library, whose clients send them as `api_sk_…`, so drop
+  // the `api_`.
   return typeof key === 'string' ? key.replace(/^api_(?=sk_)/, '') : undefined
 }
 

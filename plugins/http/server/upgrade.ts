@@ -63,7 +63,7 @@ export const connectRoute: Route = {
 export interface UpgradesOwner {
   readonly clock: Clock
   readonly endpoint: EndpointPort
-  /** The limit on HTTP connections. Undefined if the API is served only through the application's own servers. */
+  /** The limit on the connections of the node's own HTTP servers. If it is undefined, that limit is not checked. */
   readonly connections?: ConnectionLimit | undefined
   /** Called for each client that the endpoint refuses, for example because it has too many clients. */
   readonly refused: () => void
