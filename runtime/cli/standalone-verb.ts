@@ -103,10 +103,10 @@ export async function runStandalone(
   }
 }
 
-/** Returns true if a connection failed because no node runs on the data directory. Rethrows any other error. */
+/** Returns true if the error says that no node of the store was reached on this machine. Rethrows any other error. */
 function isStopped(error: unknown): true {
-  // `CANNOT_CONNECT` has several causes. We recognize this one by the detail `exists`, which says whether the directory
-  // exists. Its value does not matter here, but the other causes do not set it.
+  // `CANNOT_CONNECT` has several causes. The error has the detail `exists` if no node was reached through the data
+  // directory, or if no local process has the store in PostgreSQL open. The value of the detail does not matter here.
   if (ConcordError.is(error) && error.code === 'CANNOT_CONNECT' && error.details?.['exists'] !== undefined)
     return true
   throw error

@@ -14,8 +14,8 @@ import { toJson } from '../../core/codec/tagged-json.ts'
 const NARROW = 20
 
 /**
- * Whether to use colours on this stream. FORCE_COLOR turns them on, and takes precedence over NO_COLOR, which turns
- * them off. Without either variable, a terminal gets colours.
+ * Whether to use colours on this stream. FORCE_COLOR turns them on unless it is 0. It takes precedence over NO_COLOR,
+ * which turns them off. Without either variable, a terminal gets colours.
  */
 export function hasColor(stream: { readonly isTTY?: boolean | undefined }): boolean {
   const { FORCE_COLOR, NO_COLOR } = process.env

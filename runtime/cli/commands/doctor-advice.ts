@@ -43,7 +43,10 @@ interface Known {
 interface BackupReport {
   /** Where backups are stored. For a local directory, this is its absolute path. */
   readonly place?: string
-  /** When the last successful backup was made, as an ISO date. It is null if the node knows of none. */
+  /**
+   * When the last successful backup was made, as an ISO date. It is null if the node knows of none. The extra backups
+   * of `afterChange` do not count.
+   */
   readonly lastGood?: string | null
   /** When the next scheduled backup is due. It is absent without a schedule. */
   readonly next?: string

@@ -40,7 +40,7 @@ export function scaffold(name: string): Readonly<Record<string, string>> {
 
 /**
  * Returns the property of the store for the plugin's methods, which is normally the name in camel case. If the store
- * itself or a built-in plugin already uses that property, `Plugin` is appended: `put-many` gets `putManyPlugin`.
+ * itself or a built-in plugin already uses that property, `Plugin` is appended, as for the name `put-many`.
  */
 function memberOf(name: string): string {
   const camel = name.replace(/-(.)/g, (_, letter: string) => letter.toUpperCase())
@@ -107,7 +107,7 @@ const TSCONFIG_BUILD = `{
 }
 `
 
-/** Returns the text of src/index.ts, the plugin itself. */
+/** Returns the source code of the plugin itself. */
 function code({ name, key, member }: Names): string {
   // A method also becomes a subcommand (a "verb"), whose name is derived from the method's: `rateLimit.next` becomes
   // `rate-limit next`. If the derived name would not begin with the plugin's name, set the name explicitly.

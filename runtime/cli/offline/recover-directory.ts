@@ -114,7 +114,8 @@ async function write(
     outgoing: [],
     learners: [],
     members: { [id]: self },
-    // List all old members as removed, including this node's old id, so that none can join the new cluster.
+    // List the ids of all old members as removed, including this node's old id, so that none can join with its old
+    // data. A node that starts with an empty directory has a new id, and can join.
     removed: addRemoved(old.membership.removed, Object.keys(old.membership.members)),
   }
   const { appliedIndex, appliedTerm, clusterTime, wallTime } = machine

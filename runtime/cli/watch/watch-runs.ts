@@ -8,7 +8,8 @@
  * its own history is a different one.
  *
  * For example, if the run for revision 7 succeeds and the run for revision 8 fails, the file says 7. The watch ends,
- * and its next start runs the command for revision 8 again.
+ * and its next start runs the command for revision 8 again. With `--keep-going`, the watch continues instead, and the
+ * next position that it saves passes over the failed run.
  *
  * A watch may begin with a snapshot, which lists the current keys in one or more batches.
  */

@@ -2,9 +2,9 @@
  * Turns `CONCORD_*` environment variables into config values, and warns about variables that have no effect.
  *
  * An option's schema can name a variable that sets it. Each such variable that is set becomes a layer, which is a small
- * config that is merged over the config file. For example, CONCORD_LOG_LEVEL=debug becomes `{ log: { level: 'debug' }
- * }`. The text is converted to the option's type. Text that does not fit the type stays text, and validation reports it
- * later.
+ * config that is merged over the config file. For example, CONCORD_LOG_LEVEL=debug becomes the layer
+ * `{ log: { level: 'debug' } }`. The text is converted to the option's type. Text that does not fit the type stays
+ * text, and validation reports it later.
  *
  * Some groups of options, called sections, are off while the config lacks them. Variables can turn on such a section,
  * such as `cluster.tls`, if they supply all its required options. But a variable that is left over in a shell must not
@@ -169,7 +169,7 @@ function whyIgnored(
  * Returns why a section is off and variables cannot turn it on. Returns undefined if its variables may be used.
  *
  * `section.outer` is the section around it. An `optional` section is off while it is absent. Any other section is off
- * only if another value replaces it, as in `storage: 'memory'`.
+ * if another value replaces it, as in `storage: 'memory'`, or if the section around it is off.
  */
 function whyOff(section: Section | undefined, values: Tree, lacking: Lacking): string | undefined {
   if (section === undefined) return undefined
@@ -332,8 +332,8 @@ function guessesFor({ keys }: Option): string[] {
 }
 
 /**
- * The one exception to the naming rule in `ownsVariable`. This variable belongs to the plugin `auth`, although its name
- * does not say so, because it is set before plugins are configured.
+ * The one exception to the naming rule in `ownsVariable`. This variable sets the option `bootstrapToken` of the plugin
+ * `auth`, although it does not begin with that plugin's name.
  */
 const BOOTSTRAP_TOKEN = 'CONCORD_BOOTSTRAP_TOKEN'
 

@@ -88,7 +88,7 @@ const KEY = 'concord'
 
 /**
  * Looks for a config in a package.json. Returns `concord` if that key exists. Otherwise returns a similar key that
- * holds an object, such as `concordConfig`, so that the caller can report it. Returns undefined if there is neither.
+ * holds an object, such as "concord-config", so that the caller can report it. Returns undefined if there is neither.
  */
 async function configKey(manifest: string): Promise<string | undefined> {
   const bytes = await readFile(manifest).catch((cause: unknown) => {
