@@ -154,7 +154,8 @@ export function bytesOf(machine: Machine): Uint8Array[] {
   const source = snapshotSource(machine)
   const pieces: Uint8Array[] = []
   for (let bytes = source.next(SNAPSHOT_BYTES); bytes !== undefined; bytes = source.next(SNAPSHOT_BYTES)) {
-    pieces.push(bytes.slice())
+    // Copy the bytes, because the source writes the next piece into the same memory.
+    pieces.push(Buffer.from(bytes))
   }
   return pieces
 }

@@ -138,3 +138,25 @@ test('a slice gets neither the writes before its first command nor those that th
   })
   assert.deepEqual(findings, [])
 })
+
+/** Checks a correct plugin whose slice stores its latest command, and expects no finding. */
+async function expectNoFinding(use: (propose: (command: unknown) => Promise<unknown>) => Promise<unknown>) {
+  const plugin = definePlugin({
+    name: 'latest',
+    version: '1.0.0',
+    apiVersion: 1,
+    slice: { version: 1, apply: (space, command: unknown) => space.put('latest', command as never) },
+    setup: (ctx) => ({ propose: (command: unknown) => ctx.slice.propose(command) }),
+  })
+  const findings = await pluginConformance(plugin, {
+    config: { plugins: { auth: false, http: false, otel: false, prometheus: false, console: false } },
+    exercise: ({ propose }) => use(propose),
+    onSkipped() {},
+  })
+  assert.deepEqual(findings, [])
+}
+
+test('the state of a slice may be larger than one piece of a snapshot', () =>
+  expectNoFinding(async (propose) => {
+    for (const letter of 'ab') await propose(letter.repeat(100_000))
+  }))
