@@ -10,8 +10,11 @@
  * commands that the plugin proposes to it, and can also see writes of the application's keys. Both are recorded, so
  * that a later check can replay them.
  */
+import { Writer } from '../../../core/codec/bytes.ts'
 import { copyArgument } from '../../../core/codec/copy-argument.ts'
+import { encodeValue } from '../../../core/codec/index.ts'
 import { messageOf } from '../../../core/errors.ts'
+import { DEFAULT_SETTINGS } from '../../../core/machine/index.ts'
 import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
 import type {
   Context,
@@ -84,7 +87,13 @@ function record({ history }: Observed, input: SliceInput): void {
   if (history.length < MAX_HISTORY) history.push(copyArgument(input))
 }
 
+/** Records a command, unless it is invalid or too large. The store refuses such a command before a slice can see it. */
 function recordCommand(observed: Observed, command: unknown): void {
+  try {
+    encodeValue(new Writer(256), command, DEFAULT_SETTINGS.valueBytes)
+  } catch {
+    return
+  }
   observed.commands.push(command)
   record(observed, { command })
 }

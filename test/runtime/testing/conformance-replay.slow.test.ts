@@ -160,3 +160,10 @@ test('the state of a slice may be larger than one piece of a snapshot', () =>
   expectNoFinding(async (propose) => {
     for (const letter of 'ab') await propose(letter.repeat(100_000))
   }))
+
+test('a slice is not blamed for a command that the store refuses', () =>
+  expectNoFinding(async (propose) => {
+    await propose('valid')
+    await assert.rejects(propose({ run() {} }), { code: 'INVALID_VALUE' })
+    await assert.rejects(propose('x'.repeat(2 ** 21)), { code: 'VALUE_TOO_LARGE' })
+  }))
