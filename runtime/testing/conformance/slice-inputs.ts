@@ -9,9 +9,10 @@
  * commands at all, and valid commands with one field missing, replaced or added. For example, `{ add: 1 }` leads to
  * `{}` and to `{ add: null }`, among others.
  */
+import { kindOf } from '../../../core/codec/index.ts'
 import { isNonArrayObject } from '../../../engine/plugin-host/definition-checks.ts'
 
-/** Limits how many valid commands are varied, and how many fields of a written value. */
+/** Limits how many valid commands are varied, and how many fields of a command or of a written value. */
 const MAX_MODIFIED = 20
 
 /** The store's limit for the length of a key in UTF-8. */
@@ -60,9 +61,13 @@ export function extremeValues(): unknown[] {
   return [...all, ...nested, all, deep, 'x'.repeat(LARGE_VALUE_BYTES)]
 }
 
-/** Returns copies of an object, each with one field replaced by an odd value. Returns none for arrays and scalars. */
+/** Whether the fields of a value can be varied. A byte array does not count, although it has a field for each byte. */
+const isPlain = (value: unknown): value is Readonly<Record<string, unknown>> =>
+  isNonArrayObject(value) && kindOf(value) === 'object'
+
+/** Returns copies of a plain object, each with one field replaced by an odd value. Returns none for other values. */
 export function withExtremeFields(value: unknown): unknown[] {
-  if (!isNonArrayObject(value)) return []
+  if (!isPlain(value)) return []
   const fields = Object.keys(value).slice(0, MAX_MODIFIED)
   return fields.flatMap((field) => REPLACEMENTS.map((other) => ({ ...value, [field]: other })))
 }
@@ -101,17 +106,16 @@ const INVALID_COMMANDS: readonly unknown[] = [
 /** The values that are tried in place of a field of a valid command or value. */
 const REPLACEMENTS: readonly unknown[] = [undefined, null, -1, 12n, 'odd', '', 'k'.repeat(1024), {}, []]
 
-/** Yields `INVALID_COMMANDS`, and then variations of the valid `commands` that are objects. */
+/** Yields `INVALID_COMMANDS`, and then variations of the valid `commands` that are plain objects. */
 export function* unexpectedCommands(commands: readonly unknown[]): Generator<unknown> {
   yield* INVALID_COMMANDS
   for (const command of commands.slice(0, MAX_MODIFIED)) {
-    if (typeof command !== 'object' || command === null || Array.isArray(command)) continue
-    const fields = command as Readonly<Record<string, unknown>>
-    for (const field of Object.keys(fields)) {
-      const { [field]: _, ...others } = fields
+    if (!isPlain(command)) continue
+    for (const field of Object.keys(command).slice(0, MAX_MODIFIED)) {
+      const { [field]: _, ...others } = command
       yield others
       for (const value of REPLACEMENTS) yield { ...others, [field]: value }
     }
-    yield { ...fields, 'a field of a later version': 1 }
+    yield { ...command, 'a field of a later version': 1 }
   }
 }

@@ -167,3 +167,9 @@ test('a slice is not blamed for a command that the store refuses', () =>
     await assert.rejects(propose({ run() {} }), { code: 'INVALID_VALUE' })
     await assert.rejects(propose('x'.repeat(2 ** 21)), { code: 'VALUE_TOO_LARGE' })
   }))
+
+test('a command may be a byte array, or an object with many fields', () =>
+  expectNoFinding(async (propose) => {
+    await propose(new Uint8Array(200_000))
+    await propose(Object.fromEntries(Array.from({ length: 2000 }, (_, n) => [`field${n}`, n])))
+  }))
