@@ -77,3 +77,12 @@ test('a slice builds a unique index from all keys, also if `keys` is missing or 
   await db.delete('k0')
   await db.put('other', 1)
 })
+
+test('a change to the result of `ctx.slice.indexes.list()` does not change the index', async (t) => {
+  const db = await memoryNode(t, { use: [digits], plugins: { digits: true } as never })
+  await db.plugin(digits).propose('value')
+  const { indexes } = db.plugin(digits)
+  const path = indexes.list()[0]!.paths[0] as string[]
+  path.push('other')
+  assert.deepEqual(indexes.list()[0]!.paths, [[]])
+})
