@@ -127,6 +127,11 @@ export class LogQueue {
     return this.bytes >= this.#options.limitBytes
   }
 
+  /** Whether the queue is full, but the writer is working and will make room. `written` then waits for the writer. */
+  get isWaitingForRoom(): boolean {
+    return this.isFull && this.#pending.length > 0 && this.#failure === undefined
+  }
+
   /** Sends entries to the writer. `bytes` is their estimated size in memory, which counts until they are written. */
   send(batch: Batch, bytes: number): void {
     const isBehind = this.bytes > BEHIND * this.#options.limitBytes

@@ -58,6 +58,13 @@ test('a loop that only awaits audit.log loses no entry', async (t) => {
   assert.equal((await entriesOf(db)).length, LARGE_ENTRIES)
 })
 
+test('calls of audit.log that wait together for room lose no entry', async (t) => {
+  const { db } = await reopened(t, await temporary(t), { queueBytes: 65_536 })
+  const length = 2 * LARGE_ENTRIES
+  await Promise.all(Array.from({ length }, () => db.audit.log({ ...LARGE_ENTRY, timeoutMs: 60_000 })))
+  assert.equal((await entriesOf(db)).length, length)
+})
+
 describe('a log that cannot be written', () => {
   test('is reported to all members, delays no call, and catches up', async (t) => {
     const { db, log } = await blocked(t)
