@@ -30,8 +30,8 @@ import { type Encoded, pack, type Packed, readHead } from './stored.ts'
 
 const FORMS = { zlib: ZLIB, gzip: GZIP, zstd: ZSTD, brotli: BROTLI } as const
 /**
- * Limits zstd's window to 2^24 bytes, which is enough for a body of 16 MiB. With the default limit, a few bytes of
- * input could cause an allocation of 128 MiB.
+ * Limits zstd's window, the buffer in which it keeps earlier output, to 2^24 bytes. That is enough for a body of 16
+ * MiB. With the default limit, a few bytes of input could cause an allocation of 128 MiB.
  */
 const ZSTD_WINDOW_LOG = 24
 
@@ -72,7 +72,7 @@ export function packCompressed(compression: Compression, rawBytes: number, data:
 }
 
 /**
- * Decompresses `data` with the algorithm that `form` names. Throws `MalformedError` unless the result has exactly
+ * Decompresses `data` with the algorithm that `form` names. Throws `MalformedError` if the result does not have exactly
  * `rawBytes` bytes, or if other bytes follow the compressed stream.
  */
 export function decompress(form: number, data: Uint8Array, rawBytes: number): Buffer {

@@ -44,7 +44,8 @@ import { readNames } from './shapes.ts'
 import { type Encoded, readHead } from './stored.ts'
 
 /**
- * Where a field's bytes are, beginning with its tag. They are not copied, so use them only while the envelope is valid.
+ * The position of a field's bytes, from its tag on. The bytes are not copied, so they are valid only as long as the
+ * envelope's buffer is unchanged.
  */
 export interface Field {
   readonly buffer: Buffer

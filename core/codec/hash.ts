@@ -23,11 +23,11 @@ const C = 0x85ebca6b
 const D = 0xc2b2ae35
 const LANE = 0x9e3779b9
 
-/** Up to this length, reading characters is faster than copying them out. */
+/** Below this length, reading a key character by character is faster than copying it into a buffer. */
 const SHORT_UNITS = 128
 /**
- * The buffer into which long keys are copied. It fits a user's key at two bytes per character. The keys under which the
- * store remembers requests can be longer, and then get a buffer of their own.
+ * The buffer into which long keys are copied. Any user's key fits, even at two bytes per character. The internal keys
+ * under which the store remembers requests can be longer, and then get a buffer of their own.
  */
 const scratch = Buffer.allocUnsafeSlow(2048)
 
@@ -42,7 +42,10 @@ export function hashKey(seed: number, key: string): number {
   return hashWords(isNarrow ? seed : ~seed, new DataView(units.buffer), 0, bytes)
 }
 
-/** Hashes a string by its UTF-16 code units. Two units make one word, and the last up to three are mixed singly. */
+/**
+ * Hashes a string by its UTF-16 code units, four at a time: two units make one word for each lane. Up to three units
+ * are left at the end, and are mixed in one by one.
+ */
 function hashUnits(seed: number, text: string): number {
   const units = text.length
   let a = seed

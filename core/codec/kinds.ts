@@ -54,20 +54,20 @@ function kindOfForeign(value: object): Kind | undefined {
   return types.isDate(value) ? 'date' : undefined
 }
 
-/** The most empty prototypes that `inheritsNothing` follows. Without a limit, a proxy could make the chain endless. */
+/** How many empty prototypes `inheritsNothing` follows. Without a limit, a proxy could make the chain endless. */
 const MAX_EMPTY_PROTOTYPES = 4
 
 /**
- * Whether the object's prototypes are all empty, up to null or an `Object.prototype`. Such an object counts as plain.
- * Some parsers, such as the one behind fastify's `request.query`, create objects with an empty prototype, because these
- * are faster than objects without a prototype.
+ * Whether all prototypes in the object's chain are empty, apart from a final `Object.prototype`. Such an object counts
+ * as plain. Some parsers, such as the one behind fastify's `request.query`, create objects with an empty prototype,
+ * because these are faster than objects without a prototype.
  */
 function inheritsNothing(value: object): boolean {
   let prototype = Object.getPrototypeOf(value) as object | null
   for (let empty = 0; empty <= MAX_EMPTY_PROTOTYPES; empty++) {
     if (prototype === null || isRoot(prototype)) return true
     // Test for `constructor` first, which rules out a class without the slow listing of its methods. Speed matters,
-    // because the `AbortSignal` of each operation gets here.
+    // because this check also runs on the `AbortSignal` that is passed to an operation.
     if (Object.hasOwn(prototype, 'constructor') || Reflect.ownKeys(prototype).length > 0) return false
     prototype = Object.getPrototypeOf(prototype) as object | null
   }

@@ -107,7 +107,8 @@ export function writeNumber(writer: Writer, value: number): void {
 }
 
 /**
- * Writes a tag that gives the sign, the number of bytes, and the absolute value, highest byte first. 0n has no bytes.
+ * Writes three parts: a tag that gives the sign, the size of the absolute value in bytes, and those bytes in big-endian
+ * order. 0n has the size 0.
  */
 export function writeBigint(writer: Writer, value: bigint): void {
   writer.u8(value < 0n ? TAG_NEGATIVE_BIGINT : TAG_BIGINT)

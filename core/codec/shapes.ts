@@ -16,7 +16,7 @@ import { readScalar, writeString } from './scalars.ts'
 const SLOTS = 512
 /** Shapes with more bytes than this are not cached. They mostly belong to objects used as maps, and occur only once. */
 const MAX_CACHED_BYTES = 512
-/** The most bytes of a shape that `slotOfBytes` hashes. */
+/** `slotOfBytes` hashes at most this many bytes of a shape. */
 const SAMPLES = 16
 
 export interface Shape {
@@ -52,7 +52,7 @@ export function writeNames(writer: Writer, names: readonly string[]): void {
   writer.insertVarint(from, bytes)
 }
 
-/** Reads what `writeNames` wrote. Refuses an order that no object has, and duplicate names. */
+/** Reads what `writeNames` wrote. Refuses duplicate names, and an order that `Object.keys` could not have returned. */
 export function readNames(reader: Reader): Shape {
   const bytes = reader.varint()
   const from = reader.skip(bytes)

@@ -12,8 +12,9 @@
  *   the machine copies the bytes that it keeps.
  * - A `Stored` is what leaves the machine. It is a primitive value itself, or a `Packed`, which owns an envelope.
  *
- * Below 4 KiB, a `Packed` keeps its bytes as a string with one character per byte, and otherwise as a `Uint8Array`. A
- * string is cheaper: for 100 bytes it takes 160 bytes of heap, while an array takes 340, and a microsecond to create.
+ * A `Packed` keeps an envelope below 4 KiB as a string with one character per byte, and a larger one as a `Uint8Array`.
+ * A string is cheaper: 100 bytes take 160 bytes of heap. As an array they take 340, and the array takes a microsecond
+ * to create.
  */
 import { isUtf8 } from 'node:buffer'
 
@@ -43,9 +44,10 @@ export const TEXT_LIMIT_BYTES = 4096
  * Points at the envelope in `buffer`, from offset `from` up to `to`. Only what `readEncoded` checks is known to be
  * valid.
  *
- * The buffer belongs to other code, which may overwrite it as soon as that code continues. `lasting` says that the
- * owner leaves the bytes unchanged, as is the case for a log entry. Even then, a buffer from a pool is reused later. So
- * the bytes stay valid for good if they are `lasting` and `isPooled` (slabs.ts) is false for the buffer.
+ * The buffer belongs to other code, so how long the bytes stay valid depends on `lasting`:
+ * - If it is false, the owner may overwrite them as soon as the owner's code runs again.
+ * - If it is true, as for a log entry, the owner leaves them unchanged. They stay valid for good, unless the buffer
+ *   comes from a pool and is reused later (`isPooled` in slabs.ts).
  */
 export class Encoded {
   readonly buffer: Buffer
@@ -91,13 +93,11 @@ export function openedBytes({ buffer, from, to }: Encoded): number {
   return buffer[from]! <= PACKED ? to - from : new Reader(buffer, from + 1, to).varint()
 }
 
-/** What an envelope says before its body. */
+/** The header of an envelope: the form and the sizes that come before the body. */
 export interface Head {
   /** The form. */
   readonly head: number
-  /**
-   * The size of the body as it is stored. It is 0 for `SCALAR`, because a primitive value determines its own length.
-   */
+  /** The size of the body as it is stored. It is 0 for `SCALAR`, whose header holds no size. */
   readonly bytes: number
   /** Size of the decompressed body; 0 when it is not compressed. */
   readonly rawBytes: number

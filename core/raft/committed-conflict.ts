@@ -33,13 +33,15 @@ export class CommittedConflict extends Error {
   }
 }
 
-/** The highest index that this node knows as committed, from this run or an earlier one. */
+/** The highest index that this node knows as committed, including what it saved before its last restart. */
 const knownCommit = (raft: RaftState): Index => Math.max(raft.commitIndex, raft.recordedCommitIndex)
 
 /**
- * Returns what this node must save to make these checks after a restart. Returns undefined while the current term is
- * not on disk. The node could then restart in an earlier term, whose leader may rightly lack entries that a later
- * leader has committed (Figure 3.7 of the thesis). That would look like a conflict.
+ * Returns what this node must save to detect conflicts after a restart.
+ *
+ * Returns undefined while the current term is not on disk, because the node could then restart in an earlier term. The
+ * leader of that term may rightly lack entries that a later leader has committed (Figure 3.7 of the thesis), which
+ * would be mistaken for a conflict.
  */
 export function commitRecord(raft: RaftState): CommitRecord | undefined {
   const { log } = raft
@@ -63,11 +65,11 @@ export function checkCommitted(raft: RaftState, leader: NodeId, theirs: EntryId)
 }
 
 /**
- * Compares the sender's history with this node's, before the message changes anything. Returns true if it finds no
- * conflict, or if the message has no term starts.
- *
- * On a conflict it normally throws `CommittedConflict`. But if this node already has another leader, in the message's
- * term or a later one, it stays with that leader and returns false. The sender is then the node that should stop.
+ * Compares the sender's history with this node's, before the message changes anything. There are three outcomes:
+ * - No conflict is found, or the message has no term starts: returns true.
+ * - There is a conflict, but this node already has another leader, in the message's term or a later one: returns false.
+ *   This node stays with its leader, and the sender is the node that should stop.
+ * - There is any other conflict: throws `CommittedConflict`.
  */
 export function checkHistory(
   raft: RaftState,
@@ -101,8 +103,8 @@ function conflictWith(raft: RaftState, theirs: readonly TermStart[]): Index | un
  * Like `conflictWith`, but for a leader of an earlier term. That leader may rightly lack later commits, so only what
  * both nodes have committed is compared.
  *
- * Without this check, a node with another history would answer with its higher term. That would depose a leader that
- * has a quorum, and the node might then replace it.
+ * Without this check, this node would answer with its higher term even though its history differs. That would depose a
+ * leader that has a quorum, and this node might then become the leader.
  */
 function conflictWithStale(
   raft: RaftState,
@@ -126,14 +128,14 @@ function differsAt({ log }: RaftState, theirs: readonly TermStart[], index: Inde
   if (own !== undefined && other !== undefined) return !isSameStart(own, other)
   const term = own?.term ?? termAt(log, index)
   if (typeof term !== 'number') return false
-  // If the leader's list begins after `index`, its entry at `index` is of an earlier term than the first in its list.
-  // So the entries differ if this node's entry has that first term or a later one.
+  // `other` is undefined if the leader's list begins after `index`. Say that the list begins with term 5. The leader's
+  // entry at `index` then has a term below 5, so the entries differ if this node's has term 5 or later.
   return other === undefined ? (theirs[0]?.term ?? Infinity) <= term : other.term !== term
 }
 
 /**
- * Returns the first index at which one log has a term start that the other lacks, but at most `through`. Only the range
- * that both lists cover is compared.
+ * Finds where the logs diverge: the first index at which one list has a term start that the other lacks. Only the range
+ * that both lists cover is compared. Returns `through` if there is no difference before that index.
  */
 function firstDifference(own: readonly TermStart[], theirs: readonly TermStart[], through: Index): Index {
   const from = Math.max(own[0]?.index ?? Infinity, theirs[0]?.index ?? Infinity)
@@ -148,7 +150,7 @@ function firstDifference(own: readonly TermStart[], theirs: readonly TermStart[]
  * node's start. That term had two leaders, and Raft would mistake this node's entries of the term for the leader's.
  *
  * This counts as a conflict although the entries are not known as committed. They must not be overwritten, because they
- * may have been committed just before this node's previous run ended.
+ * may have been committed just before this node last stopped.
  */
 function reusedTerm(
   own: readonly TermStart[],

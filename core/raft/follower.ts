@@ -74,8 +74,8 @@ export function onAppendEntries(raft: RaftState, from: NodeId, message: AppendEn
   trustTail(raft, message.commitIndex)
   if (entries.length > 0) {
     const isDurable = raft.log.durableIndex >= taken
-    // Entries that did not fit on the disk are not reported. After the next heartbeat they look lost to the leader,
-    // which sends them again.
+    // Answer a heartbeat at once, and other messages only if all their entries are already on disk. Entries that did
+    // not fit on the disk get no answer. After the next heartbeat they look lost to the leader, which resends them.
     const isWhole = taken === prevIndex + entries.length
     if ((isDurable && isWhole) || round > 0) sendResult(raft, role, round, null)
     role.owesResult ||= !isDurable
@@ -110,8 +110,8 @@ function takeEntries(raft: RaftState, leader: NodeId, { prevIndex, entries }: Ap
 }
 
 /**
- * Returns the position in `entries` of the first entry, from `at` on, that does not fit on the disk, or
- * `entries.length` if all fit. Entries of the log that are not on disk yet take their share of the room first.
+ * Returns the position of the first of `entries` that does not fit on the disk, searching from position `at`. Returns
+ * `entries.length` if all fit. Room is first set aside for the log's entries that are not on disk yet.
  */
 function endOfRoom({ log, room }: RaftState, entries: readonly Entry[], at: number): number {
   if (room.entryBytes === Infinity) return entries.length
@@ -143,9 +143,11 @@ export function dropEntriesWithoutRoom(raft: RaftState): void {
 }
 
 /**
- * Clears `tailInDoubt`, the flag which says that a power failure may have taken acknowledged entries from the end of
- * the log. It is cleared once this node has everything on disk that the leader has committed. The leader must have
- * committed an entry of its own term, because before that it does not know how much is committed.
+ * Clears `tailInDoubt` once this node has everything on disk that the leader has committed. That flag says that a power
+ * failure may have removed acknowledged entries from the end of the log.
+ *
+ * `leaderCommit` counts only if it points to an entry of the leader's own term. Until a new leader has committed such
+ * an entry, it does not know how much is committed.
  */
 function trustTail(raft: RaftState, leaderCommit: Index): void {
   const { log, term } = raft

@@ -27,10 +27,12 @@ export type Input =
    */
   | { readonly type: 'read'; readonly id: number }
   /**
-   * A snapshot of this node's own machine is durable, so the log can drop old entries. `meta` came from `snapshotMeta`.
-   * The log normally keeps some of those entries for followers that are behind. Entries up to `dropThrough` (at most
-   * `meta.index`) are not kept for that purpose. Entries up to `keepAfter` are kept only if a responding follower needs
-   * them.
+   * A snapshot of this node's own machine is durable, so the log can drop the entries that the snapshot covers. `meta`
+   * came from `snapshotMeta`. The log normally keeps some of these entries for followers that are behind. Two optional
+   * indexes make it keep fewer:
+   * - Entries up to `keepAfter` are kept only if a responding follower needs them.
+   * - Entries up to `dropThrough` (at most `meta.index`) are dropped even then, except for those that a responding
+   *   follower will need after the snapshot that it is receiving.
    */
   | {
       readonly type: 'snapshotTaken'
@@ -45,7 +47,8 @@ export type Input =
   | { readonly type: 'spaceNeeded' }
   /**
    * Answers one request of `Ready.entryReads`, exactly once, with all of the requested entries or the first few. An
-   * empty list means that they cannot be read. The core then requests them again at once, until a snapshot covers them.
+   * empty list means that the read has failed. If a snapshot covers the first entry, the core then sends the snapshot
+   * instead. Otherwise it repeats the request at once.
    */
   | {
       readonly type: 'entriesRead'
@@ -53,7 +56,10 @@ export type Input =
       readonly from: Index
       readonly entries: readonly Entry[]
     }
-  /** Answers one `Ready.snapshotReads`. `data` may be shorter than requested; empty only with `done`. */
+  /**
+   * Answers one request of `Ready.snapshotReads`. `data` may be shorter than requested, but may be empty only if `done`
+   * is true.
+   */
   | {
       readonly type: 'snapshotChunkRead'
       readonly to: NodeId
@@ -63,11 +69,11 @@ export type Input =
       readonly done: boolean
     }
   /**
-   * The snapshot requested in `Ready.snapshotReads` was deleted or cannot be read: the newest one is tried
+   * The snapshot requested in `Ready.snapshotReads` was deleted or cannot be read. The core tries the newest snapshot
    * next.
    */
   | { readonly type: 'snapshotReadFailed'; readonly to: NodeId; readonly index: Index }
-  /** Answers a chunk of `Ready.snapshotWrites` that is not the last: its bytes up to `offset` are written. */
+  /** Answers any chunk of `Ready.snapshotWrites` but the last. The snapshot has been written up to byte `offset`. */
   | { readonly type: 'snapshotChunkWritten'; readonly index: Index; readonly offset: number }
   /** Answers the last chunk: the snapshot is complete, verified, durable and the newest in the store. */
   | { readonly type: 'snapshotReceived'; readonly index: Index }
@@ -76,12 +82,12 @@ export type Input =
    * again from the start.
    */
   | { readonly type: 'snapshotRejected'; readonly index: Index }
-  /** The connection to this peer was reset and a new one refused: it is probably dead. */
+  /** The peer is probably dead: the connection to it was reset, and an attempt to reconnect was refused. */
   | { readonly type: 'peerLost'; readonly peer: NodeId }
   /**
-   * The peer has restarted with fewer entries than it had acknowledged, as can happen after a power failure under a
-   * relaxed fsync mode. A leader then forgets what it knew about the peer's log. The driver must pass this before it
-   * sends anything over the new connection.
+   * The peer has restarted with fewer entries than it had acknowledged. That can happen after a power failure, if the
+   * peer acknowledges writes before it syncs them. A leader then forgets what it knew about the peer's log. The driver
+   * must pass this input before it sends anything over the new connection.
    */
   | { readonly type: 'peerRegressed'; readonly peer: NodeId }
   /**

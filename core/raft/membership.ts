@@ -20,23 +20,23 @@ import type { Electorate } from './quorum.ts'
 import type { Index, MemberInfo, Membership, NodeId } from './types.ts'
 
 /**
- * The most voters and learners together. It is limited because a membership is sent whole, in its entry and with each
- * snapshot.
+ * The upper bound on the number of voters plus learners. It is needed because a membership is sent whole, in its entry
+ * and with each snapshot.
  */
 const MEMBERS_MAX = 64
 /**
- * How many of the latest tombstones are kept. A removed node whose tombstone was dropped may not be told of its
- * removal. That does no harm, because its votes and acknowledgements are as valid as before, and its log is older than
- * any log that contains its removal. If it campaigns, it is told after all (removal.ts).
+ * How many of the latest tombstones are kept. Once its tombstone is dropped, a removed node may learn of its removal
+ * only when it campaigns (removal.ts). Until then it does no harm: its votes and acknowledgements are as valid as
+ * before, and its log is older than any log that contains its removal.
  */
 const TOMBSTONES_MAX = 256
 
-/** The requested membership; `expected` is the index of the membership that it was derived from. */
+/** A request for a new membership. `expected` is the log index of the membership on which the request is based. */
 export interface MembershipChange {
   readonly expected: Index
   readonly voters: readonly NodeId[]
   readonly learners: readonly NodeId[]
-  /** One for each voter and learner. */
+  /** The name, address and other details of each voter and learner. */
   readonly members: Readonly<Record<NodeId, MemberInfo>>
 }
 
@@ -55,7 +55,8 @@ export function isSoleVoter({ voters, outgoing }: Electorate, id: NodeId): boole
 }
 
 /**
- * Avoids `every`, because this runs for each read that a leader answers on its own, and a closure would be allocated.
+ * Whether `ids` holds only `id`. This runs for each read that a leader answers on its own, so it avoids `ids.every()`,
+ * which would allocate a closure.
  */
 const isOnly = (ids: readonly NodeId[], id: NodeId): boolean => ids.length === 1 && ids[0] === id
 
@@ -82,7 +83,7 @@ export type ChangeRefusal =
   | 'lastVoter'
   /** It contains an id that was removed (H44). */
   | 'tombstoned'
-  /** It promotes a node that does not keep up with the log (H59): try again when `promotable` returns it. */
+  /** It promotes a node that does not keep up with the log (H59). Try again when `promotable` lists that node. */
   | 'notCaughtUp'
   /** It replaces a member that still responds by a new member of the same name. */
   | 'stillAnswers'
@@ -143,8 +144,8 @@ export function addRemoved(removed: readonly NodeId[], ids: readonly NodeId[]): 
 }
 
 /**
- * The second step: only the new voters remain. Nodes that are neither voters nor learners any more get a
- * tombstone.
+ * Returns the final membership of a change, which has no outgoing voters. Nodes that are no longer voters or learners
+ * get a tombstone.
  */
 export function leaveJoint(joint: Membership): Membership {
   const stays = (id: NodeId) => joint.voters.includes(id) || joint.learners.includes(id)

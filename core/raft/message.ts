@@ -83,11 +83,19 @@ export interface RequestVoteResult {
   readonly isUncertain: boolean
 }
 
-/** Entries, a heartbeat (no entries, `round` > 0) or a new commit index (no entries, `round` 0). */
+/**
+ * This message has three uses:
+ * - With entries, it extends the follower's log.
+ * - Without entries and with a `round` above 0, it is a heartbeat.
+ * - Without entries and with a `round` of 0, it announces a new commit index.
+ */
 export interface AppendEntries {
   readonly type: 'appendEntries'
   readonly term: Term
-  /** The entry just before those sent; 0 and 0 for the start of the log, or to check nothing. */
+  /**
+   * `prevIndex` and `prevTerm` name the entry just before `entries`, which the follower must have. Both are 0 at the
+   * start of the log, or if the follower need not check anything.
+   */
   readonly prevIndex: Index
   readonly prevTerm: Term
   /** Contiguous from `prevIndex + 1`; may be empty. At most `maxMessageBytes`, or one entry that is larger. */
@@ -101,8 +109,8 @@ export interface AppendEntries {
   /** The leader's cluster time when it sent this. */
   readonly clusterTime: number
   /**
-   * The starts of the latest terms in the leader's log, the last of which is its own: the same in all messages of a term.
-   * Absent if the leader is of an earlier version. COMPAT(wire, a02cb9ec)
+   * The starts of the latest terms in the leader's log, ending with its own term. All messages of a term carry the same
+   * list. Absent if the leader runs an earlier version. COMPAT(wire, a02cb9ec)
    */
   readonly termStarts?: readonly TermStart[] | undefined
 }
@@ -112,13 +120,13 @@ export interface AppendEntriesResult {
   readonly term: Term
   /** The round of the message that this answers, or 0 if it answers no heartbeat. */
   readonly round: number
-  /** Up to here the follower's log equals the leader's and is durable; 0: no entry is known to be. */
+  /** Up to this index, the follower's log equals the leader's and is on disk. 0 if that is known of no entry. */
   readonly matchIndex: Index
-  /** Up to here it equals the leader's, durable or not; at least `matchIndex`. */
+  /** Up to this index, the follower's log equals the leader's, but may not be on disk yet. At least `matchIndex`. */
   readonly receivedIndex: Index
   /** Null when the follower has the entry before those sent. */
   readonly refusal: Refusal | null
-  /** The follower grants no votes for this long after it received this round; in ms of its own clock. */
+  /** For how many milliseconds, by its own clock, the follower grants no votes after it received this round. */
   readonly promiseMs: number
   /**
    * How many bytes the follower's disk will have left for new commands, once it has written all that it has received.
@@ -136,7 +144,10 @@ export const ROOM_MAX_BYTES = 1024 * 1024 * 1024
  */
 export interface Refusal {
   readonly prevIndex: Index
-  /** The follower's last entry at or before `prevIndex` whose term is not above `prevTerm`; 0 and 0: none. */
+  /**
+   * `hintIndex` and `hintTerm` name the follower's last entry that might match the leader's log: its index is at most
+   * `prevIndex`, and its term at most `prevTerm`. Both are 0 if there is no such entry.
+   */
   readonly hintIndex: Index
   readonly hintTerm: Term
 }
@@ -148,8 +159,8 @@ export interface InstallSnapshot {
   /** All metadata in the first chunk; only index and term in the others. */
   readonly meta: SnapshotMeta | EntryId
   /**
-   * Offset of `data` in the snapshot; 0 starts a transfer, unless the receiver already has a part of it from
-   * this sender.
+   * The offset of `data` in the snapshot. Offset 0 starts a transfer. But if the receiver already has a part of this
+   * snapshot from the same sender, it keeps that part.
    */
   readonly offset: number
   /** At most 64 KiB; empty only with `done`. */
@@ -172,7 +183,7 @@ export interface InstallSnapshotResult {
   readonly matchIndex: Index
 }
 
-/** Campaign now, without a pre-vote: the leader hands over (3.10). */
+/** The leader hands over its leadership, and tells the receiver to campaign at once, without a pre-vote (3.10). */
 export interface TimeoutNow {
   readonly type: 'timeoutNow'
   readonly term: Term

@@ -14,7 +14,9 @@
 import { isJoint, type MembershipChange } from './membership.ts'
 import type { Index, MemberInfo, Membership, NodeId } from './types.ts'
 
-/** A membership and the index it came from: `membership` and `membershipIndex` of `status`. */
+/**
+ * A membership and the log index at which it was stored. `status()` reports them as `membership` and `membershipIndex`.
+ */
 export interface CurrentMembership {
   readonly index: Index
   readonly membership: Membership
@@ -58,8 +60,8 @@ export interface Exchange {
 /**
  * Promotes, demotes and removes members in one change. Unlike `demote`, it does not mark the demoted voters.
  *
- * The demoted voters are put first in the list of learners, because the policy takes that list as the order of joining.
- * A namesake that joined after a demoted voter then still counts as the later incarnation.
+ * The policy assumes that the learners are listed in the order in which they joined. So the demoted voters are put
+ * first. If a namesake of a demoted voter is already a learner, it then still counts as the later incarnation.
  */
 export function exchange(current: CurrentMembership, moves: Exchange): MembershipChange {
   const { voters, learners } = current.membership
@@ -123,7 +125,7 @@ export interface Policy {
   readonly voters: number
   /** Learners that may be promoted. */
   readonly caughtUp: readonly NodeId[]
-  /** Members that respond. */
+  /** Members that count as responding. Only the others may be replaced. */
   readonly answering: readonly NodeId[]
 }
 
@@ -137,9 +139,10 @@ export function changeDue(current: CurrentMembership, policy: Policy): Membershi
 }
 
 /**
- * Looks for a learner with a namesake that does not respond, and returns the change that replaces the namesake by the
- * learner. To replace a voter, the learner must have caught up with the log. To replace another learner, it must
- * respond and must have joined later.
+ * Looks for a learner whose namesake does not respond, and returns the change that replaces the namesake by the
+ * learner. What the learner needs depends on the namesake's role:
+ * - To replace a voter, it must have caught up with the log.
+ * - To replace another learner, it must respond, and must have joined after that learner.
  */
 function replacementDue(
   current: CurrentMembership,

@@ -35,9 +35,9 @@ export function mustPersist(raft: RaftState): boolean {
 /**
  * Decides what the next write should contain. Normally that is everything that has changed.
  *
- * After a refused write, a new term or vote is written first and alone, so that it does not wait behind entries that do
- * not fit. That write begins at once, unless the refused write was itself limited to the hard state. Any other retry
- * waits for one heartbeat interval.
+ * After a refused write, the retry waits for one heartbeat interval. If there is a new term or vote, the retry holds
+ * only the hard state, so that it is not blocked by entries that do not fit. This smaller write begins at once if the
+ * refused write could hold more than the hard state (`hadMore`).
  */
 function wanted(raft: RaftState): 'nothing' | 'hardState' | 'all' {
   const { log, refusal } = raft
@@ -85,8 +85,8 @@ function takeAll(raft: RaftState): Persist {
   const mustSyncHardState = !isHardStateDurable(raft) || isWallMarkWrong(raft)
   // A reset carries the hard state itself, so the batch does not repeat it.
   const hasNewHardState = meta === null && (mustSyncHardState || wallMark !== raft.durable.wallMark)
-  // A relaxed fsync mode may put off the sync of commands. Other entries, truncations, resets, terms, votes and the
-  // correction of a wrong wall mark are synced in every mode.
+  // Only entries of commands may be synced later, if the node's fsync mode allows that. Every mode syncs other entries,
+  // truncations, resets, terms, votes and the correction of a wrong wall mark.
   const isPlain = entries.every((entry) => entry.kind === 'commands')
   const mustSync = mustSyncHardState || meta !== null || truncateFrom !== null || !isPlain
   return {
@@ -115,7 +115,8 @@ export function onPersistRefused(raft: RaftState, sequence: number): void {
   // Nothing to restore if only the hard state was refused, or if the log on disk is to be dropped anyway.
   if (before === null || raft.resetTo !== null) return
   if (before.stagedIndex < log.base.index) {
-    // A received snapshot has replaced some of the refused entries: the log on disk starts again after it.
+    // Meanwhile, a snapshot from the leader has replaced some of the refused entries. They can no longer be written, so
+    // reset the log on disk to continue after that snapshot.
     raft.resetTo = log.snapshot
     log.stagedIndex = log.snapshot.index
     log.truncateFrom = null

@@ -24,7 +24,10 @@ export interface Probe {
   readonly kind: 'probe'
   /** The next entry to send; the probe asks about the entry before it. */
   nextIndex: Index
-  /** The probe in flight, if any: its last entry, and the latest heartbeat round that had begun when it was sent. */
+  /**
+   * The message in flight, if any. `throughIndex` is the last entry that it carries. `round` is the latest heartbeat
+   * round that had begun when it was sent.
+   */
   sent: { readonly throughIndex: Index; readonly round: number } | null
 }
 
@@ -39,7 +42,7 @@ export interface Replicate {
   mark: { readonly round: number; readonly sentIndex: Index } | null
 }
 
-/** Too far behind for the log: receives the snapshot `meta`. */
+/** The follower needs entries that the log no longer has, so it is sent the snapshot `meta`. */
 export interface Snapshot {
   readonly kind: 'snapshot'
   readonly meta: SnapshotMeta
@@ -67,17 +70,17 @@ export interface Peer {
   /** When its last response in this term arrived. */
   heardAtMs: number
   /**
-   * For how long it promised to grant no votes, in its answer to the heartbeat round `ackedRound`. 0 until it has
-   * answered a round in this term.
+   * For how long the follower promised to grant no votes, in its answer to the heartbeat round `ackedRound`. 0 until it
+   * has answered a round in this term.
    */
   promiseMs: number
-  /** The space that its disk will have left once it has written the entries up to `index`, from its last response. */
+  /** The follower's last report of its free disk space: `bytes` will be left once it has written up to `index`. */
   room: { readonly bytes: number; readonly index: Index }
   /** The highest round of heartbeats it has answered. */
   ackedRound: number
   /** The highest commitIndex it has been sent. */
   sentCommitIndex: Index
-  /** 4.2.1: its current catch-up round. */
+  /** The follower's current catch-up round (4.2.1). */
   readonly round: Round
   progress: Progress
 }
@@ -93,7 +96,7 @@ export interface Round {
   wasQuick: boolean
 }
 
-/** A new leader knows nothing about a follower, and assumes at first that its log is as long as its own. */
+/** A new leader knows nothing about a follower, so it first assumes that the follower has the leader's whole log. */
 export function createPeer(id: NodeId, nextIndex: Index, nowMs: number): Peer {
   return {
     id,
@@ -144,11 +147,12 @@ export function acknowledge(peer: Peer, matchIndex: Index): boolean {
 }
 
 /**
- * Ends the catch-up round if the follower has reached its target, and starts the next round. Called for each response.
+ * Ends the catch-up round if the follower has reached `throughIndex`, and starts the next one. Called for each
+ * response.
  *
- * The next target is `commitIndex`, not the end of the log, so that the follower is compared with the quorum. For the
- * same reason, a round counts as quick if the follower has every committed entry, however long it took. On a loaded
- * machine the voters, too, may need more than `quickMs` for an entry.
+ * A follower only has to keep up with the quorum, so the next round ends at `commitIndex`, not at the end of the log.
+ * Likewise, a round counts as quick if the follower has every committed entry, however long it took. Under load, the
+ * voters themselves may need more than `quickMs` for an entry.
  */
 export function noteRound(
   { round, matchIndex }: Peer,
@@ -170,9 +174,9 @@ export function accepted(peer: Peer, receivedIndex: Index, round: number): void 
   const { progress } = peer
   if (progress.kind === 'probe') {
     if (receivedIndex < progress.nextIndex - 1) return
-    // The logs agree. Continue after the entries that were sent with the probe, because they may still be acknowledged.
-    // But if this response answers a later heartbeat, they should have arrived by now, so rely on `receivedIndex`
-    // alone.
+    // The logs agree. The entries that were sent with the probe may still be on their way, so continue after them. But
+    // if this response answers a heartbeat that was sent after the probe, those entries should have arrived by now. In
+    // that case, continue after `receivedIndex`.
     const sentIndex = progress.sent === null || round > progress.sent.round ? 0 : progress.sent.throughIndex
     becomeReplicate(peer, Math.max(receivedIndex, sentIndex) + 1)
   } else if (progress.kind === 'replicate' && progress.mark !== null && round >= progress.mark.round) {
@@ -182,9 +186,11 @@ export function accepted(peer: Peer, receivedIndex: Index, round: number): void 
 }
 
 /**
- * Handles a refusal, which says that the follower lacks the leader's entry `prevIndex`. The logs agree at most up to
- * `agreeIndex`, so a probe moves back to there. In the mode replicate, the leader starts to probe after
- * `receivedIndex`. A refusal is ignored if it concerns an acknowledged entry or an earlier probe.
+ * Handles a refusal, which says that the follower lacks the leader's entry `prevIndex`.
+ * - In probe mode, the search moves back to `agreeIndex`, the last index at which the logs might agree.
+ * - In replicate mode, the leader starts to probe after `receivedIndex`, up to which the logs are known to agree.
+ *
+ * An outdated refusal is ignored: one that concerns an acknowledged entry, or answers an earlier probe.
  */
 export function refused(peer: Peer, prevIndex: Index, agreeIndex: Index, receivedIndex: Index): void {
   const { progress } = peer

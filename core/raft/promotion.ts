@@ -2,11 +2,11 @@
  * Keeps a change of members from stalling the cluster. Commits could stop if a new voter were far behind (H59), or if
  * too few of the new voters were running (H60). The leader judges both by the responses of its peers.
  *
- * A new node first joins as a "learner", which receives the log but has no vote. Its speed is measured in catch-up
- * rounds (4.2.1), which progress.ts records. The first round ends when the learner has the log as it was when the round
- * began, and the next round begins at once. Each later round covers only the entries that were committed when it began,
- * because a new voter delays commits only by as much as it lags behind the quorum. A learner has "caught up" if its
- * last round took less than an election timeout, or left it with every committed entry.
+ * A new node first joins as a "learner", which receives the log but has no vote. Its speed is measured in consecutive
+ * "catch-up rounds" (4.2.1), which progress.ts records. In the first round, the learner must fetch the log as it was
+ * when the round began. In each later round, it must fetch only what was committed when that round began, because a new
+ * voter delays commits only if it lags behind the quorum. A round is "quick" if it took less than an election timeout,
+ * or left the learner with every committed entry. A learner has "caught up" if its last round was quick.
  *
  * For example, a learner takes a minute to fetch a large log, during which more entries are committed. If it then
  * fetches those within an election timeout, it may be promoted.
@@ -29,9 +29,8 @@ export function isAnswering(raft: RaftState, peer: Peer): boolean {
 }
 
 /**
- * Whether the peer has not responded for an election timeout. This is not the opposite of `isAnswering`. The time
- * counts from when this leader began to track the peer, so just after an election a peer is neither answering nor
- * silent.
+ * Whether the peer has not responded for an election timeout. Before its first response, the time counts from when this
+ * leader began to track the peer. So just after an election, both `isSilent` and `isAnswering` are false.
  */
 function isSilent(raft: RaftState, peer: Peer | undefined): boolean {
   return peer === undefined || raft.time.monotonicMs - peer.heardAtMs >= raft.config.electionTimeoutMs

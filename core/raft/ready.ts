@@ -35,7 +35,7 @@ import type { Entry, HardState, Index, NodeId, SnapshotMeta, Term } from './type
  */
 export interface Persist {
   readonly sequence: number
-  /** Drop the whole log: it continues after this snapshot, which is already durable (Figure 5.3). */
+  /** Delete the whole log on disk. The new log begins after the snapshot `meta`, which is durable (Figure 5.3). */
   readonly reset?: { readonly meta: SnapshotMeta; readonly hardState: HardState } | undefined
   readonly batch: {
     readonly truncateFrom?: Index | undefined
@@ -49,7 +49,7 @@ export interface ReadAnswer {
   readonly id: number
   /** A machine that has applied this index, or a later one, answers the read linearizably. */
   readonly index: Index
-  /** Cluster time of the read: keys that are due by then must be expired before it is answered. */
+  /** The time of the read, by the clock in clock.ts. Keys that expire by then must be removed before the answer. */
   readonly clusterTime: number
 }
 
@@ -59,14 +59,20 @@ export interface RefusedRead {
   readonly leader: NodeId | null
 }
 
-/** Read the entries from `from` through `through` from the log on disk; answer `entriesRead`. */
+/**
+ * Asks the driver to read the entries `from` to `through` from disk, so that they can be sent to the follower `to`. The
+ * driver answers with the input `entriesRead`.
+ */
 export interface EntryRead {
   readonly to: NodeId
   readonly from: Index
   readonly through: Index
 }
 
-/** Read up to `maxBytes` of the snapshot `meta` from `offset`; answer `snapshotChunkRead` or `…Failed`. */
+/**
+ * Asks the driver to read up to `maxBytes` of the snapshot `meta`, starting at `offset`, for the follower `to`. The
+ * driver answers with the input `snapshotChunkRead` or `snapshotReadFailed`.
+ */
 export interface SnapshotRead {
   readonly to: NodeId
   readonly meta: SnapshotMeta
@@ -94,7 +100,7 @@ export interface Leadership {
   readonly role: 'follower' | 'preCandidate' | 'candidate' | 'leader'
   /** Null when unknown. */
   readonly leader: NodeId | null
-  /** This node leads, and an entry of its own term is committed: reads and changes may begin (H06). */
+  /** This node leads, and an entry of its own term is committed. Reads and membership changes may then begin (H06). */
   readonly established: boolean
 }
 
@@ -104,8 +110,8 @@ export interface Ready {
   /** Replace the machine by this snapshot (received from the leader) before applying `committed`. */
   readonly installed?: SnapshotMeta | undefined
   /**
-   * Entries to apply, in order, each exactly once; they are durable on this node. At most `maxReadyBytes`:
-   * while more are waiting, `hasReady` stays true.
+   * Entries to apply, in order and each exactly once. They are durable on this node. Their total size is limited by
+   * `maxReadyBytes`, and `hasReady` stays true while more are waiting.
    */
   readonly committed: readonly Entry[]
   readonly reads: readonly ReadAnswer[]

@@ -25,7 +25,7 @@ import type { Index, NodeId, Term } from './types.ts'
 /** This node was removed, by the membership committed at `index`. */
 export interface Removal {
   readonly index: Index
-  /** The node that reported it; null: its own log. */
+  /** The node that reported the removal, or null if this node found the removal in its own log. */
   readonly reportedBy: NodeId | null
 }
 
@@ -50,16 +50,16 @@ function tombstoneOf(raft: RaftState, id: NodeId): Index | undefined {
 /**
  * Recognizes a removed candidate whose tombstone has been dropped, and returns the index of the committed membership.
  *
- * A node campaigns only if it was a member from the cluster's start, or after a committed entry of its own log has
- * admitted it. If its log lacks entries that this node has committed, this node is not the one that is behind. So if
- * the candidate is absent from this node's committed membership, it must have been removed since.
+ * Every candidate was once a member: either from the cluster's start, or through a committed entry of its own log. So
+ * if it is absent from this node's committed membership, either it was removed, or this node is behind and has not seen
+ * it join. This node cannot be the one that is behind if the candidate lacks entries that this node has committed.
  */
 function absenceOf(raft: RaftState, id: NodeId, message: Message): Index | undefined {
   if (message.type !== 'preVote' && message.type !== 'requestVote') return undefined
   const { index, membership } = committedMembership(raft.log, raft.commitIndex)
   if (Object.hasOwn(membership.members, id)) return undefined
-  // The length of the candidate's log is not enough to go by, because uncommitted entries can make it longer. It also
-  // lacks committed entries if it ends in an earlier term than the last committed entry.
+  // The candidate lacks committed entries if its log ends before the membership's entry, or in an earlier term than the
+  // last committed entry. The index alone would not do, because uncommitted entries can make a log longer.
   const lacks = message.lastIndex < index || message.lastTerm < committedTerm(raft)
   return lacks ? index : undefined
 }
@@ -80,8 +80,9 @@ function isLeading(raft: RaftState, { type, term }: Message): boolean {
 }
 
 /**
- * Handles a report that this node was removed. A leader ignores the report. So does a node that has itself committed
- * the entry at `index`, because it relies on its own log for that (see `noticeRemoval`).
+ * Handles a report that this node was removed. The report is ignored in two cases:
+ * - This node leads. A removed leader steps down by itself.
+ * - This node has already committed the entry at `index`. It then relies on its own log (see `noticeRemoval`).
  */
 export function onRemoved(raft: RaftState, from: NodeId, { index }: Removed): void {
   if (raft.role.kind === 'leader' || index <= raft.commitIndex) return

@@ -57,7 +57,10 @@ export interface Candidate {
   clusterOffsetMs: number | null
   /** The latest term of a leader that a certain estimate comes from; 0: there is none. */
   clockTerm: Term
-  /** From all estimates, including uncertain ones: the lowest offset, and the latest term. */
+  /**
+   * `lowestOffsetMs` is the lowest of all estimates, certain or not, kept as an offset like `clusterOffsetMs`.
+   * `lowestTerm` is, despite its name, the latest term among all estimates.
+   */
   lowestOffsetMs: number | null
   lowestTerm: Term
   /** Every vote granted so far came with an estimate, so each of those voters has heard from a leader at some time. */
@@ -76,10 +79,10 @@ export interface PendingRead {
 /** A leadership transfer in progress (3.10). */
 export interface Transfer {
   to: NodeId
-  /** A caller has named the successor; otherwise another voter may replace it. */
+  /** Whether a caller chose the successor `to`. If not, the leader picks another voter when `to` stops responding. */
   isNamed: boolean
   readonly deadlineMs: number
-  /** When TimeoutNow was sent last. */
+  /** When the successor was last told to campaign (the message TimeoutNow). -Infinity if it has not been told yet. */
   sentAtMs: number
   /** A caller waits for the result. */
   isRequested: boolean
@@ -104,7 +107,7 @@ export interface Leader {
   quorumGraceUntilMs: number
   /** Rounds of heartbeats begun in this term. */
   round: number
-  /** Clock readings just before each unconfirmed round was sent. */
+  /** For each unconfirmed round, the time just before it was sent. If the round is confirmed, the lease starts then. */
   samples: { readonly round: number; readonly time: Time }[]
   /** Clock readings just before the newest confirmed round was sent: the lease starts here (6.4.1). */
   leaseFrom: Time | null
@@ -134,7 +137,7 @@ export function isEstablished(raft: RaftState): boolean {
   return raft.role.kind === 'leader' && raft.commitIndex >= raft.role.noopIndex
 }
 
-/** The successor in a transfer whose result a caller waits for. */
+/** Returns the node to which the leadership is being transferred, or null if no caller waits for a transfer. */
 export function successorOf({ transfer }: Leader): NodeId | null {
   return transfer?.isRequested === true ? transfer.to : null
 }

@@ -121,9 +121,9 @@ export function durableEnd({ log }: RaftState): EntryId {
 }
 
 /**
- * Returns the last committed entry that each node, including this one, is known to have on disk. A node must never lack
- * that entry later. For example, if the commit index is 10, the result is entry 8 for a peer that has acknowledged up
- * to 8, and entry 10 for a peer that has acknowledged up to 12.
+ * Returns, for each node including this one, the last committed entry that the node is known to have on disk. The node
+ * must never lose that entry. For example, if the commit index is 10, the result is entry 8 for a peer that has
+ * acknowledged up to 8, and entry 10 for a peer that has acknowledged up to 12.
  *
  * Only acknowledgements to this leader in its current term count. The map is empty on a node that does not lead.
  */

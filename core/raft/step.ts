@@ -80,9 +80,9 @@ function stepAfterFailure(raft: RaftState, input: Input): void {
 export function advanceTime(raft: RaftState, time: Time): void {
   assert(time.monotonicMs >= raft.time.monotonicMs, 'the monotonic clock went back')
   const { role, config } = raft
-  // A leader gives up its lease if the two clocks have advanced by different amounts. The machine may have been
-  // suspended while its monotonic clock stood still, so the lease may really be over. This is checked at every input,
-  // because a wall clock that is later set back by the same amount would hide the suspend.
+  // A leader gives up its lease if the wall clock and the monotonic clock have advanced by different amounts. The
+  // computer may have been suspended while its monotonic clock stood still, so the lease may really be over. This is
+  // checked at every input, because a wall clock that is later set back by the same amount would hide the suspend.
   if (role.kind === 'leader' && Math.abs(wallClockJumpMs(raft.time, time)) > config.driftMs)
     voidLease(raft, role)
   const wasPaused = time.monotonicMs - raft.time.monotonicMs > config.electionTimeoutMs
@@ -135,8 +135,10 @@ function handle(raft: RaftState, input: Input): void {
 function onMessage(raft: RaftState, from: NodeId, message: Message): void {
   // A notice that this node was removed from the cluster is handled whatever its term.
   if (message.type === 'removed') return onRemoved(raft, from, message)
-  // The next three cases must not raise this node's term: a removed node that asks for votes, a pre-vote (its term has
-  // not begun yet), and a vote request while this node still trusts its leader.
+  // Three kinds of message must not raise this node's term:
+  // - a request for votes from a removed node;
+  // - a pre-vote, which names a term that has not begun yet;
+  // - a request for a vote while this node still trusts its leader.
   if (rejectRemoved(raft, from, message)) return
   if (message.type === 'preVote') return onPreVote(raft, from, message)
   if (message.type === 'requestVote' && ignoresVoteRequest(raft, message)) return
@@ -274,7 +276,7 @@ export function propose(
 
 /**
  * Whether `datas` fit within the limit on uncommitted bytes. If nothing is uncommitted, a proposal of any size fits.
- * Otherwise a proposal that is larger than the limit could never be accepted.
+ * Without this exception, a proposal that is larger than the limit could never be accepted.
  */
 function hasRoom(raft: RaftState, datas: readonly Uint8Array[]): boolean {
   const waiting = uncommittedBytes(raft)

@@ -44,7 +44,8 @@ export type TransferOutcome =
   /** Not started: this node does not lead. */
   | 'notLeader'
   /**
-   * A later request has named another node. Or it has named no node, and another was chosen because `to` was silent.
+   * A later request has replaced this one. It named another node, or it named none and the leader picked another node
+   * because `to` had stopped responding.
    */
   | 'replaced'
   /** Not started: `to` is not a voter, or will lose its vote when the pending membership change completes. */
@@ -199,12 +200,13 @@ function replaceSilentSuccessor(raft: RaftState, leader: Leader, transfer: Trans
 /**
  * Runs on the successor, and starts an election because the leader has asked for it.
  *
- * A node that has just restarted normally waits before it campaigns, because it may have confirmed a lease before the
- * restart. That wait is skipped here: the leader has given up its lease, and no earlier leader still has one.
+ * A node that has just restarted normally waits before it campaigns, because a lease that it confirmed before the
+ * restart may still be running. That wait is skipped here: the leader has given up its lease, and no earlier leader
+ * still has one.
  *
- * The message is ignored if this node has only just resumed after a pause, because it may have been sent early in the
- * pause. The transfer may be over by now, and this node's log may be behind. An election would then only depose the
- * leader. If the transfer is still wanted, the leader repeats the message a heartbeat later.
+ * The message is ignored if this node has only just resumed after a pause, because the message may have been waiting
+ * since early in the pause. The transfer may be over by now, and this node's log may be behind. An election would then
+ * only depose the leader. If the transfer is still wanted, the leader repeats the message a heartbeat later.
  */
 export function onTimeoutNow(raft: RaftState, from: NodeId): void {
   const { role, time, config } = raft

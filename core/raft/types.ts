@@ -152,7 +152,7 @@ export interface RaftConfig {
    * well below `electionTimeoutMs`. By default a leader is never quiet.
    */
   readonly quietMs?: number | undefined
-  /** The longest lease, counted from the sending of heartbeats that a quorum has answered (6.4.1). */
+  /** The upper bound on a lease. A lease begins when the leader sends heartbeats that a quorum then answers (6.4.1). */
   readonly leaseMs: number
   /**
    * The longest `leaseMs` that this node may have used before it was started. The node grants no votes for that long
@@ -161,24 +161,24 @@ export interface RaftConfig {
    */
   readonly promisedMs?: number | undefined
   /**
-   * The most by which the monotonic clocks of two nodes may drift apart during one lease. Voters wait this long in
+   * The upper bound on how far the monotonic clocks of two nodes drift apart during one lease. Voters wait this long in
    * addition to the lease.
    */
   readonly driftMs: number
-  /** The most bytes of entries in one AppendEntries message. A larger entry is sent alone. */
+  /** The size limit for the entries in one AppendEntries message. A larger entry is sent alone. */
   readonly maxMessageBytes: number
   /**
    * The leader stops sending to a follower once this many bytes of entries await its acknowledgement. The last message
    * may exceed the limit.
    */
   readonly inflightBytes: number
-  /** The most bytes of entries in one write to disk (a `Persist`). A larger entry is written alone. */
+  /** The size limit for the entries in one write to disk (a `Persist`). A larger entry is written alone. */
   readonly maxPersistBytes: number
-  /** The most bytes of entries that one `Ready.committed` hands out to be applied. A larger entry comes alone. */
+  /** The size limit for the entries that one `Ready.committed` hands out to be applied. A larger entry comes alone. */
   readonly maxReadyBytes: number
   /**
-   * Most bytes of uncommitted entries on a leader; 64 MiB by default. Beyond it proposals are refused, except
-   * when nothing is waiting: then even a larger entry is accepted.
+   * The size limit for a leader's uncommitted entries; 64 MiB by default. A proposal that would exceed it is refused.
+   * But if nothing is uncommitted, a proposal of any size is accepted.
    */
   readonly maxUncommittedBytes?: number | undefined
   /**
@@ -212,7 +212,8 @@ export interface Recovered {
    */
   readonly tailInDoubt?: boolean | undefined
   /**
-   * A result of `commitRecord` from an earlier run, preferably the latest. Parts that do not fit the log are ignored.
+   * What `commitRecord` returned before the restart, preferably its latest result. Parts that do not fit the log are
+   * ignored.
    */
   readonly committed?: CommitRecord | undefined
 }
