@@ -42,7 +42,7 @@ const NUMBERS: Readonly<Record<string, number>> = {
 /**
  * Converts a value to JSON data, with tagged forms for types that JSON lacks.
  *
- * Returns a value that `JSON.stringify` writes unchanged.
+ * `JSON.stringify` can write the result without losing anything.
  */
 export function toJson(value: unknown): unknown {
   switch (typeof value) {
@@ -140,7 +140,7 @@ export function parseJsonOrText(text: string): unknown {
  * Parses JSON, and leaves the tagged forms of `toJson` as they are. `fromJson` converts them to values.
  *
  * @throws `INVALID_VALUE` - invalid JSON, a number that JavaScript cannot represent exactly, a duplicate field, or
- * more than 200 levels.
+ * more than 200 levels of nesting.
  */
 export function readJson(text: string): unknown {
   let parsed: unknown
@@ -175,9 +175,12 @@ const withoutText = ({ message }: Error): string =>
 const MAY_BE_INEXACT = /\d{16}|\d[eE]/
 
 /**
- * A reviver for `JSON.parse` that refuses an integer which parsing has rounded, and a number which has become infinite.
- * Otherwise the id 9007199254740993 would silently become 9007199254740992. Fractions may be rounded. `context.source`
- * is the number as it was written in the text.
+ * A reviver for `JSON.parse` that refuses two kinds of number. A rounded fraction is accepted.
+ *
+ * - An integer that parsing has rounded. Otherwise the id 9007199254740993 would silently become 9007199254740992.
+ * - A number that has become infinite, such as 1e999.
+ *
+ * `context.source` is the number as it was written in the text.
  */
 function exactNumbers(
   this: unknown,

@@ -4,10 +4,12 @@
  *
  *   header | head, bytes | head, bytes | …
  *
- * The header names the file's owner, which is the cluster and the incarnation (the id of the data directory) that wrote
- * the file. Blocks follow. A block holds the changes of a range of revisions, and is stored as a head of fixed size and
- * then the block's bytes. The head has one checksum for itself and one for the bytes, so a head can be read and trusted
- * without reading the bytes.
+ * The header names the file's owner: the id of the cluster, and the incarnation, which is the id of the data directory.
+ * A block holds the changes between two revisions. A revision is the store's version number, which grows as keys
+ * change.
+ *
+ * Each block is stored as a head of fixed size, followed by the block's bytes. The head has one checksum for itself and
+ * one for the bytes, so a head can be read and trusted without reading the bytes.
  *
  * A crash can leave a file incomplete. The readers here therefore return undefined for a part that is incomplete or
  * damaged, and the caller decides what to do. docs/internals/disk-format.md has the exact format.
@@ -79,9 +81,13 @@ export async function checkChangeFormat(disk: Disk, dir: string): Promise<void> 
 }
 
 /**
- * Encodes the head that precedes the bytes of a block. It has four 32-bit fields: the checksum of the rest of the head,
- * the checksum of the bytes, their length, and a zero. Five doubles follow: the store's revision before the block and
- * after it, and the index, term and time of the last Raft log entry that the block covers.
+ * Encodes the head that precedes the bytes of a block. Its fields, by offset:
+ *
+ * - 0: the checksum of the rest of the head.
+ * - 4 and 8: the checksum and the length of `bytes`.
+ * - 12: zero.
+ * - 16 and 24: the store's revision before the block and after it, as doubles.
+ * - 32, 40 and 48: the index, term and time of the last Raft log entry that the block covers, as doubles.
  */
 export function encodeBlockHead(block: ChangeBlock, bytes: Uint8Array): Buffer {
   const head = Buffer.allocUnsafe(HEAD_BYTES)

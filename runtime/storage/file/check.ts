@@ -29,15 +29,15 @@ import { listSegments, scanSegment } from './log/segment-reading.ts'
 import { openSnapshotFile, verifySnapshot } from './snapshots/snapshot-file.ts'
 
 export interface DirectoryContents {
-  /** The identity. Undefined if it is missing or damaged, and the log is then not read. */
+  /** The contents of the identity file. Undefined if that file is missing or damaged. The log is then not read. */
   readonly content: IdentityFile | undefined
   /** The undamaged snapshots, in the order of their indexes. */
   readonly snapshots: readonly ValidSnapshot[]
   /** The Raft log. Undefined if it or the identity could not be read. */
   readonly log: ReadLog | undefined
   /**
-   * How far each segment is readable by itself, which is what a repair could still use. Empty unless the log is
-   * damaged.
+   * If the log is damaged, this says how far each segment can be read, and so how much a repair could still use.
+   * Otherwise it is empty.
    */
   readonly readable: readonly ReadableSegment[]
   /** Incomplete files; a node deletes them when it starts. */
@@ -54,9 +54,11 @@ export interface ValidSnapshot {
 
 export interface ReadableSegment {
   readonly path: string
+  /** The index of the last log entry that could be read. */
   readonly lastIndex: Index
-  /** Where reading ends, and why. */
+  /** The offset at which the readable part of the file ends. */
   readonly offset: number
+  /** Why reading has stopped. */
   readonly problem: string
 }
 
@@ -122,6 +124,7 @@ export function logOf(
   options: Pick<Expected, 'dropsCoveredData'> = {},
 ): Promise<ReadLog> {
   const { clusterId, incarnation } = identity
+  // `run` describes the last start of the node. If the node then stopped cleanly, the end of the log must show that.
   const closedBy = run?.closed === true ? run.id : null
   return readLog(disk, logDir(dir), { clusterId, incarnation, hasLog, closedBy, snapshotIndex, ...options })
 }

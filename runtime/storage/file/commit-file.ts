@@ -1,7 +1,9 @@
 /**
  * Lets a member of a cluster remember across restarts which entries of its Raft log were committed. With that
- * knowledge, the member can recognize a leader whose log contradicts those entries. The file `committed` holds the
- * latest `CommitRecord`, which names one committed entry and the first entries of the latest terms.
+ * knowledge, the member can recognize a leader whose log contradicts those entries.
+ *
+ * The file `committed` holds the latest `CommitRecord`. That record has the index and term of a committed entry. Its
+ * `termStarts` say at which entry each of the latest Raft terms began.
  *
  * The file is only an additional check. No write to the log waits for it, and a node also starts without it.
  *
@@ -32,7 +34,7 @@ export class CommitFile implements CommitStore {
   readonly #dir: string
   readonly #owner: () => FileOwner
   #sequence = 0
-  /** The record that `open` has found, which an earlier run of the node wrote. */
+  /** The record that `open` has read from the file. It dates from before this start of the node. */
   recovered: CommitRecord | undefined
 
   constructor(disk: Disk, dir: string, owner: () => FileOwner) {
@@ -63,9 +65,11 @@ export class CommitFile implements CommitStore {
   }
 
   /**
-   * Drops the committed entry from the recovered record, and keeps the starts of the terms. It is called when a power
-   * failure may have lost writes of the log. The other members may have lost the same writes. If an operator accepts
-   * that loss, this node has to follow the new leader, even if the leader's log is shorter than its own.
+   * Makes the node forget which entry was committed. `recovered.termStarts` is kept.
+   *
+   * It is called when a power failure may have lost the end of the log. The other members may have lost the same
+   * entries, even committed ones. If an operator accepts that loss, this node has to follow a new leader whose log may
+   * lack the remembered entry.
    */
   forgetEntry(): void {
     this.recovered &&= { ...this.recovered, entry: { index: 0, term: 0 } }

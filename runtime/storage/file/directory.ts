@@ -25,12 +25,14 @@ import { isOwn, isTemporary, logDir, PLUGIN_DIRECTORIES, snapshotDir } from './l
 /** This mode bit is refused, because any user of the machine could then replace the log. */
 const OTHERS_MAY_WRITE = 0o002
 /**
- * This mode bit causes at most a warning, because containers often have it. Kubernetes sets it for `fsGroup`, and
- * platforms that choose the container's user grant access to directories through group 0.
+ * A directory that its group may write to causes at most a warning, because it is common in containers. Kubernetes sets
+ * this bit on the volumes of a pod that has the setting `fsGroup`. Platforms that choose the container's user also need
+ * it, because they grant access to directories through group 0.
  */
 const GROUP_MAY_WRITE = 0o020
 /**
- * `fsGroup` sets this bit too. Files then get the group of the pod, which has no other users, so no warning is needed.
+ * In a Kubernetes pod, this bit is a sign of `fsGroup`. The files then belong to the pod's group, which has no other
+ * users, so `modeWarning` does not warn about `GROUP_MAY_WRITE`.
  */
 const SET_GROUP_ID = 0o2000
 
@@ -101,8 +103,10 @@ export async function checkNotForeign(disk: Disk, dir: string): Promise<void> {
 }
 
 /**
- * Returns the identity of the directory, and creates one if the directory is new. If the identity has `mustRejoin`, the
- * old data is set aside (former-data.ts), and the node gets a new identity with a new incarnation.
+ * Returns the identity of the directory, and creates one if the directory is new.
+ *
+ * The identity has `mustRejoin` if the cluster has removed the node, or has stopped for good. The old data is then set
+ * aside (former-data.ts), and the node gets a new identity with a new incarnation.
  *
  * Rejects with `IDENTITY_MISMATCH` if the directory belongs to another member. Rejects with `DIVERGED` if the data is
  * quarantined, which means that no node may start with it.
@@ -126,8 +130,9 @@ export async function identify(
     if (found.identity.name === name) {
       const { mustRejoin, hasEnded, clusterId, endedClusterId, clusterName } = found.identity
       if (mustRejoin !== true) return found
-      // A member that was removed may join only its former cluster again, which `formerClusterId` names. If the cluster
-      // has ended instead, that field is left out, so that the node may create or join another cluster.
+      // Decide which cluster the new incarnation may join:
+      // - If the old cluster has stopped for good (`hasEnded`), the node may create or join another one.
+      // - Otherwise the node was removed, and may join only its old cluster, which `formerClusterId` names.
       const past =
         hasEnded === true
           ? { endedClusterId: endedClusterId ?? clusterId }
@@ -146,7 +151,7 @@ export async function identify(
   return content
 }
 
-/** The error for the data of a node whose state differed from that of its cluster. */
+/** The error for a quarantined directory. A node quarantines its data when its state differs from the cluster's. */
 export function quarantined(dir: string, why: string): ConcordError {
   return new ConcordError('DIVERGED', `${dir} is quarantined: ${why}`, { details: { dir } })
 }

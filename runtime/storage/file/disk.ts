@@ -59,14 +59,18 @@ export interface Disk {
   list(dir: string): Promise<string[] | undefined>
   /** Creates a directory and its parents, with mode 0700. False if it already existed. */
   makeDir(dir: string): Promise<boolean>
-  /** Removes a directory if it is empty. Absent on a disk whose directories take no space. */
+  /** Removes a directory if it is empty. A disk whose directories take no space may omit this method. */
   readonly removeDir?: ((dir: string) => Promise<void>) | undefined
   /** Makes all files created, renamed and unlinked in `dir` durable. */
   syncDir(dir: string): Promise<void>
-  /** Undefined if nothing exists at the path. Absent on a disk that no other process can change. */
+  /**
+   * Returns the state of a file, or undefined if nothing exists at the path. A disk that no other process can change
+   * may omit this method.
+   */
   readonly stat?: ((path: string) => Promise<FileState | undefined>) | undefined
   /**
-   * True while a call waits for a free file descriptor (retrying-disk.ts). Absent on a disk where such a call fails.
+   * True while a call waits for a free file descriptor (retrying-disk.ts). A disk that fails such a call instead of
+   * waiting omits this field.
    */
   readonly isWaiting?: boolean
   /** Free and total size of the volume that contains `dir`, and the free space that only root may use. */
@@ -234,8 +238,8 @@ export function unlessMissing(error: unknown): undefined {
 }
 
 /**
- * Whether the volume is full, or the user's disk quota is used up. Space may become free again, so the node can survive
- * this error if it concerns a file that nothing depends on yet.
+ * Whether the volume is full, or the user's disk quota is used up. Space may become free again. So the node can survive
+ * this error while it writes a file that nothing depends on yet, such as a new snapshot.
  */
 export function isDiskFull(error: unknown): boolean {
   const code = errorCode(error)

@@ -24,8 +24,9 @@ export interface Damage {
   /** Offset in the file of the first byte that cannot be trusted. */
   readonly offset: number
   readonly problem: string
-  /** Indexes of the entries that may be missing, as far as the rest of the file shows. */
+  /** If the file belongs to the Raft log, the index of the first entry that may be missing. */
   readonly fromIndex?: number | undefined
+  /** The index of the last entry that may be missing, if the rest of the log reveals it. */
   readonly toIndex?: number | undefined
 }
 
@@ -51,7 +52,7 @@ export const newerFormat = (file: string, problem: string): ConcordError =>
  * Converts an unexpected disk error to `STORAGE_FAILED`. The message has the file, the system's message, and what to
  * do. A `ConcordError` is returned unchanged.
  *
- * @param place the file that the action concerned, or its directory if `cause.path` names the file.
+ * @param place the file that the action concerned. Its directory is enough if `cause.path` names the file.
  */
 export function storageFailed(action: string, place: string, cause: unknown): ConcordError {
   if (ConcordError.is(cause)) return cause
@@ -125,7 +126,12 @@ export async function cannotOpen(dir: string, cause: unknown): Promise<ConcordEr
   })
 }
 
-/** Gives `STORAGE_FAILED` the outcome `not-applied`, and adds to `DIRECTORY_LOCKED` how processes can share a node. */
+/**
+ * Completes a `ConcordError` from opening a directory:
+ *
+ * - `STORAGE_FAILED` gets the outcome `not-applied`.
+ * - `DIRECTORY_LOCKED` gets advice on how several processes can share one node.
+ */
 function notOpened(dir: string, error: ConcordError): ConcordError {
   const { code, message, retryable, details, cause } = error
   if (code === 'STORAGE_FAILED') {

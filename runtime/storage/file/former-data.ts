@@ -7,15 +7,20 @@
  *
  * - The cluster removed the member while it was away. The old data stays until the cluster has admitted the new
  *   incarnation.
- * - The cluster has ended, after an orderly stop of all its instances. The old data stays at least until the node has
- *   been ready in the next cluster. An incarnation that has to start again before it got that far has served no call.
- *   So its files are deleted, and do not replace the data in `before-rejoin/`.
+ * - The cluster has ended, which means that all its nodes have stopped in an orderly way and for good. The old data
+ *   stays at least until the node has been ready to serve calls in the next cluster.
+ *
+ * In the second case, the node may have to start empty once more before it has become ready. Its newer data has then
+ * served no call. So that data is deleted, and `before-rejoin/` keeps the data of the ended cluster.
  *
  * Only files with the names in layout.ts are moved or deleted. Files in `before-rejoin/` are deleted only while that
  * folder has an identity with this node's name.
  *
- * Each step can be repeated after a crash. `setAside` replaces the identity that asks for the move last, so the next
- * start resumes the move. `deleteFormerData` deletes the folder's identity last, so the next call resumes the deletion.
+ * Each step can be repeated after a crash:
+ *
+ * - `setAside` replaces the directory's identity last. Until then, the old identity has `mustRejoin`, so the next start
+ *   resumes the move.
+ * - `deleteFormerData` deletes the identity in `before-rejoin/` last, so the next call resumes the deletion.
  */
 import { join } from 'node:path'
 
@@ -48,7 +53,7 @@ const FOLDERS: readonly (readonly [pathIn: (dir: string) => string, isData: (nam
 /** Whether the file only holds disk space in reserve, for a later snapshot or a later part of the log. */
 const reservesSpace = (name: string): boolean => name === BALLAST || parseSpareName(name) !== undefined
 
-/** Moves the data of `old` aside, and gives the directory the identity `next`. */
+/** Moves the directory's data to `before-rejoin/`, and replaces the directory's identity `old` with `next`. */
 export async function setAside(
   disk: Disk,
   dir: string,
@@ -57,9 +62,10 @@ export async function setAside(
 ): Promise<IdentityFile> {
   const former = formerDir(dir)
   const earlier = await ownerOf(disk, dir, next.name)
-  // The folder may already have data. If that data is of the same incarnation as `old`, this call resumes an
-  // interrupted move. Data of an earlier incarnation is deleted to make way, unless it is the data of the ended
-  // cluster. In that case it stays, and the files of `old` are deleted instead of moved.
+  // `before-rejoin/` may already have data, which belongs to `earlier`:
+  // - If it is of the same incarnation as `old`, this call resumes an interrupted move.
+  // - If it is the data of the ended cluster, it stays, and the files of `old` are deleted instead of moved.
+  // - Otherwise it is deleted to make way.
   const hasEarlier = earlier !== undefined && earlier.incarnation !== old.identity.incarnation
   const keepsEarlier = hasEarlier && earlier.clusterId === old.identity.endedClusterId
   if (hasEarlier && !keepsEarlier) await deleteFormerData(disk, dir, next.name)
@@ -71,7 +77,8 @@ export async function setAside(
   await disk.unlink(commitPath(dir)).catch(unlessMissing)
   await disk.makeDir(former)
   await disk.syncDir(dir)
-  // The folder's identity must not ask for a move, or a node that is started on the folder would set the data aside.
+  // Clear `mustRejoin` in the copy of the identity. Otherwise a node that is started on `before-rejoin/` would set that
+  // data aside again.
   const identity = { ...old.identity, mustRejoin: undefined, hasEnded: undefined }
   if (!keepsEarlier) await writeIdentity(disk, former, { ...old, identity })
   for (const [pathIn, isData] of FOLDERS) {

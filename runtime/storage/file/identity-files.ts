@@ -9,9 +9,10 @@
  * - `identity`, called `latest` here, is written at every change.
  * - `identity.json`, called `base` here, is rewritten only if an earlier version could do harm with its old contents.
  *
- * The field `follows` in `identity` has the checksum of the `identity.json` that it belongs to. If the checksum
- * matches, `identity` counts. Otherwise `identity.json` is the newer file, and counts instead. That happens when an
- * earlier version has run since, or after a crash between the writes of the two files.
+ * To tell which file is current, `identity` has the field `follows`, with the checksum that `identity.json` had when
+ * `identity` was written. If that checksum still matches, `identity` is current. Otherwise `identity.json` has been
+ * rewritten since, and is current. That happens when an earlier version has run, or after a crash between the writes of
+ * the two files.
  */
 import { dirname } from 'node:path'
 
@@ -23,10 +24,12 @@ import { identityPath, latestIdentityPath, temporary } from './layout.ts'
 const MAX_BYTES = 16 * 1024 * 1024
 
 /**
- * Is put in front of the run id in `identity.json`. That id goes out of date, because later runs normally write only
- * `identity`. Members compare run ids to refuse a node that starts from an old copy of its data. Without the prefix, an
- * earlier version would claim to continue a run that other runs have already followed, and so would look like such a
- * copy. COMPAT(data, b806cff)
+ * A prefix for the run id in `identity.json`. It keeps an earlier version from reporting an outdated id.
+ *
+ * A starting node tells the other members which run it continues, so that they can refuse an old copy of its data.
+ * Suppose that `identity.json` names run A, and the later runs B and C have written only `identity`. An earlier version
+ * would claim to continue A, and would look like an old copy. With the prefix, it reports `~A`, which matches no run.
+ * COMPAT(data, b806cff)
  */
 const MARK = '~'
 
@@ -65,8 +68,12 @@ export async function writeIdentity(disk: Disk, dir: string, content: IdentityFi
  * Whether `identity.json`, which contains `base`, can stay as it is when the identity changes to `content`. It can if
  * an earlier version would still start safely with it. COMPAT(data, b806cff)
  *
- * That needs the same `lasting` fields, and `MARK` in front of any run id. It also needs a `promisedMs` that is not too
- * low. That is the time for which a node grants no vote after a start, because of a promise to a leader.
+ * That requires all of the following:
+ *
+ * - The fields that `lasting` returns are unchanged.
+ * - The stored `promisedMs` is at least the new value. It is the time for which a node must grant no vote after a
+ *   start, because of a promise to a leader.
+ * - The stored run id, if there is one, begins with `MARK`.
  */
 function suffices(base: IdentityFile, content: IdentityFile): boolean {
   const { promisedMs = 0 } = content.identity
@@ -80,9 +87,12 @@ function suffices(base: IdentityFile, content: IdentityFile): boolean {
 /**
  * Returns the fields that must be up to date in `identity.json`, in a fixed order so that they can be compared as JSON.
  *
- * The run's boot id, which tells whether the machine has been restarted since, is left out. An old boot id only makes a
- * node suspect a power failure when there was none. `suffices` checks `promisedMs` and the run id separately. The other
- * omitted fields are merely informative, or are unknown to earlier versions. COMPAT(data, b806cff)
+ * These fields are left out: COMPAT(data, b806cff)
+ *
+ * - `promisedMs` and `run.id`, because `suffices` checks them separately.
+ * - `run.bootId`, which tells whether the machine has been restarted since. An outdated value only makes a node suspect
+ *   a power failure when there was none.
+ * - The remaining fields, which are merely informative, or are unknown to earlier versions.
  */
 const lasting = ({ identity, run, hasLog, dirtyRelaxed }: IdentityFile): unknown => {
   const {

@@ -9,8 +9,10 @@
  *
  * A "run" lasts from one start of a node until it stops. The last run is recorded, so that the next one can tell
  * whether a power failure may have lost acknowledged writes. That can happen in the "relaxed" fsync modes `interval`
- * and `never`, which acknowledge a write before it is on stable storage. It has not happened if the Raft log ends with
- * a "closing mark". That record is appended at a clean stop, or when the log has been synced and is idle.
+ * and `never`, which acknowledge a write before it is on stable storage.
+ *
+ * A "closing mark" is a record that the node appends to its Raft log at a clean stop, or when the log is synced and
+ * idle. If the log ends with a closing mark, no acknowledged write has been lost.
  */
 import { crc32 } from '../../../core/codec/crc32.ts'
 import type { ConcordError } from '../../../core/errors.ts'
@@ -42,27 +44,45 @@ export interface Identity {
   readonly founding: Founding | null
   /** The option `cluster.name`. Absent until the node has known a leader, and on a single node. */
   readonly clusterName?: string | undefined
-  /** The term of the log's last entry when an operator accepted that acknowledged entries may be lost. */
+  /**
+   * Set when the node carries on although it may have lost acknowledged log entries, for example because an operator
+   * has accepted the loss. The value is the Raft term of the log's last entry at that moment.
+   */
   readonly lossTerm?: number | undefined
-  /** The run that recorded `lossTerm`. */
+  /** The id of the run that set `lossTerm`. Entries that were acknowledged in that run are not part of the loss. */
   readonly lossRun?: string | undefined
   /** The cluster that removed the node's previous incarnation. The node joins only that cluster. */
   readonly formerClusterId?: string | undefined
-  /** The next start must set the data aside, and begin a new incarnation. */
+  /** True if the next start must move the data away (former-data.ts), and begin empty as a new incarnation. */
   readonly mustRejoin?: boolean | undefined
-  /** With `mustRejoin`: the whole cluster has stopped for good, so the new incarnation may found or join another. */
+  /**
+   * True if the reason for `mustRejoin` is that the whole cluster has stopped for good. The new incarnation may then
+   * found or join another cluster.
+   */
   readonly hasEnded?: boolean | undefined
-  /** A cluster that has stopped for good, and whose data an earlier incarnation has set aside. */
+  /**
+   * The id of a cluster that has stopped for good. An earlier incarnation of this node has left that cluster's data in
+   * `before-rejoin/`.
+   */
   readonly endedClusterId?: string | undefined
-  /** Set to the cluster's id if the cluster started empty because it found no backup. */
+  /**
+   * Equals `clusterId` if the cluster looked for a backup to start from, found none, and so started empty. It is stored
+   * here because a restarted node needs to know this before it has applied its log.
+   */
   readonly unaskedClusterId?: string | undefined
-  /** The term in which this node, as the last voter, recorded that its cluster stops for good. */
+  /**
+   * Set if this node was the last voting member, and recorded that its cluster stops for good. The value is the Raft
+   * term at that moment.
+   */
   readonly endTerm?: number | undefined
-  /** What the members are known to have had on disk. It reveals a member that returns with an old copy of its data. */
+  /**
+   * For each member, the last committed entry that it is known to have had on disk. With this, the node recognizes a
+   * member that returns with an old copy of its data.
+   */
   readonly history?: readonly MemberRecord[] | undefined
   /** Milliseconds since 1970 UTC. */
   readonly createdAt: number
-  /** Why no node may start with this data again; normally absent. */
+  /** Present if the data is quarantined, which means that no node may start with it. The text gives the reason. */
   readonly quarantine?: string | undefined
   /**
    * True if the quarantined data is intact, and merely has another history than the cluster. `concord recover` accepts
@@ -72,8 +92,9 @@ export interface Identity {
   /** The error that ended the last run that failed; absent if none has. */
   readonly failure?: Failure | undefined
   /**
-   * The longest lease that the node may have promised to a leader, in ms. Absent if it has promised none. After a
-   * start, the node grants no vote for at least this long, because the lease may still be running.
+   * The longest lease that the node may have promised to a leader, in ms. A lease is a time in which the node votes for
+   * no other leader. After a start, the node grants no vote for at least this long, because a lease may still be
+   * running. Absent if the node has promised none.
    */
   readonly promisedMs?: number | undefined
 }
@@ -97,10 +118,13 @@ export interface IdentityFile {
   readonly hasLog: boolean
   /**
    * True if this node may have lost acknowledged writes because of a relaxed fsync mode. It stays true across restarts,
-   * until the node calls `settle` (storage.ts).
+   * until the node has caught up with a leader or the loss has been accepted (`settle` in storage.ts).
    */
   readonly dirtyRelaxed: boolean
-  /** Only in the file `identity`: the checksum in the `identity.json` that it belongs to (identity-files.ts). */
+  /**
+   * The identity is stored in two files (identity-files.ts). Only the file `identity` has this field, which is the
+   * checksum that `identity.json` had when `identity` was written.
+   */
   readonly follows?: string | undefined
 }
 

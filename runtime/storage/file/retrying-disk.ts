@@ -25,7 +25,7 @@ export class RetryingDisk implements Disk {
   readonly #clock: Clock
   /** For each call that is pausing, the function that ends the pause, and the timer that will call that function. */
   readonly #waits = new Map<() => void, Timer>()
-  /** How many of them wait for a file descriptor. */
+  /** How many of the pausing calls wait for a file descriptor. */
   #withoutDescriptor = 0
   #isRetrying = false
 

@@ -12,12 +12,14 @@
  * 3. After 5 s without an answer, the contender renames the challenge file to the holder file, and so becomes the
  *    holder. The deletion and the rename cannot both succeed, because each removes the challenge file.
  *
- * A contender also gives up if the log has changed during its challenge, because a holder that has missed the challenge
- * may still be writing. Both sides bypass the caches of their mounts when they read: see mount-cache.ts.
+ * A contender also gives up if the directory's Raft log has changed during its challenge, because a holder that has
+ * missed the challenge may still be writing. Both sides bypass the caches of their mounts when they read: see
+ * mount-cache.ts.
  *
- * A holder that was paused may have missed a challenge. So it trusts its claim for only 3 s after it last looked for
- * one, which is too short for a new challenge to succeed. This time is the lease, and the claim is "fresh" while the
- * lease lasts. Once the lease has run out, the holder reads the holder file before it writes again.
+ * A holder that was paused may have missed a challenge, and lost the directory. So after each look for a challenge, it
+ * trusts its claim for only 3 s. A new challenge takes 5 s, and cannot succeed in that time. These 3 s are the lease,
+ * and the claim is "fresh" while the lease lasts. Once the lease has run out, the holder reads the holder file before
+ * it writes again.
  */
 import fs from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -65,8 +67,9 @@ export class FileClaim {
   /** The previous holder, if its file is still there although the directory counts as free. `take` deletes the file. */
   #predecessor: Found
   /**
-   * The size and modification time of the holder file when it was last seen during a lease, and so could not be another
-   * holder's file. Undefined if the file was missing then. `read` compares against it.
+   * The size and modification time of the holder file, or undefined if the file was missing. It is updated only while
+   * the lease lasts, when no other process can have replaced the file. If `read` finds no name in the file, it uses
+   * this value to tell whether the file has changed.
    */
   #stamp: string | undefined
   #mayCacheListings: boolean | undefined
@@ -81,9 +84,11 @@ export class FileClaim {
   }
 
   /**
-   * The first of two steps to get the directory. The caller has already tried the kernel's lock. Reads the holder file,
-   * and challenges its holder unless that holder is known to be gone or running. A challenge normally takes up to
-   * `CHALLENGE_MS`. Returns false if the directory is in use. Otherwise the caller goes on to `take`.
+   * The first of two steps to get the directory. Returns false if the directory is in use. Otherwise the caller goes on
+   * to `take`. The caller must already have tried the kernel's lock (kernel-lock.ts).
+   *
+   * If the holder file does not show whether its holder is gone or running, this challenges the holder. That normally
+   * takes up to `CHALLENGE_MS`.
    */
   async outlastHolder(): Promise<boolean> {
     let holder = await readUncached(this.#holderPath)
@@ -105,7 +110,8 @@ export class FileClaim {
    * The second step, which the caller takes once it has all locks of this machine. Creates the holder file, unless a
    * won challenge has already done so. Returns false if a process elsewhere has taken the directory meanwhile.
    *
-   * @param isCovered another lock excludes all other holders, so the first step was left out.
+   * @param isCovered true if the caller has skipped `outlastHolder`, because its lock on a parent directory already
+   * keeps other processes out.
    */
   async take(isCovered: boolean): Promise<boolean> {
     if (this.#state === 'held') return true
@@ -131,13 +137,14 @@ export class FileClaim {
   }
 
   async #renew(disk: Disk, findChallenge: () => Promise<boolean>): Promise<boolean> {
-    // Count the new lease from before the look, because a challenge may appear right after the look.
+    // Start the new lease before looking for a challenge, because a challenge may appear right after the look.
     const leaseEnd = newLeaseEnd()
     try {
       const isChallenged = await findChallenge()
       if (isChallenged && (await this.read(disk)) !== 'other')
         await disk.unlink(this.#challengePath).catch(unlessMissing)
-      // A contender may have won just before the deletion, or while the lease had run out. `read` notices that.
+      // Read the holder file if a contender may have won: either just before its challenge was deleted, or after the
+      // lease had run out. `read` then marks the claim as lost.
       if (isChallenged || !this.isFresh) await this.read(disk)
       this.#leaseEnd = leaseEnd
     } catch {
@@ -150,10 +157,13 @@ export class FileClaim {
   /**
    * Reads whom the holder file names. Once that is another process, the claim is lost for good.
    *
-   * Sometimes no name can be read: the file is missing, is empty because the volume was full, or belongs to another
-   * user, or this process has no free descriptor. The claim then counts as lost if the file has changed while the lease
-   * had run out. Even a missing file can mean a loss, because another process may have taken the directory, and deleted
-   * the holder file when it closed the directory.
+   * No name can be read if the file is missing, is empty because the volume was full, or belongs to another user, or if
+   * this process has no free descriptor. Then `#stamp` decides:
+   *
+   * - While the lease lasts, the claim is kept.
+   * - After the lease has run out, the claim is lost if the file has changed. That includes a file that has
+   *   disappeared, because another process may have taken the directory and then closed it, which deletes the holder
+   *   file.
    */
   async read(disk: Disk = nodeDisk): Promise<'own' | 'other' | 'missing'> {
     if (!this.isFresh) await refreshFile(this.#holderPath, disk)
@@ -197,8 +207,8 @@ export class FileClaim {
     // The volume has no space for a challenge file. A node must be able to start on a full volume, so rely on the locks
     // of this machine alone.
     if (result === 'no-space') {
-      // But give up if this is the second challenge (see `#replaceHolder`). The first challenge has met another
-      // contender, which may hold a lease.
+      // `holder` is this process itself only when `#replaceHolder` challenges for a second time. Give up then, because
+      // another contender may believe that it has won, and its lease may still be running.
       if (holder === this.#own) return false
       this.#predecessor = holder
       return true
@@ -216,7 +226,8 @@ export class FileClaim {
         await readUncached(this.#challengePath),
         await readUncached(this.#holderPath),
       ]
-      // If the other contender's file named no process at first, it was still being written. Use what it names now.
+      // The other contender's challenge file may have been empty at the first read, because it was still being written.
+      // In that case, use the name that it has now.
       challenge ??= pending
       // Stop waiting if the holder has left or is gone (the directory is free), or if a new holder has taken over.
       const hasEnded = current === undefined || this.#isGone(current)
@@ -258,10 +269,13 @@ export class FileClaim {
       await nodeDisk.rename(this.#challengePath, this.#holderPath)
     } catch (error) {
       unlessMissing(error)
-      // The challenge file has disappeared. Normally the holder has answered, or another contender has won. But if the
-      // holder file now names this process, another contender has renamed this process's challenge in place of its own.
-      // That contender gives up if it then reads this process's name. If the file was still empty when it read, it
-      // believes that it has won. So challenge a second time, which takes longer than that contender's lease.
+      // The challenge file has disappeared. Normally the holder has answered, or another contender has won.
+      //
+      // But the holder file may now name this process, after this race with another contender, B:
+      // 1. This process replaces B's challenge file with its own.
+      // 2. B renames that file to the holder file, and reads it.
+      // 3. If B finds this process's name, B gives up. If the file is still empty, B believes that it has won.
+      // So challenge a second time. That takes longer than B's lease.
       return isSame(await readUncached(this.#holderPath), this.#own) && this.#challenge(this.#own)
     }
     const holder = await readUncached(this.#holderPath)
@@ -290,7 +304,7 @@ export class FileClaim {
   }
 
   /**
-   * Looks for a challenge on behalf of the timer. No write waits for this, so it may use the thread pool.
+   * Looks for a challenge once a second. Unlike `renew`, it delays no write, so it may wait for the thread pool.
    *
    * A FUSE mount may answer a directory listing from its cache, so there the file is also looked up by name. Other
    * mounts are spared that additional lookup, because it waits while a file system is frozen.
@@ -301,7 +315,7 @@ export class FileClaim {
     return (this.#mayCacheListings && (await existsByLookup(path))) || existsUncached(path, nodeDisk)
   }
 
-  /** Whether the holder file was written for this claim, as opposed to another one of this process. */
+  /** Whether `holder` describes this very claim. Another claim of the same process does not count. */
   isOwn(holder: Holder): boolean {
     return isSame(holder, this.#own)
   }

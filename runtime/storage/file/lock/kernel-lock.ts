@@ -22,7 +22,7 @@ const FILE_MODE = 0o600
 const TIMEOUT_MS = 100
 
 const SQLITE_BUSY = 5
-/** The codes SQLITE_READONLY and SQLITE_CANTOPEN. They do not tell the cause, so `notWritableError` looks for it. */
+/** The codes SQLITE_READONLY and SQLITE_CANTOPEN. SQLite gives no cause for them, so `notWritableError` finds one. */
 const NOT_WRITABLE: readonly unknown[] = [8, 14]
 /** SQLite's message for each of the codes above, for `sqliteCodeOf`. */
 const SQLITE_TEXTS = [
@@ -80,9 +80,9 @@ function sqliteCodeOf({ errcode, message }: Error & { readonly errcode?: number 
 }
 
 /**
- * Returns an error that says why SQLite could not open or write the file, because SQLite does not report the cause. It
- * opens the parent directory and creates a temporary directory in it, to provoke the system's own error. If both steps
- * succeed, it assumes that the permissions of the file itself are the cause.
+ * Finds out why SQLite could not open or write the file, because SQLite does not report the cause. To get the system's
+ * own error, this function opens the parent directory, and creates a temporary directory there. If both steps succeed,
+ * it blames the permissions of the file itself.
  */
 function notWritableError(path: string): unknown {
   try {

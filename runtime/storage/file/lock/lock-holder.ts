@@ -26,7 +26,7 @@ export interface Holder {
   readonly pid: number
   /** When the process started, in clock ticks since the boot. It tells apart processes that had the same pid. */
   readonly startTime: string
-  /** Absent in files of earlier versions, like the fields below. COMPAT(data, b806cff) */
+  /** The host name. Files of earlier versions lack this field and all that follow. COMPAT(data, b806cff) */
   readonly host?: string
   /** On Linux: the namespace of `pid`. */
   readonly pidNamespace?: string
@@ -37,15 +37,18 @@ export interface Holder {
 }
 
 /**
- * Identifies one opening of a directory, by a random `id`. The other fields say where the holder runs (`bootId` changes
- * when its machine restarts), and under which device and inode it sees the directory. Another process compares them
- * with its own, to learn whether both use the same mount.
+ * Identifies one opening of a directory, and says where the holder runs. Another process compares these fields with its
+ * own, to learn whether both reach the directory through the same mount.
  */
 export interface Claim {
+  /** Random, and new each time that a directory is opened. */
   readonly id: string
   readonly platform: string
+  /** Changes when the holder's machine restarts. */
   readonly bootId: string
+  /** The directory's device number, as the holder sees it. */
   readonly device: string
+  /** The directory's inode number, as the holder sees it. */
   readonly inode: string
 }
 
@@ -114,9 +117,11 @@ export async function readHolder(path: string, disk: Disk = nodeDisk): Promise<H
 }
 
 /**
- * Decides whether the process in the holder file still uses the directory. The verdict assumes that this process,
- * `own`, gets the locks of its machine: the kernel's lock, and on Linux the sockets of socket-lock.ts. If a living
- * holder would prevent that, the verdict can be `gone`, because the locks themselves then keep this process out.
+ * Decides whether the process in the holder file still uses the directory. `own` describes this process.
+ *
+ * The verdict is valid only if this process also gets the locks of its machine: the kernel's lock, and on Linux the
+ * sockets of socket-lock.ts. So a holder whose locks would keep this process out is simply judged `gone`. If that
+ * holder is in fact alive, this process fails to get the locks.
  *
  * - `gone`: the holder does not use this directory.
  * - `running`: the holder has no `claim`, so it cannot be challenged, and a process with its pid is running.
@@ -127,8 +132,8 @@ export function judgeHolder(holder: Holder | null, own: OwnHolder): 'gone' | 'ru
   const { claim, pid, hasKernelLock } = holder
   const hasSockets = process.platform === 'linux'
   // A holder without a claim is of an earlier version and answers no challenge, so the verdict cannot be `unknown`. If
-  // there are no sockets and the holder took no kernel lock, only its pid can show that it still runs.
-  // COMPAT(data, e996b295)
+  // it uses sockets or the kernel's lock, those keep this process out while it lives. Otherwise only its pid can show
+  // that it still runs. COMPAT(data, e996b295)
   if (claim === undefined)
     return hasSockets || hasKernelLock === true || pid === own.pid || !isRunning(pid) ? 'gone' : 'running'
   const isSameMount =
@@ -139,9 +144,10 @@ export function judgeHolder(holder: Holder | null, own: OwnHolder): 'gone' | 'ru
   if (!isSameMount) return 'unknown'
   // Another inode on the same device means that the holder file was copied here from another directory.
   const isCopy = claim.inode !== own.claim.inode
-  // Both sides have taken the kernel's lock. On Windows, this proves that the holder has let go. On POSIX systems, a
-  // living holder may have lost the lock by accident (see kernel-lock.ts). There it is proof only if the holder has our
-  // own pid, because SQLite still excludes the other threads of a process that has lost the lock.
+  // If the holder had the kernel's lock and this process has it now, the holder has probably let go:
+  // - On Windows, that is certain.
+  // - On POSIX systems, a living holder may have lost the lock by accident (see kernel-lock.ts). So it is certain only
+  //   if the holder has our own pid. Within one process, SQLite keeps other threads out even after such an accident.
   const wasExcluded =
     hasKernelLock === true && own.hasKernelLock && (process.platform === 'win32' || pid === own.pid)
   return isCopy || hasSockets || wasExcluded || !isRunning(pid) ? 'gone' : 'unknown'

@@ -51,7 +51,10 @@ export interface LockOptions {
    * running node passes false. Default true.
    */
   readonly mayBlock?: boolean | undefined
-  /** The directory lies in one that this process has locked, so no previous holder needs a challenge. Default false. */
+  /**
+   * True if this process has already locked a parent directory. No other process can then be using this directory, so
+   * no challenge is needed. Default false.
+   */
   readonly isCovered?: boolean | undefined
 }
 
@@ -59,8 +62,8 @@ export interface LockOptions {
  * Locks a directory. If it is in use, rejects with `DIRECTORY_LOCKED` and names the holder. The data in the directory
  * has then not been changed.
  *
- * The call takes five seconds if a process of another machine, mount or boot has left the directory without closing it,
- * because the challenge to that process has to run out.
+ * The call takes five seconds if the previous holder ended without closing the directory, and ran on another machine,
+ * through another mount, or before a reboot. Only an unanswered challenge can then show that it is gone.
  */
 export async function lockDirectory(
   dir: string,
@@ -208,8 +211,8 @@ export class SystemLock implements DirectoryLock {
   /** Builds the `DIRECTORY_LOCKED` error, with the name of the holder if the holder file reveals it. */
   async #inUse(): Promise<ConcordError> {
     const holder = await readHolder(this.#holderPath)
-    // Name nobody if the file is missing or unreadable, or has our own claim. In the last case, this lock wrote the
-    // file and was then refused by the kernel's lock or a socket, so the file does not name the other process.
+    // Name nobody if the holder file is missing or unreadable. Also name nobody if this lock has written the file
+    // itself. The refusal then came from the kernel's lock or a socket, and the other process is unknown.
     if (holder == null || this.#claim?.isOwn(holder) === true) return inUseBy(this.#dir, undefined)
     return isThisProcess(holder) ? alreadyOpenHere(this.#dir) : inUseBy(this.#dir, holder)
   }

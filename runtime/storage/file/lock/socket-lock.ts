@@ -27,11 +27,11 @@ const NOT_LISTENING: readonly unknown[] = ['ECONNREFUSED', 'ENOENT']
 
 export interface SocketLock {
   /**
-   * False if the socket in the directory was deleted, or replaced by a node of an earlier version that started at the
-   * same time. COMPAT(data, b806cff)
+   * Returns false if the socket file was deleted or replaced. A node of an earlier version can replace it if both nodes
+   * start at the same time. COMPAT(data, b806cff)
    */
   isHeld(): Promise<boolean>
-  /** Creates that socket again if necessary. False if another process listens there. */
+  /** Creates the socket file again if necessary. Returns false if another process listens there. */
   retake(): Promise<boolean>
   release(): Promise<void>
 }
@@ -109,8 +109,8 @@ function socketFile(path: string): SocketLock {
 }
 
 /**
- * Listens at `path`, after removing any socket file that an ended process has left there. The result is as for
- * `listen`.
+ * Listens at `path`, after removing any socket file that an ended process has left there. Like `listen`, returns
+ * undefined if the path is in use, and null if such sockets are not supported.
  *
  * The old file is not simply deleted, because another process may have put its own socket there since the first check.
  * Instead the file is renamed and checked again. If a process listens on it after all, it is renamed back.
@@ -162,10 +162,11 @@ function closeServer(server: Server | null): Promise<void> {
 }
 
 /**
- * Decides from the error of a failed connection whether a process may still listen on the socket. No process does if
- * the file is missing or the connection is refused, as it is after the owner was killed. If this process lacks a
- * permission or a free descriptor, that says nothing about the owner, so the error is thrown. After any other error,
- * the owner is assumed to be alive.
+ * Decides from the error of a failed connection whether a process may still listen on the socket:
+ *
+ * - The file is missing, or the connection is refused, as it is after the owner was killed: returns false.
+ * - This process lacks a permission or a free descriptor: throws the error, which says nothing about the owner.
+ * - Any other error: returns true, so the owner is assumed to be alive.
  */
 function mayBeListening(error: unknown): boolean {
   if (isOutOfDescriptors(error) || isForbidden(error)) throw error

@@ -6,8 +6,10 @@
  *
  * The offsets are grouped into runs. A run is a series of consecutive entries in one segment, which a single read can
  * fetch. A new run begins with each segment, and after each truncation, which is when Raft drops the end of the log.
- * The dropped records stay in the file. For example, if a segment has the entries 1 to 10, and Raft replaces those from
- * 8 on, then one run has the entries 1 to 7. A second run begins with the new entry 8, after the old entry 10.
+ *
+ * A truncation leaves the dropped records in the file. Suppose that a segment has the entries 1 to 10, and Raft
+ * replaces the entries from 8 on. The file then has 1 to 7 (the first run), the old 8 to 10 (in no run), and the new
+ * entries from 8 on (the second run).
  */
 import { Reader } from '../../../../core/codec/bytes.ts'
 import { crc32 } from '../../../../core/codec/crc32.ts'
@@ -26,7 +28,7 @@ interface Run {
   readonly firstIndex: Index
   /** Offset of the record of each entry. */
   readonly starts: number[]
-  /** An offset after the record of the last entry, and before any other entry. */
+  /** The offset up to which a read must go to include the run's last entry. No later entry begins before it. */
   end: number
   /** The log was truncated at the end of this run, so the next entry begins a new run. */
   isCut: boolean

@@ -30,14 +30,15 @@ export interface OpenSegment {
   /** Device and inode of the file; undefined on a simulated disk. */
   readonly id: string | undefined
   readonly header: SegmentHeader
-  /** Offset after the last batch, and the chain at that offset. */
+  /** The offset after the last batch. */
   end: number
+  /** The running checksum of the records before `end`. */
   chain: number
   /** Everything before this offset is on stable storage. */
   durable: number
-  /** The file's space may not all be allocated, so a write can find the disk full. */
+  /** True if the file may have holes for which no space is allocated, so that a write can find the disk full. */
   readonly sparse: boolean
-  /** The highest index of an entry that was written to the segment, or `header.firstIndex - 1` if that is higher. */
+  /** The highest entry index that was written to the segment. It starts at `header.firstIndex - 1`, and never falls. */
   maxIndex: Index
 }
 
@@ -111,9 +112,9 @@ export async function createSegment(
 /**
  * Opens the last segment for appending, after recovery.ts has read the log.
  *
- * A crash may have left a part of a batch between `last.end` and `usedTo`. Those bytes are overwritten with zeros, and
- * the zeros are made durable before anything is appended. Otherwise the next recovery could find the remains mixed with
- * new batches (H33).
+ * The complete batches end at `last.end`. A crash may have left a part of another batch from there up to `usedTo`.
+ * Those bytes are overwritten with zeros, and the zeros are made durable before anything is appended. Otherwise the
+ * next recovery could find the remains mixed with new batches (H33).
  */
 export async function reopenSegment(
   disk: Disk,
@@ -126,7 +127,7 @@ export async function reopenSegment(
   let id: string | undefined
   try {
     id = await idAt(disk, path)
-    // The last run may have stopped because an fsync failed. So write again what is not known to be durable.
+    // The node may have stopped because an fsync failed. So write again what is not known to be durable.
     if (!cleanStop) await rewrite(file, last.durable, end)
     for (let at = end; at < usedTo; at += ZEROS.length) {
       await writeAll(file, ZEROS.subarray(0, Math.min(ZEROS.length, usedTo - at)), at)

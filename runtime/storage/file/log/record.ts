@@ -2,10 +2,12 @@
  * Encodes and decodes the contents of the log's files, called segments, so that recovery can tell complete writes from
  * interrupted or damaged ones. The exact bytes are described in docs/internals/disk-format.md.
  *
- * A record has a header and a payload, such as one Raft entry or the hard state (Raft's term and vote). A batch is the
- * records of one write, and ends with a commit record. The commit record has nothing to do with Raft's commit index. It
- * states where the batch began, how many records came before it in the batch, and the chain, which is a running
- * checksum over the segment's records. A batch counts only if all of this matches, so it is read whole or not at all.
+ * A record has a header and a payload, such as one Raft entry or the hard state (Raft's term and vote). The chain is a
+ * running checksum over the segment's records.
+ *
+ * A batch is the records of one write. It ends with a commit record, which has nothing to do with Raft's commit index.
+ * The commit record states where the batch began, how many other records the batch has, and the chain. A batch counts
+ * only if all three values match what was read, so it is read whole or not at all.
  *
  * Each header contains the record's own offset, and its checksums are seeded with the salt, a random number of the
  * segment. So bytes from elsewhere, such as a stored value that holds a copy of a log, are not mistaken for records.
@@ -237,8 +239,9 @@ export class BatchReader {
   #chain = 0
   /** The offset up to which the segment was durable when the last complete batch was written. */
   durable: number
-  /** Offset after the last complete batch other than a seal, and the chain at that offset. */
+  /** The offset after the last complete batch. A seal does not count: see `#commit`. */
   end: number
+  /** The running checksum of the records before `end`. */
   chain = 0
   /** The last complete batch, if it was a mark. */
   mark: Mark | undefined
@@ -296,8 +299,8 @@ export class BatchReader {
       else this.mark = record.mark
     }
     this.#pending = []
-    // Do not advance past a seal. The next segment's header states the end and the chain of this segment, and recovery
-    // compares them with ours. That header was written before the seal, so its values do not include the seal.
+    // Do not count a seal in `end` and `chain`. Recovery compares both values with the copies in the next segment's
+    // header, and that header was written before the seal.
     if (this.mark?.kind === 'seal') return
     this.end = end
     this.durable = durable

@@ -37,8 +37,10 @@ import {
  * interrupted the deletion of old segments, after a snapshot or after a reset of the log.
  *
  * It walks back from the newest segment, and stops at a segment whose header says that the log begins there, or at a
- * gap in the numbers. For example, of the segments 3, 5 and 6, segment 3 is a leftover if the snapshot covers all
- * entries before segment 5. If the snapshot does not, segment 4 is still needed, and this throws `CORRUPTED`.
+ * gap in the numbers. For example, suppose that the segments 3, 5 and 6 exist:
+ *
+ * - If the snapshot covers all entries before segment 5, segment 3 is a leftover.
+ * - Otherwise the missing segment 4 is still needed, and this throws `CORRUPTED`.
  */
 function liveSegments(
   segments: readonly SegmentFile[],
@@ -69,7 +71,7 @@ export class LogImage implements BatchSink {
   entries: Entry[] = []
   /** Expected index of the next entry. */
   next: Index
-  /** Highest index ever written, truncated or not, in the segment that is being read. */
+  /** The highest entry index in the segment that is being read. Entries that Raft has later dropped count too. */
   maxIndex: Index = 0
 
   constructor(next: Index) {
@@ -105,15 +107,15 @@ export interface Expected {
   /** The index of the last entry that the snapshot covers, or 0 without a snapshot. */
   readonly snapshotIndex: Index
   /**
-   * Saves memory by not keeping the data of entries that the snapshot covers. That data is still checked. Afterwards
-   * its bytes may have been overwritten, and only its length is valid.
+   * Saves memory by not keeping the data of entries that the snapshot covers. Those entries are still read and checked,
+   * but their buffer is then reused. So in the result, only the length of their data is valid.
    */
   readonly dropsCoveredData?: boolean | undefined
   /** A log was created in this directory before. */
   readonly hasLog: boolean
   /**
-   * The id of the last run, if the identity file says that this run closed the log cleanly. The log must then end with
-   * that run's closing mark. Otherwise null.
+   * The id of the last run if the identity file says that it stopped cleanly, and otherwise null. If there is an id,
+   * the log must end with that run's closing mark.
    */
   readonly closedBy: string | null
 }
@@ -138,8 +140,9 @@ export interface ReadLog {
   readonly usedTo: number
   readonly cleanStop: boolean
   /**
-   * The last complete batch is a closing mark of any run, or an idle mark, which a pause in the writes leaves. Either
-   * proves that nothing was acknowledged after it, because the batch after a mark is acknowledged only once durable.
+   * True if the log ends with a closing mark of any run, or with an idle mark, which the node appends when writes
+   * pause. Then no acknowledged write has been lost: the first batch after a mark is acknowledged only once it is
+   * durable, so recovery would have found that batch.
    */
   readonly isMarked: boolean
 }
@@ -229,8 +232,8 @@ function checkStart({ path, header }: SegmentFile, next: Index): void {
 function checkLink({ path }: SegmentFile, scan: SegmentScan, following: SegmentFile, next: Index): void {
   const { previous, firstIndex } = following.header
   assert(previous !== undefined, 'a segment in the middle of a log has a predecessor')
-  // The segment may also have a seal, the record which says that another segment follows. Neither `scan` nor `previous`
-  // includes the seal.
+  // The segment may end with a seal, the record which says that another segment follows. That does not disturb the
+  // comparison, because neither `scan` nor `previous` counts the seal.
   if (scan.end === previous.end && scan.chain === previous.chain) return
   const offset = Math.min(scan.stopAt, previous.end)
   throw corrupted({

@@ -45,15 +45,17 @@ export interface SegmentFile {
 
 /** The result of reading a segment. */
 export interface SegmentScan {
-  /** Offset after the last complete batch other than a seal, and the chain at that offset. */
+  /** The offset after the last complete batch. A seal does not count. */
   readonly end: number
+  /** The running checksum of the records before `end`. */
   readonly chain: number
   /** The offset up to which the segment was durable when its last batch was written. */
   readonly durable: number
   /** The last complete batch, if it is a mark. */
   readonly mark: Mark | undefined
-  /** Offset of the first bytes that are not a valid record, and what is wrong with them. */
+  /** The offset of the first bytes that are not a valid record. */
   readonly stopAt: number
+  /** Why the scan has stopped at `stopAt`. */
   readonly problem: string
 }
 
@@ -70,9 +72,10 @@ export interface Tail {
 }
 
 /**
- * Holds one part of a file in memory, and moves forward through the file. Decoded entries point into the buffer instead
- * of copying their data. So `load` may reuse the buffer only while `isKept` returns false, which means that nobody
- * needs the data of the entries read so far.
+ * Holds one part of a file in memory, and moves forward through the file.
+ *
+ * Decoded entries point into the buffer instead of copying their data, so reusing the buffer overwrites that data.
+ * `isKept` tells whether the caller needs the data of any entry read so far. If so, `load` allocates a new buffer.
  */
 class Window {
   readonly #file: DiskFile

@@ -29,7 +29,10 @@ const MAGIC = Buffer.from('CNCDLOG\n', 'latin1')
 const VERSION = 1
 /** The offset of the header's checksum. */
 const CRC_AT = 12
-/** The space for `clusterId`, and again for `incarnation`. One UTF-16 unit of a string takes up to 3 bytes in UTF-8. */
+/**
+ * The size limit for each of `clusterId` and `incarnation`. An id's `length` is limited to a third of this, because one
+ * UTF-16 unit takes up to 3 bytes in UTF-8.
+ */
 const MAX_ID_BYTES = 200
 
 export interface SegmentHeader {
@@ -39,7 +42,7 @@ export interface SegmentHeader {
   readonly sequence: number
   /** Length of the file. */
   readonly capacity: number
-  /** Index of the next entry when the segment was created. */
+  /** The index that the log's next entry was to get when the segment was created. */
   readonly firstIndex: Index
   /**
    * The offset at which the previous segment's batches end, and that segment's running checksum (`chain`) at this
