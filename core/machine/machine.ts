@@ -5,11 +5,14 @@
  * Normally the machine changes through `apply`, one log entry at a time. There are other ways too. For example, loading
  * a snapshot fills a new machine, and the restore of a backup changes a copy, which then replaces the machine.
  *
- * Apart from a few numbers such as `revision`, all persistent state is in spaces, which are separate sets of keys. The
- * users' keys are one space, and a plugin can have its own. Concord keeps its own "facts", such as the settings, in
- * another space, and the table of request ids in yet another. So the code that iterates, hashes or saves the state has
- * to handle only one kind of data. The fields `settings`, `spaceIds` and `active` are a copy of the facts that is fast
- * to read. facts.ts maintains that copy.
+ * Apart from a few numbers such as `revision`, all persistent state is in spaces, which are separate sets of keys. So
+ * the code that iterates, hashes or saves the state has to handle only one kind of data. There is a space for:
+ * - the users' keys;
+ * - Concord's own data, such as the settings, called "facts";
+ * - the request ids of recent writes;
+ * - each plugin that needs one.
+ *
+ * The fields `settings`, `spaceIds` and `active` cache the facts, so that they are fast to read. facts.ts updates them.
  *
  * A slice is a plugin's part of the state machine: code that runs on every node for the plugin's commands. A slice is
  * "active" once the log has registered it. It can later be "retired", so that nodes no longer need its code.
@@ -68,9 +71,11 @@ export interface Machine {
   /** The code of slices that this node has, by name. Not replicated. */
   readonly slices: ReadonlyMap<string, Slice>
   /**
-   * If a slice runs only for its own commands, a node needs its code only once it is used. A mark in the slice's
-   * settings says so, but earlier versions of Concord stored the settings without that mark. This map holds, by slice
-   * name, declarations that stand in for the missing mark (slices/unused-slices.ts). Not replicated.
+   * Placeholders without code, by slice name (slices/unused-slices.ts). Not replicated.
+   *
+   * Some slices run only for their own commands, so a node can do without their code until the first such command.
+   * Normally a mark in the slice's settings identifies them. Earlier versions of Concord did not store that mark, so a
+   * placeholder here identifies the slice instead.
    * COMPAT(data, a02cb9ec)
    */
   readonly unmarked: ReadonlyMap<string, Slice>
@@ -79,11 +84,11 @@ export interface Machine {
   /** The slices that were retired since the state was loaded, and are not active again. Not replicated. */
   readonly retiredSlices: Set<string>
   /**
-   * Normally undefined. A backup that is to be restored is first written into the machine as keys, called parts. To
-   * save memory, the restore may take these parts out of the machine, and it then stores the earlier state hash here.
+   * The state hash from before a restore removed its "parts" from this machine. Normally undefined. Parts are the keys
+   * in which a backup is stored until it is restored. A restore may remove them early, to save memory.
    *
-   * Such a machine is incomplete. It can still be read, but no entry may be applied to it, and it must not be saved as
-   * a snapshot.
+   * While this is set, the machine is incomplete. It can still be read, but no log entry may be applied to it, and it
+   * must not be saved as a snapshot.
    */
   hashWithParts: string | undefined
   /** The slices that have run a command since the state was loaded. Not replicated. */
@@ -91,13 +96,15 @@ export interface Machine {
 }
 
 /**
- * Creates an empty machine at log index 0. `slices` has this node's code of slices, and any `unmarked` declarations.
+ * Creates an empty machine at log index 0.
+ *
+ * @param slices the slices whose code this node has, and any placeholders for `Machine.unmarked`.
  */
 export function createMachine(slices: readonly Slice[] = []): Machine {
   const users = createKeyspace(USERS, { isLarge: true })
   const facts = createKeyspace(FACTS)
-  // No command names the expired request ids. Each node removes them by itself, a few at a time. `ordersTies` makes all
-  // nodes choose the same ids when several have the same deadline.
+  // Expired request ids are not removed by an `expire` command. Each node removes them by itself, a few at a time.
+  // `ordersTies` makes all nodes choose the same ids when several have the same deadline.
   const requests = createKeyspace(REQUESTS, { ordersTies: true })
   return {
     revision: 0,
@@ -133,8 +140,8 @@ export function spaceOf(machine: Machine, id: number): Keyspace | undefined {
 }
 
 /**
- * An encoded value, called an envelope, begins with one byte for its form and may go on with a length. This is the room
- * allowed for them, which does not count against the limit `valueBytes`.
+ * The maximum size of an encoded value's header: one byte for its form, and possibly a length. These bytes do not count
+ * against the setting `valueBytes`.
  */
 const ENVELOPE_BYTES = 5
 
@@ -187,7 +194,7 @@ export function collectDue(
 }
 
 /**
- * The memory that all spaces use for values and for the table of keys, and the part of it that the values use. The
+ * Returns the memory of all spaces' columns and values (`memoryBytes`), and of the values alone (`valueBytes`). The
  * cost is proportional to the number of spaces.
  */
 export function memoryOf(machine: Machine): { readonly memoryBytes: number; readonly valueBytes: number } {

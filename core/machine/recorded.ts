@@ -6,15 +6,15 @@
  * are flags. A `put`, `touch`, `delete` or `expire` record is one change of a key. A touch changes the key's deadline,
  * which is the time at which it expires, and keeps its value. The other three kinds of record apply to the changes that
  * follow them:
- * - `entry` begins the changes of one log entry, and gives their times and first revision (the store's write counter);
+ * - `entry` begins the changes of one Raft log entry, with their times and first revision (the store's write counter);
  * - `caller` says who made the changes;
  * - `data` is a copy of the log entry's data, into which a `put` can point instead of repeating its key and value.
  *
  * `RecordedReader` returns the changes in batches, one for each revision. For example, a transaction that sets two keys
  * gives one batch with two changes. Values stay encoded until a reader accesses them.
  *
- * The change log is stored in blocks. A block may begin with a restore mark, which stands for all changes that the
- * restore of a backup has made.
+ * The change log is stored in blocks. The restore of a backup is not recorded key by key. Instead, a block begins with
+ * a "restore mark", which says that any key with a certain prefix may have changed.
  */
 import { MalformedError, Reader } from '../codec/bytes.ts'
 import { Encoded, type Stored, openEncoded, openedBytes, pack, readEncoded } from '../codec/index.ts'
@@ -66,7 +66,7 @@ interface ByteRange {
 }
 
 const NO_VALUE: ByteRange = { from: -1, to: -1 }
-/** Stands for a value that the recorder left out to save room. Only its identity tells it from `NO_VALUE`. */
+/** Stands for a value that the recorder left out to save room. It looks like `NO_VALUE`, so compare it with `===`. */
 const OMITTED_VALUE: ByteRange = { from: -1, to: -1 }
 
 /** Reads the value that a key had before a change, or the placeholder that the recorder wrote instead. */
@@ -197,7 +197,7 @@ export class RecordedReader {
   #revision = 0
   /** Revision of the last batch. */
   #read = -1
-  /** The offset of the data in the current entry's `data` record, or -1 if no such record has been read. */
+  /** Where the content of the last `data` record begins in the buffer. -1 if the current log entry has had none yet. */
   #dataAt = -1
   /** @param bytes contains whole entries in its first `length` bytes. */
   constructor(bytes: Buffer, length = bytes.length) {
@@ -210,8 +210,8 @@ export class RecordedReader {
   }
 
   /**
-   * Lets the reader go on into entries that were appended since. It keeps its position. `bytes` may be a new, larger
-   * buffer that begins with the same bytes.
+   * Lets the reader continue into bytes that were appended after it was created. It keeps its position. `bytes` may be
+   * a new, larger buffer that begins with the same bytes.
    */
   extend(bytes: Buffer, length: number): void {
     this.#reader = new Reader(bytes, this.#reader.offset, length)
@@ -249,8 +249,8 @@ export class RecordedReader {
     while (reader.remaining > 0) {
       const kind = reader.buffer[reader.offset]! & 7
       if (kind === RECORD.entry) return false
-      // The kinds up to `expire` are changes. A change's second byte begins the difference from the previous revision.
-      // Within one revision that difference is 0, which is encoded as a single zero byte.
+      // The kinds up to `expire` are changes. From its second byte on, a change stores how far its revision is above
+      // that of the previous change. So a zero byte there means that both have the same revision.
       if (kind <= RECORD.expire) return reader.buffer[reader.offset + 1] === 0
       this.#head()
     }

@@ -34,8 +34,8 @@ export class Trial {
   /**
    * Copies the machine in short steps. The node may apply entries to the original between the steps.
    *
-   * @param replaced the plugins' spaces that the restore will replace, if one will be tried. To save memory, the copy
-   * may omit the keys of a space that the restore would only empty.
+   * @param replaced for the trial of a restore, the plugins' spaces that it will replace. If the restore would only
+   *   empty a space, the copy may leave out that space's keys, to save memory.
    */
   static *of(machine: Machine, replaced?: RestorePlan['spaces']): Generator<void, Trial> {
     return new Trial(yield* copied(machine, replaced))
@@ -68,8 +68,8 @@ export class Trial {
     plan: Omit<RestorePlan, 'staged' | 'parts'>,
   ): Generator<void, RestoreDone | Refused> {
     const machine = this.#machine
-    // Before its command, a real restore raises the cluster's `applyVersion` (the version of the rules for applying the
-    // log) as far as it needs. Raise it in the copy too.
+    // A real restore first raises the cluster's `applyVersion` (the version of the rules for applying the log) to the
+    // version that it needs. Do the same in the copy.
     const applyVersion = Math.max(machine.settings.applyVersion, RESTORED_OBSERVERS_VERSION)
     machine.settings = { ...machine.settings, applyVersion }
     const staging = this.#spaceOf(plugin)

@@ -49,8 +49,8 @@ export interface Run {
   /** Position of the current command in the entry. */
   position: number
   /**
-   * The number of changes that the current command has made itself. Removing a key that it found due does not count. A
-   * command's result is remembered under its request id only if this is above 0.
+   * The number of changes that the current command has made, not counting the removal of due keys. The command's result
+   * is saved for retries, under its request id, only if this is above 0.
    */
   effects: number
   /**
@@ -61,7 +61,8 @@ export interface Run {
   /** The users' keys on which a comparison failed, in the transactions of this entry. */
   conflicts?: string[]
   /**
-   * How the calls of slices ended the first time. Undefined unless the entry may have been applied before a restart.
+   * Tells whether each call of a slice succeeded or failed before the node restarted, so that a replay ends the same
+   * way. Set only if the entry may have been applied before.
    */
   readonly history: SliceHistory | undefined
   /** The calls of slices that have failed in this entry. Undefined until the code of a slice is called. */
@@ -113,7 +114,10 @@ export function putKey(
   setKey(run, space, slot, key, value, deadlineOf(run, ttlMs), revision)
 }
 
-/** Like `putKey` for an existing key, but takes a deadline instead of a TTL, so that an increment can keep it. */
+/**
+ * Like `putKey` for an existing key, but takes a deadline instead of a TTL. This lets an increment keep the key's
+ * present deadline.
+ */
 export function changeValue(
   run: Run,
   space: Keyspace,
@@ -168,8 +172,8 @@ export function expireKey(run: Run, space: Keyspace, slot: number, revision: num
   const { rules } = run.machine
   if (rules !== undefined && space.id === USERS) {
     const key = keyAt(space.columns, slot)
-    // An expiry is not an effect of the current command, and neither is what the observers write for it. So put the
-    // count back afterwards.
+    // The observers' writes raise `run.effects`, but they belong to the expiry and not to the current command. So
+    // restore the count afterwards.
     const { effects } = run
     for (const one of rules.observers) one.expiring(run, key, encodedAt(space, slot), revision)
     run.effects = effects

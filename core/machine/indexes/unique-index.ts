@@ -36,7 +36,7 @@ export type DecodedSlots = Map<number, ReadonlySet<string>>
 export class UniqueIndex implements Derived {
   readonly definition: IndexDefinition
   readonly #table = createTable()
-  /** The last key that the build has added. Later keys are not in the table yet. Undefined once all keys are. */
+  /** The last key that the build has added to the table. Undefined once the build has added all keys. */
   bound: string | undefined
   /**
    * How many entries of the table are duplicates. For example, three keys with one index key count as 2. The count is
@@ -45,9 +45,9 @@ export class UniqueIndex implements Derived {
   duplicates = 0
   isInForce = false
   /**
-   * The value that `isFree` last accepted, with its index keys. That value is normally stored next, so `replacing` does
-   * not have to compute the index keys again. `indexKeys` is undefined if the write leaves the indexed fields
-   * unchanged.
+   * The value that `isFree` last accepted, with its index keys. That value is normally stored next, and `replacing`
+   * then reuses the index keys instead of computing them again. `indexKeys` is undefined if the write leaves the
+   * indexed fields unchanged.
    */
   #checked: { readonly value: Encoded; readonly indexKeys: readonly string[] | undefined } | undefined
 
@@ -70,8 +70,7 @@ export class UniqueIndex implements Derived {
     if (!this.#isSeen(space, slot)) return
     const checked = this.#checked?.value === next ? this.#checked : undefined
     this.#checked = undefined
-    // The table stays as it is if the indexed fields do not change. If `isFree` has checked `next`, that is known
-    // already.
+    // Leave the table alone if the indexed fields do not change. Reuse the answer of `isFree`, if there is one.
     const value = encodedAt(space, slot)
     if (
       checked === undefined
@@ -135,7 +134,7 @@ export class UniqueIndex implements Derived {
   }
 
   /**
-   * Returns the slot of a key that has this index key, or -1. Only slots for which `may` returns true are considered.
+   * Returns the slot of a stored key whose value has `indexKey`, or -1. Skips the slots for which `may` returns false.
    */
   owner(space: Keyspace, indexKey: string, decoded: DecodedSlots, may: (slot: number) => boolean): number {
     // `may` comes first: it is cheap, whereas `#has` may have to decode a long array.
@@ -153,7 +152,7 @@ export class UniqueIndex implements Derived {
     return decoded.get(slot)!.has(indexKey)
   }
 
-  /** Returns a test of whether a key other than the one in `slot` has an index key. */
+  /** Returns a function that tells whether an index key is in use by any slot other than `slot`. */
   #isShared(space: Keyspace, slot: number): (indexKey: string) => boolean {
     const decoded: DecodedSlots = new Map()
     return (indexKey) => this.owner(space, indexKey, decoded, (one) => one !== slot) >= 0

@@ -7,7 +7,7 @@
  * - A slab is one `Buffer`, divided into cells of equal size. A cell holds one value, behind a short header.
  * - A value gets the smallest cell size that fits. For example, 100 bytes and the header go into a cell of 112 bytes.
  * - A place is the address of a cell: the id of its slab and its number in that slab, packed into 32 bits.
- * - A slot is the number of the row in which the arena's owner (columns.ts) keeps a key's record and the value's place.
+ * - A slot is the number of a key's row in columns.ts, which owns the arena. The row stores the place of the value.
  *
  * Freed cells are reused, and empty slabs are released. But after many deletions, a few values could keep many slabs
  * alive. So when more than a quarter of the cells of one size are free, a sparse slab is emptied: each `release` moves
@@ -28,32 +28,35 @@ export const MAX_CELL_BYTES = 32 * 1024
 const MIN_CELL_BYTES = 16
 const FIRST_SLAB_BYTES = 4 * 1024
 const SLAB_BYTES = 256 * 1024
-/** The low bits of a place, which number the cell. They suffice for a full slab of the smallest cells. */
+/** How many low bits of a place hold the cell's number. That is enough for the largest slab of the smallest cells. */
 const CELL_BITS = 14
 const CELL_MASK = (1 << CELL_BITS) - 1
 /** The highest slab id is left unused, so that a place never has all 32 bits set, which would be -1. */
 const MAX_SLABS = 2 ** (32 - CELL_BITS) - 1
-/** A new slab adds this fraction to the existing cells of its size, between `FIRST_SLAB_BYTES` and `SLAB_BYTES`. */
+/**
+ * A new slab gets this fraction of the memory that its cell size already has. The result is clamped between
+ * `FIRST_SLAB_BYTES` and `SLAB_BYTES`.
+ */
 const GROWTH = 0.25
 /** If more than this fraction of the cells of one size are free, a slab of that size is emptied. */
 const MAX_FREE = 0.25
 /**
- * The most values that one `release` moves. The moves must keep up with the releases. `MAX_FREE` allows one free cell
- * for every three used ones. So 3 releases leave 4 free cells too many: the 3 that they free, and the one that those 3
- * values allowed. Emptying a slab that is three quarters full takes 3 moves for each free cell that it gets rid of.
- * That makes 12 moves for 3 releases, or 4 for each. The rest is a margin.
+ * The maximum number of values that one `release` moves. At least 4 are needed to keep up with the releases, and the
+ * rest is a margin:
+ * 1. `MAX_FREE` allows 1 free cell for every 3 used cells.
+ * 2. Releasing 3 values frees 3 cells, and lowers that allowance by 1. So 4 free cells have to go.
+ * 3. Emptying a slab that is three quarters full removes 1 free cell for every 3 moves.
+ * 4. So 3 releases need 12 moves, which is 4 for each release.
  */
 const MOVES = 8
-/** The most cells, used or free, that one `release` examines in the slab that is being emptied. */
+/** The maximum number of cells, used or free, that one `release` examines in the slab that is being emptied. */
 const LOOKS = 64
 /** Number of slabs that are examined to find a sparse one. */
 const CANDIDATES = 8
 
-/**
- * `SIZES` lists the cell sizes in bytes, including the header. `SIZE_OF_WORDS[n]` is the index in `SIZES` of the
- * smallest cell that holds n words of 4 bytes.
- */
+/** The cell sizes in bytes, including the header. */
 const SIZES = cellSizes()
+/** Element n is the index in `SIZES` of the smallest cell that holds n words of 4 bytes. */
 const SIZE_OF_WORDS = sizesByWords()
 
 export interface Slab {
@@ -82,8 +85,9 @@ interface Size {
   used: number
   /** Slabs with free cells; new values go into the last one. */
   readonly open: Slab[]
-  /** The slab that is being emptied, and the number of its next cell. */
+  /** The slab that is being emptied. */
   leaving: Slab | undefined
+  /** The number of the next cell to examine in `leaving`. */
   left: number
   /** Index of the first candidate in the next search for a sparse slab. */
   next: number
@@ -100,8 +104,9 @@ export interface Arena {
   readonly sizes: Size[]
   /** Tells the owner that the value of `slot` has moved to a new `place`. */
   readonly moved: (slot: number, place: number) => void
-  /** `heldBytes` is the size of all slabs, not counting spares. `liveBytes` is the size of the values in them. */
+  /** The size of all slabs, not counting spares. */
   heldBytes: number
+  /** The size of all stored values. */
   liveBytes: number
 }
 
@@ -252,13 +257,14 @@ function dropSlab(arena: Arena, size: Size, slab: Slab): void {
 }
 
 /**
- * Moves a few values out of the slab that is being emptied. If there is none, chooses one if too many cells are free.
+ * Moves a few values out of the slab that is being emptied. If no slab is being emptied and too many cells are free,
+ * first chooses a sparse slab to empty.
  */
 function leaveSparse(arena: Arena, size: Size): void {
   if (size.leaving === undefined) {
     const slab = size.cells - size.used > size.cells * MAX_FREE ? sparsest(size) : undefined
-    // The other slabs must have room for all values of this slab. They do if the free cells of all slabs, including
-    // this one, add up to the slab's number of cells.
+    // The free cells of the other slabs must be able to take this slab's values. Adding this slab's own free cells to
+    // both sides gives the test below: all free cells together must be at least `slab.cells`.
     if (slab === undefined || size.cells - size.used < slab.cells) return
     close(size, slab)
     size.leaving = slab

@@ -15,11 +15,15 @@
 import { type Arena, createArena } from './arena.ts'
 
 /**
- * The numbers of a row take 32 bytes, which are accessed both as 4 floats and as 8 words of 32 bits. Floats 0 and 1 are
- * the revision and the creation revision. Words 4 to 7 are the version, a hash of the key and value (`CONTENT`), a hash
- * of the key alone, and the record's index in the heap that orders the keys by expiry (`PLACE`).
+ * The numbers of a row take 32 bytes, which are accessed both as 4 floats and as 8 words of 32 bits:
+ * - float 0: the revision (the store's write counter) of the key's last change;
+ * - float 1: the revision at which the key was created;
+ * - word 4, `VERSION`: the number of the key's changes;
+ * - word 5, `CONTENT`: a hash of the key and the value;
+ * - word 6, `KEY_HASH`: a hash of the key alone;
+ * - word 7, `PLACE`: the record's index in the heap of deadlines.ts, which orders the keys by expiry.
  *
- * The words are signed, so that V8 needs no heap number for a hash. The version is meant to be unsigned, so it is read
+ * The words are signed, so that V8 need not allocate a number object for a hash. The version is unsigned, so it is read
  * with `>>> 0`.
  */
 const ROW_FLOATS = 4
@@ -30,7 +34,7 @@ const KEY_HASH = 6
 const PLACE = 7
 const MAX_VERSION = 0xffffffff
 
-/** In place of a cell number: the value has memory of its own. */
+/** Stored instead of a cell number if the value is too large for the arena, and has its own `Buffer`. */
 export const LARGE = -1
 
 export interface Page {
@@ -57,15 +61,16 @@ export interface Columns {
   readonly arena: Arena
   /** A page has 2^bits slots. */
   readonly bits: number
-  /** Number of slots that have been in use, which is also the first unused one. */
+  /** The first slot that has never been used. */
   end: number
   /**
    * The most recently freed slot plus 1, or 0 if no slot is free. The freed slots form a linked list, in which each row
    * stores the link to the next slot in place of its version.
    */
   free: number
-  /** Total size and number of the values that have memory of their own. */
+  /** The total size of the values in the pages' `large` columns. */
   largeBytes: number
+  /** The number of values in the pages' `large` columns. */
   largeCount: number
 }
 
@@ -125,10 +130,10 @@ export function setLarge(columns: Columns, slot: number, bytes: Buffer | undefin
   page.large[row] = bytes
 }
 
-/** Memory of one key in all columns, without its string. */
+/** The bytes that one slot takes in `keys`, `cells` and `floats`. The key's string is not included. */
 const SLOT_BYTES = 8 + 4 + ROW_FLOATS * 8
 
-/** The memory of values and columns, and the part of it that the values take. */
+/** Returns the memory of the columns and all values (`memoryBytes`), and of the values alone (`valueBytes`). */
 export const memoryOf = ({ pages, bits, arena, largeBytes }: Columns) => ({
   memoryBytes: pages.length * (1 << bits) * SLOT_BYTES + arena.heldBytes + largeBytes,
   valueBytes: arena.liveBytes + largeBytes,

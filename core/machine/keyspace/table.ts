@@ -9,9 +9,9 @@
  * most of its time waiting for memory.
  *
  * Doubling one array with a million keys takes tens of milliseconds, during which all writes would wait. So a large
- * table consists of 256 small ones, called shards. The upper bits of the hash choose the shard. Each shard doubles at a
- * different load, which is the share of its positions that are in use. The shards fill evenly, so with one limit for
- * all of them, they would all double at about the same time.
+ * table consists of 256 small ones, called shards. The upper bits of the hash choose the shard. A shard doubles when
+ * its load (the fraction of its positions in use) exceeds a limit. Each shard has a different limit. The shards fill
+ * evenly, so with a common limit they would all double at about the same time.
  */
 import { type Columns, keyAt } from './columns.ts'
 
@@ -103,8 +103,9 @@ export function dropSlot(table: Table, slot: number, hash: number): void {
   while (pairs[hole + 1] !== slot + 1 || pairs[hole] !== hash) hole = (hole + 2) & mask
   for (let at = (hole + 2) & mask; pairs[at + 1] !== 0; at = (at + 2) & mask) {
     const home = (pairs[at]! << 1) & mask
-    // Leave the pair alone if its home is after the hole, because a search from there would not reach the hole. The two
-    // sides are the pair's distances from its home and from the hole. The mask handles the wrap-around.
+    // Leave the pair alone if its home is after the hole, because a search starts at the home and would never find it
+    // in the hole. That is the case if the pair is closer to its home than to the hole. The mask makes both distances
+    // wrap around the end of the array.
     if (((at - home) & mask) < ((at - hole) & mask)) continue
     pairs[hole] = pairs[at]!
     pairs[hole + 1] = pairs[at + 1]!

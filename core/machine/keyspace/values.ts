@@ -44,8 +44,9 @@ import {
 } from './columns.ts'
 import type { RecordView } from '../commands/result.ts'
 
-/** To stay in the buffer in which it arrived, a value must have this size, and fill this share of the buffer. */
+/** The minimum size of a value that `ownBytes` leaves in its original buffer instead of copying it. */
 const MIN_SHARED_BYTES = 256 * 1024
+/** Such a value must also fill at least this fraction of the buffer. */
 const MIN_USED_SHARE = 0.75
 /** Up to this size a loop copies faster than `copy`, which creates an object for each call. */
 const LOOP_BYTES = 48
@@ -199,9 +200,9 @@ export function overwriteValue(columns: Columns, slot: number, value: Encoded): 
     return
   }
   writeValue(columns, slot, value)
-  // Release the old value last. Releasing a cell may move other values, including the one that was just written. If
-  // both values are large, `writeValue` has already replaced the old buffer.
+  // Release the old cell last, because that may move other values, including the one that was just written.
   if (cell !== LARGE) release(columns.arena, cell)
+  // The old value was large. If the new one is large too, `writeValue` has already replaced the buffer.
   else if (bytes <= MAX_CELL_BYTES) setLarge(columns, slot, undefined)
 }
 
@@ -212,10 +213,11 @@ export function dropValue(columns: Columns, slot: number): void {
 }
 
 /**
- * Returns bytes that can be kept for a large value. Normally they are a copy. But a very large value that fills most of
- * its buffer stays in that buffer, because copying it would cost more. That is safe only if the buffer will not be
- * overwritten, so the value must be marked as `lasting`, as the bytes of a log entry are, and the buffer must not
- * belong to a pool of reused buffers.
+ * Returns the bytes to store for a large value. Normally they are a copy. But a very large value that fills most of its
+ * buffer stays in that buffer, because copying it would cost more.
+ *
+ * That is safe only if the buffer is never overwritten. So the value must be marked as `lasting`, as the bytes of a log
+ * entry are. The buffer must also not belong to a pool of reused buffers.
  */
 function ownBytes({ buffer, from: start, to: end, bytes, lasting }: Encoded): Buffer {
   const isShared = lasting && bytes >= MIN_SHARED_BYTES && bytes >= buffer.buffer.byteLength * MIN_USED_SHARE

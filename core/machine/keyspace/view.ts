@@ -61,8 +61,9 @@ export interface ViewOptions {
 
 /** A view of one space at one revision. Whoever opens it must close it, or read it to its end, which closes it. */
 export class View {
-  /** The store's revision and time when the view was opened. The time decides which keys count as expired. */
+  /** The store's revision when the view was opened. */
   readonly revision: number
+  /** The cluster's time when the view was opened. It decides which keys count as expired. */
   readonly clusterTime: number
   /** Cleared when the view is closed or dropped. Otherwise, a reference to the view would keep all keys in memory. */
   #space: Keyspace | undefined
@@ -113,9 +114,9 @@ export class View {
   }
 
   /**
-   * Returns up to `max` further records, or undefined at the end. Stops early after the record with which the size of
-   * the values reaches `maxBytes`. An empty list does not mean the end: a call examines at most `max` of the present
-   * keys, and all of them may be newer than the view.
+   * Returns up to `max` further records, or undefined at the end. Stops early once the returned values add up to
+   * `maxBytes` or more. An empty list does not mean the end: a call examines at most `max` of the present keys, and all
+   * of them may be newer than the view.
    *
    * Throws `SNAPSHOT_TOO_OLD` if the view was dropped, because the budget was exceeded or the view was idle. The
    * error's `details.cursor` is the last key that was read, after which a new view can continue.
@@ -201,8 +202,9 @@ export class View {
   }
 
   /**
-   * Notes that the records are sent in pages to another process. That process may work on a page for any length of time
-   * without a call of `used`, so the view can seem idle while it is in use.
+   * Notes that the records are sent in pages to another process. While that process works on a page, nothing calls
+   * `used`, so the view seems idle. With this mark, engine/calls/scan/open-readers.ts keeps an idle view if the memory
+   * quota allows it.
    */
   markReadInPages(): void {
     this.#cow.reader.pagedView = this
@@ -222,9 +224,11 @@ export class View {
   }
 
   /**
-   * Passes on up to `max` saved records of keys that were removed since the view was opened, and returns their number.
-   * Goes as far as `key`, or to the end if `key` is undefined. This includes `key` itself if it was removed and then
-   * created again.
+   * Gives `sink` the saved records of up to `max` keys that were removed since the view was opened, and returns how
+   * many it gave.
+   *
+   * @param key the last key to consider, or undefined for no limit. It exists now, but may be among the removed keys
+   *   too, if it was removed and then created again.
    */
   #readGone({ order }: Keyspace, sink: RecordSink, max: number, key: string | undefined): number {
     let count = 0
@@ -241,7 +245,7 @@ export class View {
     return count
   }
 
-  /** Passes on the record that a key had when the view was opened, unless there was none. Returns whether it did. */
+  /** Gives `sink` the record that `key` had when the view was opened. Returns false if there is none to give. */
   #read(space: Keyspace, sink: RecordSink, key: string): boolean {
     // Do not read a key twice. For example, `#readGone` has just passed on a key that was removed and created again.
     if (this.#cow.bound === key && !this.#cow.inclusive) return false

@@ -2,8 +2,8 @@
  * Keeps a bug in a plugin from stopping the store. A slice is a plugin's part of the state machine: code that runs on
  * every node while a log entry is applied. `runSliceCode` calls that code, and catches its failures.
  *
- * A call fails if it throws, or returns something that it must not. The caller then undoes the call's writes, and
- * refuses the command. If the call only told the slice that a key expires, the key still expires.
+ * A call fails if it throws, or returns an invalid result such as a promise. The caller then undoes the call's writes,
+ * and refuses the command. Only an expiry cannot be refused: the key expires even if the slice fails when told of it.
  *
  * After a restart, a node applies its log again, possibly with a newer version of the plugin. Each call must then end
  * as it did the first time, because a client may already have its answer. The outcomes are written to the log
@@ -27,8 +27,11 @@ export interface SliceCall {
   readonly position: number
   readonly plugin: string
   /**
-   * Which method of the slice is called. `apply` runs the plugin's command, `configure` is told of new settings, and
-   * `change` is told that a user's key changes. The step `expire` is a call of `change` for a key that expires.
+   * Why the slice is called:
+   * - `apply`: to run the plugin's command;
+   * - `configure`: its settings have changed;
+   * - `change`: a user's key changes;
+   * - `expire`: a user's key expires. This also calls the slice's `change` method.
    */
   readonly step: 'apply' | 'configure' | 'change' | 'expire'
   /** The user's key; undefined for `apply` and `configure`. */
@@ -38,7 +41,7 @@ export interface SliceCall {
 export interface SliceFailure extends SliceCall {
   /** `PLUGIN_FAILED`, with the thrown value as its cause. */
   readonly error: ConcordError
-  /** The call failed before the restart, and was not made again. */
+  /** True if the call was not made, because the log records that it failed before the restart. */
   readonly isRecorded: boolean
 }
 
@@ -71,7 +74,7 @@ export class Failed {
   }
 }
 
-/** The end of the message with which a node stops when a call fails that has succeeded before. */
+/** If a call that once succeeded now fails, the node stops with a message that ends in this text. */
 export const SUCCEEDED_BEFORE =
   'This entry was applied without an error before the restart, so the plugin has changed or is not deterministic. ' +
   'Start the node with the earlier code of the plugin, or with a fix. To drop the write instead, start it once with ' +

@@ -197,8 +197,9 @@ class Seen implements SeenChange {
 }
 
 /**
- * Returns the value in bytes that stay valid. It copies the value if its memory may be reused, which happens to a
- * buffer from a pool, and to a cell of the arena, where the keyspace stores small values.
+ * Returns the value in bytes that stay valid. It makes a copy in the two cases in which the memory may be reused:
+ * - The buffer belongs to a pool.
+ * - The value is small and not marked as `lasting`, so it may lie in the arena, where later writes overwrite it.
  */
 function permanent(value: Encoded): Encoded {
   const { buffer, from, to, bytes, lasting } = value

@@ -8,12 +8,13 @@
  * a start, `RecordedHistory` reads the records, and slice-failure.ts consults it during the replay. On A, that command
  * is then refused again without calling the slice. If a slice now throws in entry 110, the node stops.
  *
- * A record changes no state. It is encoded as a `hashes` command, which normally carries the voters' state hashes as
- * pairs of strings. The index 0 marks the command as a record. Versions of Concord that know no records apply and
- * ignore it, so the members need not agree before one is written. COMPAT(data, 1d2f6fa6)
+ * A record changes no state. It reuses the `hashes` command, which normally carries a log index and the voters' state
+ * hashes as pairs of strings. The index 0 marks the command as a record. Older versions of Concord ignore such a
+ * command, so a member can write one without checking what the others support. COMPAT(data, 1d2f6fa6)
  *
- * The first pair is the member's id and `FROM THROUGH`. Each further pair is one failure. It consists of
- * `INDEX POSITION STEP PLUGIN`, and of the key if the call was for an expiry, or else `-`.
+ * The pairs of a record are:
+ * - first `[MEMBER, 'FROM THROUGH']`, which is `['A', '100 120']` in the example;
+ * - then `['INDEX POSITION STEP PLUGIN', KEY]` for each failure (see `SliceCall`). KEY is `-` unless a key expired.
  */
 import { MalformedError, type Writer } from '../../codec/bytes.ts'
 import type { Entry } from '../../raft/types.ts'
@@ -52,12 +53,12 @@ const pairOf = ({ index, position, step, plugin, key }: SliceCall): readonly [st
   step === 'expire' ? key! : '-',
 ]
 
-/** If a leader has appended commands more than this long after an entry, we assume that it had applied the entry. */
+/** An entry is assumed to have been applied if its leader was still appending commands more than this much later. */
 const APPLIED_AFTER_MS = 10_000
 
 /**
- * Whether this node treats a failure as its own, and so repeats it in the replay. `member` has recorded the failure,
- * which happened in the entry at `index`.
+ * Decides whether this node repeats a recorded failure in its replay. `member` is the member that recorded the failure,
+ * and `index` is the log entry in which it happened.
  */
 type IsOwnFailure = (member: string, index: number) => boolean
 
@@ -78,37 +79,42 @@ export class RecordedHistory implements SliceHistory {
   /** All entries up to this index are known to have been applied, and the records list all their failures. */
   #appliedThrough = 0
   /**
-   * Like `#appliedThrough`, but inferred from the commands that follow an entry, and used only for entries before
-   * `#firstRecorded`. A version of Concord that writes no records stops when a slice fails, and appends no more
-   * commands. So an entry counts as successful if commands follow it much later, or in a later term.
+   * The entries up to this index are assumed to have succeeded, because other commands follow them.
+   *
+   * This is used only for entries before `#firstRecorded`, which an older version of Concord may have applied without
+   * writing records. Such a version stops when a slice fails, and appends no more commands. So an entry has succeeded
+   * if commands follow it much later, or in a later Raft term.
    * COMPAT(data, 1d2f6fa6)
    */
   #followedThrough = 0
   #isLossAccepted = false
 
   /**
-   * @param self this member's id. A process that has no earlier run of its own instead passes a function, which chooses
-   *   the failures of others that it adopts.
+   * @param self this member's id. A process that has no earlier failures of its own passes a function instead, which
+   *   chooses the failures of other members that it repeats.
    */
   constructor(self: string | IsOwnFailure) {
     this.#isOwn = typeof self === 'string' ? (member) => member === self : self
   }
 
   /**
-   * Collects the records in `entries`. Yields after each entry with commands, so that the caller can pause. Some
-   * entries are covered by no record, but the other two arguments can show that they were applied.
+   * Collects the records in `entries`. Yields after each entry with commands, so that the caller can pause. An entry
+   * may have been applied although no record covers it. The other two arguments help to recognize such entries.
    *
    * @param hasAppliedAll true if the node is the only voter and has stopped cleanly, so it has applied its whole log.
-   * @param lastFailure the message with which the node last failed. It may say that the last start stopped because a
-   *   call that had succeeded before failed in the replay. That failed start has removed the mark of the clean stop, so
-   *   this message is how the next start knows that the entry was applied.
+   * @param lastFailure the error message with which the node last stopped. It matters in this case:
+   *   1. The node applies entry 110, and stops cleanly.
+   *   2. It starts with a changed plugin, which fails in entry 110. The node stops with `SUCCEEDED_BEFORE`.
+   *   3. At the next start, `hasAppliedAll` is false. Only the message still shows that entry 110 had succeeded.
    */
   *read(entries: readonly Entry[], hasAppliedAll: boolean, lastFailure = ''): Generator<void, void> {
+    // A message about a failed entry begins with its index, as in "entry 110". Otherwise `failedAt` is NaN.
     const failedAt = Number(/^entry (\d+)/.exec(lastFailure)?.[1])
-    const stoppedAt = lastFailure.endsWith(SUCCEEDED_BEFORE) ? failedAt : undefined
-    // If the node last failed at one of these entries for another reason, a later term is no evidence of success. A
-    // start that fails while it replays a long log may already have appended commands in a new term.
-    const hasFailedInLog = stoppedAt === undefined && failedAt >= (entries[0]?.index ?? 0)
+    const succeededBeforeAt = lastFailure.endsWith(SUCCEEDED_BEFORE) ? failedAt : undefined
+    // Commands in a later term normally show that an entry has succeeded. That does not hold if the node last failed in
+    // one of these entries with a message other than `SUCCEEDED_BEFORE`. While it was replaying a long log, it may have
+    // appended commands in a new term before it reached the failing entry.
+    const hasFailedInLog = succeededBeforeAt === undefined && failedAt >= (entries[0]?.index ?? 0)
     // For each term, the time of its last entry with commands.
     const lastTimes = new Map<number, number>()
     for (const { kind, term, clusterTime } of entries)
@@ -117,7 +123,7 @@ export class RecordedHistory implements SliceHistory {
     for (const entry of entries) {
       if (entry.kind !== 'commands') continue
       const { index, term, clusterTime } = entry
-      if (hasAppliedAll || index === stoppedAt) this.#appliedThrough = index
+      if (hasAppliedAll || index === succeededBeforeAt) this.#appliedThrough = index
       if (lastTimes.get(term)! - clusterTime > APPLIED_AFTER_MS || (term !== lastTerm && !hasFailedInLog))
         this.#followedThrough = index
       for (const record of recordsIn(entry)) this.#add(record)
@@ -139,7 +145,7 @@ export class RecordedHistory implements SliceHistory {
   }
 
   /**
-   * Whether the call failed on this node. A failure that only another member had does not count: it must not spread.
+   * Whether the call failed on this node before. Failures of other members do not count, so that they do not spread.
    */
   hasFailed(call: SliceCall): boolean {
     return this.#own.size > 0 && this.#own.has(pairOf(call).join('\n'))
@@ -178,7 +184,10 @@ export class RecordedHistory implements SliceHistory {
   }
 }
 
-/** Returns the records in an entry. Returns none if the entry cannot be decoded, because applying it reports that. */
+/**
+ * Returns the records in an entry. An entry that cannot be decoded gives none: its error is reported when it is
+ * applied.
+ */
 function recordsIn({ data }: Entry): HashTable[] {
   try {
     return commandsIn(data, 'hashes')

@@ -44,7 +44,10 @@ export interface UsersKeys extends Pick<SliceSpace, 'get'> {
 }
 
 interface UsersScanOptions extends ScanOptions {
-  /** Also returns keys whose TTL has ended but that are not removed yet. No `change` has seen their expiry so far. */
+  /**
+   * Also returns keys whose TTL has ended but that are not removed yet. The slice's `change` function has not yet been
+   * told that these keys expired.
+   */
   readonly overdue?: boolean | undefined
 }
 
@@ -171,9 +174,11 @@ function ttlMsAt(space: Keyspace, slot: number, clusterTime: number): number | n
 }
 
 /**
- * Whether the slice may use TTLs, which it declares with its `applyVersion`. Earlier versions of Concord ignore a TTL,
- * so their state would differ from ours. The declaration prevents that, because those versions refuse a plugin whose
- * slice has an `applyVersion`. COMPAT(data, 1d2f6fa6)
+ * Whether the slice may use TTLs. It must declare an `applyVersion` (the version of the rules for applying the log) of
+ * at least `SLICE_TTL_VERSION`.
+ *
+ * Earlier versions of Concord would ignore a TTL, and so reach a different state. The declaration keeps them from
+ * running the slice, because they refuse any slice that has an `applyVersion`. COMPAT(data, 1d2f6fa6)
  */
 const hasTtls = ({ slices }: Machine, { slice }: SliceRun): boolean =>
   (slices.get(slice)?.applyVersion ?? 0) >= SLICE_TTL_VERSION
@@ -192,8 +197,8 @@ export function ttlMsOf(
 ): number {
   if (options === undefined) return 0
   if (!hasTtls(machine, sliceRun)) {
-    // Without the declaration, ignore a third argument that has no `ttlMs`. Members that run an earlier version ignore
-    // it too, and all members must get the same result. COMPAT(data, 1d2f6fa6)
+    // The slice may not use TTLs. Accept any `options` without a `ttlMs`, even invalid ones. Members that run an
+    // earlier version ignore `options`, and all members must get the same result. COMPAT(data, 1d2f6fa6)
     if (options?.ttlMs === undefined) return 0
     throw undeclaredTtl()
   }
@@ -230,8 +235,8 @@ let slab = new Writer(SLAB_BYTES)
 
 /** Encodes a value into bytes that no later call overwrites. Throws like `encodeValue`. */
 export function encode(value: unknown, maxBytes?: number): Encoded {
-  // The slab is busy if another value is being encoded, and a getter of that value has called the space. This nested
-  // call then needs a writer of its own.
+  // Encoding a value runs its getters, and a getter may call `space.put`. The slab is then busy with the outer value,
+  // so the nested call needs a writer of its own.
   const writer = slab.busy ? new Writer(256) : slab
   const from = writer.length
   try {

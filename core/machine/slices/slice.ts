@@ -5,9 +5,11 @@
  * This file defines the interface of a slice, and runs its `apply` and `configure`.
  *
  * The code itself is not replicated. The state holds the name, the version and the settings of each slice that the
- * cluster has activated (`ActiveSlice`). A node that lacks the code, or has a lower version of it, stops, because it
- * could not reach the same state as the others. The exception is an "unused" slice, which runs only for its own
- * commands and has not had one yet (unused-slices.ts).
+ * cluster has activated (`ActiveSlice`). A node stops if it lacks the code or has a lower version of it, because it
+ * could not reach the same state as the others.
+ *
+ * A node may lack the code of an "unused" slice, which has had no command yet and has neither `change` nor `configure`.
+ * None of that code has had to run so far (unused-slices.ts).
  *
  * If the slice throws, its writes are undone and the command is refused (slice-failure.ts). The same happens if it
  * returns a promise, because its later effects would be outside of the log, and different on every node.
@@ -61,15 +63,17 @@ export interface Slice {
   /** The version at which the slice is activated, unless a command needs a higher one. Default: `version`. */
   readonly baseVersion?: number | undefined
   /**
-   * The apply version that the slice needs. That is the version of the rules by which all members apply the log. The
-   * cluster is raised to it before the slice is activated.
+   * The lowest apply version that the slice needs. The apply version is a cluster setting, which selects the rules by
+   * which all members apply the log (settings.ts). It is raised to this value before the slice is activated.
    */
   readonly applyVersion?: number | undefined
-  /** Logs the unknown options of a scan. `more` names the options that this kind of scan has besides its range. */
+  /** Logs a warning if the slice passes unknown options to `scan`. `more` lists further option names to accept. */
   checkScan?(options: object | undefined, more?: readonly string[]): void
   /**
-   * Set only on a placeholder without code. It declares that the slice runs only for its own commands while it has
-   * these settings, although they lack the mark that normally says so. See `unmarkedSlice` in unused-slices.ts.
+   * Set only on a placeholder without code, which `unmarkedSlice` in unused-slices.ts creates. It holds the text of the
+   * slice's settings as an earlier version of Concord stored it. While the slice has these settings, it is known to
+   * have neither `change` nor `configure`. Newer versions show that with a mark in the settings instead.
+   * COMPAT(data, a02cb9ec)
    */
   readonly unmarkedSettings?: string | undefined
   /** Carries out one command, and returns the answer for its caller. */
@@ -112,9 +116,10 @@ export interface SliceIndexes {
   /** Makes each node build the index's sorted list again. Returns false if no index has that name. */
   rebuild(name: string): boolean
   /**
-   * Continues to fill a unique index with the keys that existed before it was created, by up to `keys` keys. A
-   * fraction is rounded down. If `keys` is not at least 1, this call takes all keys. Returns undefined if no index has
-   * that name.
+   * Runs one step of building a unique index, by adding keys that existed before the index was created. Returns
+   * undefined if no index has that name.
+   *
+   * @param keys the maximum number of keys to add, rounded down. If it is not at least 1, all remaining keys are added.
    */
   build(name: string, keys: number): BuildStep | undefined
 }
@@ -201,8 +206,8 @@ function runOrUndo(
 type CommandSpace = SliceSpace & { readonly indexes: SliceIndexes }
 
 /**
- * Builds the `space` argument for one command. Its functions do not use `this`, so a slice may destructure it. All
- * fields are built at once, because that takes less time than reading three fields that are built on demand.
+ * Builds the `space` argument for one command. Its functions do not use `this`, so a slice may destructure it. The
+ * fields are not lazy getters, because building all of them takes less time than reading three such getters.
  */
 function commandSpace(run: Run, space: Keyspace, sliceRun: SliceRun, undo: Undo): CommandSpace {
   const keys = new OwnKeys(run, space, sliceRun, undo)
@@ -240,7 +245,7 @@ function sliceIndexes(run: Run, sliceRun: SliceRun, undo: Undo, revision: number
     checkRunning(sliceRun)
     saveIndexForUndo(undo, machine, slice, name)
   }
-  // Counts a change of an index as an effect of the command, and advances the store's revision.
+  // Notes that the command has changed an index: counts the change in `run.effects`, and advances the store's revision.
   const changed = <T>(result: T): T => {
     run.effects++
     machine.revision = revision
@@ -263,8 +268,9 @@ function sliceIndexes(run: Run, sliceRun: SliceRun, undo: Undo, revision: number
     },
     build: (name, keys) => {
       prepare(name)
-      // `buildIndex` needs a count from 1, or it would report the index as ready while keys are missing from it. Do not
-      // throw for another value, because a log may already hold such a command that has succeeded.
+      // `buildIndex` needs a count of at least 1, or it would report the index as ready while keys are missing from it.
+      // An invalid count must not throw, because an existing log may hold such a command, and its replay must succeed
+      // again.
       const max = keys >= 1 ? Math.floor(keys) : Infinity
       const step = buildIndex(machine, slice, name, max, revision, undo)
       return step === undefined ? undefined : changed(step)

@@ -38,7 +38,8 @@ export class SnapshotFrameReader {
       const to = Math.min(bytes.length, at + wanted - this.#partBytes)
       this.#keep(bytes, at, to)
       at = to
-      // The frame is incomplete if bytes are missing, or if only its length has just been completed.
+      // Go on if bytes are still missing. If `wanted` covered only the length field, the second test reads that length,
+      // and finds that the frame's content is still to come.
       if (this.#partBytes < wanted || this.#wanted(this.#part, 0, wanted) > wanted) continue
       yield new Reader(this.#part, LENGTH_BYTES, wanted)
       this.#partBytes = 0
@@ -70,7 +71,7 @@ export class SnapshotFrameReader {
     const kept = this.#partBytes
     if (kept + to - from > this.#part.length) {
       // If the frame's length is in the buffer already, make room for the whole frame, so that the buffer need not grow
-      // again. The memory is only used as the bytes arrive.
+      // again. The new buffer is not initialized, so it takes up memory only as the bytes arrive.
       const wanted = Math.max(this.#wanted(this.#part, 0, kept), kept + to - from)
       const larger = Buffer.allocUnsafeSlow(wanted)
       this.#part.copy(larger, 0, 0, kept)

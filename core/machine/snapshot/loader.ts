@@ -25,11 +25,11 @@ import { SnapshotFrameReader, readRecord, readTime, type SavedRecord } from './f
 import { UnsupportedByThisNode } from '../unsupported.ts'
 
 /**
- * Builds a machine from the bytes of a snapshot, in pieces of any size. `push` takes about 1 us per record: pieces of
- * 256 KiB keep a step below a few milliseconds.
+ * Builds a machine from the bytes of a snapshot, in pieces of any size. `push` takes about 1 µs per record, so a piece
+ * of 256 KiB takes a few milliseconds at most.
  *
- * Throws `MalformedError` for bytes that are not a snapshot, `UnsupportedByThisNode` for one that this node cannot
- * use: a newer format, a fact, setting or slice that it does not support.
+ * Throws `MalformedError` for bytes that are not a snapshot. Throws `UnsupportedByThisNode` if the snapshot has a newer
+ * format, or contains a fact, setting or slice that this node does not support.
  */
 export class SnapshotLoader {
   readonly #machine: Machine
@@ -104,8 +104,8 @@ export class SnapshotLoader {
     const records: SavedRecord[] = []
     while (records.length < GROUP && reader.remaining > 0) records.push(readRecord(reader))
     preloadPlaces(space, records)
-    // No key may be newer than the store, except that a plugin's key may be one revision ahead. Restoring a prefix from
-    // a backup can leave such keys (see `expireAll` in rules.ts).
+    // No key may have a higher revision than the store, with one exception. When a backup is restored for a key prefix,
+    // a plugin may write its keys at the store's revision plus 1. `expireAll` in rules.ts explains why.
     const newest = this.#machine.revision + (space.id >= FIRST_PLUGIN_SPACE ? 1 : 0)
     for (const { key, value, revision, createRevision, version, deadline } of records) {
       if (revision > newest || (space.count > 0 && !isBefore(space.order, this.#last, key))) {

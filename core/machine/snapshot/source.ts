@@ -8,7 +8,8 @@
  *
  * The output is a sequence of frames, each preceded by its length: a head, frames of records, and an end (format.ts). A
  * record is one key with its value and metadata. Values are stored in encoded form, so their bytes are just copied into
- * the frame. A value above `FRAME_BYTES` is not copied. The following steps return pieces of its own memory.
+ * the frame. A value larger than `FRAME_BYTES` is not copied. It is returned over several steps, as subarrays of its
+ * stored bytes.
  */
 import { Writer } from '../../codec/bytes.ts'
 import { writeStored } from '../../codec/index.ts'
@@ -26,7 +27,9 @@ import { type RecordSink, type View, openAll } from '../keyspace/view.ts'
 const READ_KEYS = 64
 const READS_PER_STEP = 128
 const DEFAULT_LIMIT_BYTES = 256 * 1024 * 1024
-/** Memory for one step: a frame, and one more record beyond the limit. */
+/**
+ * The initial size of the buffer for a step. It fits a full frame, plus the record that takes the frame over its limit.
+ */
 const STEP_BYTES = 2 * FRAME_BYTES + 4 * 1024
 /** The maximum size of what `writeNumbers` writes. */
 const MAX_NUMBERS_BYTES = 32
@@ -36,7 +39,7 @@ interface LargeValue {
   readonly bytes: Uint8Array
   /** How many of its bytes have been returned. */
   at: number
-  /** The numbers that follow the value and end its record. */
+  /** The encoded metadata that follows the value and ends its record. See `writeNumbers`. */
   readonly tail: Uint8Array
 }
 
@@ -56,7 +59,7 @@ export class SnapshotSource implements RecordSink {
   #readsLeft = 0
   /** The offset in `#writer` at which the current frame begins, or -1 until its first record is written. */
   #frame = -1
-  /** The offset from which the current frame takes no further record. */
+  /** Once `#writer` has reached this length, the current frame is full. */
   #frameEnd = 0
   #large: LargeValue | undefined
   #stage: 'head' | 'records' | 'end' | 'done' = 'head'
@@ -146,11 +149,11 @@ export class SnapshotSource implements RecordSink {
       this.#parts.shift()
       break
     }
-    // With a large value, the length of the frame has been written already.
+    // Fill in the frame's length, unless `#writeLarge` has already done so for a value that is returned in pieces.
     if (this.#frame >= 0 && this.#large === undefined) endFrame(writer, this.#frame)
   }
 
-  /** The view checks this before each record. A value that is returned in pieces is the last of its frame. */
+  /** Whether the current frame can take another record. A value that is returned in pieces ends its frame. */
   get hasRoom(): boolean {
     if (this.#large !== undefined) return false
     return this.#frame < 0 || this.#writer.length < this.#frameEnd
@@ -193,8 +196,8 @@ export class SnapshotSource implements RecordSink {
   }
 
   /**
-   * Writes a value that has memory of its own, and the numbers after it. A value above `FRAME_BYTES` is only noted in
-   * `#large`. The following steps return it by reference, so that only the consumer copies it.
+   * Writes a value from a byte array, followed by its record's metadata. A value larger than `FRAME_BYTES` is not
+   * written, but put in `#large`. The following steps return it in pieces, so that only the consumer copies it.
    */
   #writeLarge(bytes: Uint8Array, numbers: Numbers): void {
     const writer = this.#writer
