@@ -316,6 +316,8 @@ export const indexesOf = (
     .map(([id, { definition, building }]) => ({
       name: nameIn(id),
       ...definition,
+      // Copy the paths. If a plugin changed the index's own paths, the index would no longer match its entries.
+      paths: definition.paths.map((path) => [...path]),
       isReady: building === undefined,
     }))
 

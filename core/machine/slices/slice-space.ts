@@ -220,7 +220,9 @@ function* scanValues<T>(
   options: ScanOptions = {},
 ): Generator<{ key: string; value: T }, void, undefined> {
   checkRunning(sliceRun)
-  for (const { key, value } of scan(space, options, clusterTime)) {
+  // Turn a number into a key. Compared with strings it has no consistent order, so nodes could begin at different keys.
+  const range = typeof options.after === 'number' ? { ...options, after: String(options.after) } : options
+  for (const { key, value } of scan(space, range, clusterTime)) {
     yield { key, value: openStored(value) as T }
     checkRunning(sliceRun)
   }

@@ -195,8 +195,11 @@ function runOrUndo(
 ): SliceDone | Refused {
   const undo = new Undo(run)
   const done = runSliceCode(run, name, step, undefined, (sliceRun) => {
-    const answer = checkAnswer(code(commandSpace(run, space, sliceRun, undo)))
-    return { answer, revision: run.machine.revision }
+    const answer = code(commandSpace(run, space, sliceRun, undo))
+    // If the answer will be stored for retries, close the space before checking it. The answer is encoded again after
+    // this call, and a getter in it that uses the space would then stop the node. Here it only fails the command.
+    if (run.header.requestId !== undefined && run.effects > 0) sliceRun.isOver = true
+    return { answer: checkAnswer(answer), revision: run.machine.revision }
   })
   if (!(done instanceof Failed)) return done
   undo.rollBack()

@@ -25,9 +25,7 @@ export const pluginIndexes = (
   log: () => ReplicatedLog,
   hooks: () => Hooks,
 ): PluginIndexes => ({
-  // Copy the paths. If the plugin changed the index's own paths, the index would no longer match its entries.
-  list: () =>
-    indexesOf(log().machine, plugin).map((one) => ({ ...one, paths: one.paths.map((path) => [...path]) })),
+  list: () => indexesOf(log().machine, plugin),
   count: ({ name, members }, prefix) => {
     const index = indexOf(log().machine, plugin, name)
     return index?.isBuilt === true
