@@ -42,8 +42,12 @@ interface KeyWrite extends Ended {
 }
 
 interface ConditionalWrite extends KeyWrite {
-  /** Whether the condition is a function, or an expected value. Both false: a revision, or absence. */
+  /** Whether the call has the option `condition`, a function that decides whether to write. */
   readonly hasCondition: boolean
+  /**
+   * Whether the call has the option `expected`, the value that the key must have. If both fields are false, the call
+   * requires a certain revision, or that the key is absent.
+   */
   readonly hasExpected: boolean
 }
 
@@ -55,16 +59,19 @@ interface ManyWrites extends Ended {
 }
 
 /**
- * The catalogue. Names of `api.*` are the store's methods in snake case, as in the metrics.
- * Plugins, the built-in ones too, add their own by `declare module 'concord-kv/plugin' { interface TelemetryEvents { … } }`.
+ * The catalogue of events. An `api.*` event is named after a method of the store, in snake case, as in the metrics.
+ *
+ * Plugins, including the built-in ones, add their own events with
+ * `declare module 'concord-kv/plugin' { interface TelemetryEvents { … } }`.
  */
 export interface TelemetryEvents {
-  // Two per call of an operation, on the node that receives it: calls of the store, of the cluster, and of plugins.
-  /** `call` is a number that both events of a call share, and that is different for each call of this node. */
+  // The node that receives a call emits `call.started` and `call.finished` for it. This applies to the operations of
+  // the store, of the cluster, and of plugins.
+  /** `call` is an id that the events of one call share. It is different for each call on this node. */
   'call.started': { readonly call: number; readonly operation: string; readonly caller: Caller }
   /**
-   * A stream has produced its first record. `durationMs` is the latency until then, in ms; in `call.finished` it is
-   * the lifetime of the stream. Not emitted for `entries`.
+   * A stream has produced its first record, `durationMs` after the call began. The stream's whole lifetime is reported
+   * in `call.finished`. Not emitted for `db.entries()`.
    */
   'call.opened': {
     readonly call: number
@@ -75,8 +82,8 @@ export interface TelemetryEvents {
   /** Also emitted for calls that were refused. A stream has finished when its reader stops reading it. */
   'call.finished': FinishedCall
 
-  // One per call of the store, when it has ended, on the node that received it.
-  /** `hasTtl`: whether the call gave one; `compressed`: whether the value was stored compressed. */
+  // The node that receives a call of the store emits one of these events when the call has ended.
+  /** `put`. `hasTtl` says whether the call gave a TTL, and `compressed` whether the value was stored compressed. */
   'api.put': KeyWrite & { readonly hasTtl: boolean; readonly compressed: boolean }
   /** `get`, whatever its consistency. */
   'api.get': KeyRead
@@ -90,9 +97,9 @@ export interface TelemetryEvents {
   'api.touch': KeyWrite
   /** `increment`. */
   'api.increment': KeyWrite
-  /** `putIf`; a condition that does not hold is `ok`. */
+  /** `putIf`. The `result` is `ok` even if the condition did not hold. */
   'api.put_if': ConditionalWrite
-  /** `deleteIf`; a condition that does not hold is `ok`. */
+  /** `deleteIf`. The `result` is `ok` even if the condition did not hold. */
   'api.delete_if': ConditionalWrite
   /** `putMany`. */
   'api.put_many': ManyWrites
@@ -104,7 +111,7 @@ export interface TelemetryEvents {
   'api.get_many': ManyWrites & { readonly consistency: Consistency }
   /** `attempts`: how often a transaction function ran; 1 for a transaction given as data. */
   'api.txn': Ended & { readonly attempts: number }
-  /** One per entry of the log, on every node, and again when a restart replays it. */
+  /** An entry of the log has been applied. Emitted on every node, and again when a restart replays the entry. */
   'operation.apply': {
     readonly index: number
     readonly durationMs: number
@@ -120,11 +127,11 @@ export interface TelemetryEvents {
   /** This node's role, term or leader has changed. `role` and `leader` are as in `Status`. */
   'state.change': { readonly role: string; readonly term: number; readonly leader: string | null }
   /**
-   * On every node, when it learns the members of the cluster: at its start, and after each change, whether made by an
-   * operator or by the cluster itself. Ids as in `Member`.
+   * This node has learned the members of the cluster. Every node emits this at its start, and after each change,
+   * whether an operator or the cluster itself made the change. The lists hold ids, as in `Member.id`.
    */
   'members.change': { readonly voters: readonly string[]; readonly learners: readonly string[] }
-  /** Every ten seconds, while it has listeners. `keys`: number of users' keys, without those of plugins. */
+  /** Emitted every ten seconds, while it has listeners. `keys` counts users' keys, but not plugins' keys. */
   'cluster.status': {
     readonly keys: number
     /** Estimated memory of the keys, values and indexes, in bytes: `memory.usedBytes` of `db.status()`. */
@@ -135,7 +142,10 @@ export interface TelemetryEvents {
     readonly appliedIndex: number
     readonly isLeader: boolean
   }
-  /** A comparison found that not all voters have the same state: an alarm, whichever of them is right. */
+  /**
+   * The voters have compared hashes of their data at the log index `index`, and the hashes differ. This is an alarm,
+   * whichever voter is right. `own` is this node's hash, and `hashes` lists each voter's hash.
+   */
   'state.differs': {
     readonly index: number
     readonly own: string
@@ -149,7 +159,7 @@ export interface TelemetryEvents {
   'snapshot.created': { readonly index: number; readonly sizeBytes: number; readonly durationMs: number }
   /** This node has loaded its state from its own snapshot, at its start. */
   'snapshot.loaded': { readonly index: number; readonly sizeBytes: number; readonly durationMs: number }
-  /** A restore has been applied on this node: the number of users' keys that it removed and restored, and its revision. */
+  /** This node has applied the restore of a backup. `removed` and `restored` count users' keys. */
   'state.restored': {
     readonly index: number
     readonly revision: number
@@ -162,23 +172,27 @@ export interface TelemetryEvents {
   }
   /** A leader's snapshot has replaced this node's state, while the node was running. */
   'snapshot.installed': { readonly index: number; readonly sizeBytes: number; readonly durationMs: number }
-  /** The volume has no more space for the log, and new writes are refused; or it has space again. */
+  /**
+   * If `isFull` is true, the volume has no space for the log, and new writes are refused. If it is false, there is
+   * space again.
+   */
   'storage.space': { readonly isFull: boolean }
   /**
-   * One per write to the log: the time until it is as durable as the mode requires, which is an fsync with `always`.
-   * `lastIndex`: index of its last entry; 0 when it has no entries, only a term or a vote.
+   * This node has written to its log. `durationMs` is the time until the write was as durable as configured. In the
+   * mode `always`, that includes an fsync. `lastIndex` is the index of the last entry written, or 0 if the write held
+   * only a term or a vote.
    */
   'log.append': {
     readonly entries: number
     readonly lastIndex: number
     readonly bytes: number
     readonly durationMs: number
-    /** W3C traceparents of the writes in it, without duplicates. */
+    /** The W3C `traceparent` values of the calls whose commands are in these entries, without duplicates. */
     readonly traces: readonly string[]
   }
   /**
-   * One per call by which a follower forwards the commands of its callers to the leader: the time until the leader
-   * has returned their positions in the log.
+   * A follower has forwarded its callers' commands to the leader. `durationMs` is the time until the leader answered
+   * with their positions in the log.
    */
   'log.forward': {
     /** Id of the leader, as in `Member`. */
@@ -186,14 +200,17 @@ export interface TelemetryEvents {
     readonly bytes: number
     readonly durationMs: number
     /**
-     * Whether the leader has accepted them. If not, they wait for the next leader, or their callers get an unknown
-     * outcome.
+     * Whether the leader has accepted the commands. If not, they wait for the next leader, or their callers get an
+     * unknown outcome.
      */
     readonly isTaken: boolean
     /** As in `log.append`. */
     readonly traces: readonly string[]
   }
-  /** One per entry that contains commands, on the leader that appended it: the time until a quorum had it on disk. */
+  /**
+   * An entry with commands has been committed. Only the leader that appended the entry emits this. `durationMs` is the
+   * time until a quorum had the entry on disk.
+   */
   'log.commit': {
     readonly index: number
     readonly term: number
@@ -203,9 +220,10 @@ export interface TelemetryEvents {
     readonly traces: readonly string[]
   }
   /**
-   * One per follower and entry that contains commands, on the leader that appended it: the time until this follower
-   * had it on disk. For followers that complete the quorum this precedes `log.commit`, for the others it follows. Not
-   * emitted for a follower that is more than 1024 entries behind.
+   * A follower has stored an entry with commands on disk, `durationMs` after the entry was appended. The leader that
+   * appended the entry emits this once for each follower, unless the follower is more than 1024 entries behind.
+   *
+   * The event comes before `log.commit` for the followers that formed the quorum, and after it for slower followers.
    */
   'log.replicate': {
     /** Id of the follower, as in `Member`. */
@@ -215,23 +233,27 @@ export interface TelemetryEvents {
     readonly durationMs: number
   }
   /**
-   * One per read that the leader had to confirm with a round of heartbeats (ReadIndex): the time until this node
-   * could answer it.
+   * A read had to wait until the leader confirmed, with a round of heartbeats, that it still leads (Raft's ReadIndex).
+   * `durationMs` is the time until this node could answer the read.
    */
   'read.confirmed': { readonly consistency: 'leader' | 'strong'; readonly durationMs: number }
   /**
-   * One per request of another process, over HTTP or `connect`, when its response has been sent: the sizes of both
-   * bodies, or messages. For a stream over HTTP, everything that it has sent. Not emitted for probes and metrics.
+   * This node has sent its response to a request from another process, over HTTP or `connect`. The fields are the sizes
+   * of the request and of the response (over HTTP, of their bodies). For a stream over HTTP, `sentBytes` counts
+   * everything that the stream has sent. Not emitted for health checks and requests for metrics.
    */
   'request.answered': { readonly receivedBytes: number; readonly sentBytes: number }
   /**
-   * A limit refused a client before its request became a call. `connections`: the node has reached its maximum number
-   * of clients; `requests`: its maximum number of concurrent requests; `rate`, `streams`: a limit of this client.
+   * A limit has refused a client before its request became a call. `reason` names the limit:
+   *
+   * - `connections`: the node's maximum number of clients.
+   * - `requests`: the node's maximum number of concurrent requests.
+   * - `rate`, `streams`: a limit for this one client.
    */
   'request.limited': { readonly reason: 'connections' | 'requests' | 'rate' | 'streams' }
   /**
-   * One per HTTP request whose route refused the input before it became a call: such a request has no
-   * `call.finished`. Not emitted for probes and metrics. Never contains the input.
+   * An HTTP route has refused the input of a request. The request never became a call, so it has no `call.finished`.
+   * The event never contains the input. Not emitted for health checks and requests for metrics.
    */
   'request.refused': {
     /** Method and path as declared: `PUT /kv/:key`. */
@@ -243,11 +265,12 @@ export interface TelemetryEvents {
   /** A certificate came into use, at the start or as a replacement. `endsAtMs`: when it expires, in ms since 1970. */
   'certificate.loaded': { readonly use: 'peers' | 'http'; readonly endsAtMs: number }
   /**
-   * A hook, listener or slice of a plugin threw, or one of its lifecycle steps failed. Emitted each time; the log
-   * reports the first. For a slice, `hook` is `slice.apply`, `slice.configure`, `slice.change` or `slice.expire`.
+   * A plugin's hook, listener or slice has thrown, or one of its lifecycle steps has failed. The event is emitted each
+   * time, although only the first failure is logged. For a slice, `hook` is `slice.apply`, `slice.configure`,
+   * `slice.change` or `slice.expire`.
    */
   'plugin.failed': { readonly plugin: string; readonly hook: string; readonly message: string }
-  /** A hook of a plugin took long. Emitted each time; the log reports it once. */
+  /** A plugin's hook was slow. The event is emitted each time, although the problem is logged only once. */
   'plugin.slow': { readonly plugin: string; readonly hook: string; readonly durationMs: number }
 }
 
@@ -260,7 +283,7 @@ export type Published<E extends TelemetryName = TelemetryName> = TelemetryEvents
   readonly node: string
 }
 
-/** One event, looked up once and kept: `if (event.isWanted) event.emit({ … })`. */
+/** A handle for emitting one kind of event. Look it up once and keep it: `if (event.isWanted) event.emit({ … })`. */
 export interface TelemetryEvent<P> {
   /** Whether it has listeners. Check it first, because building a payload has a cost. */
   readonly isWanted: boolean
@@ -278,18 +301,19 @@ export interface PluginTelemetry {
    */
   on<E extends TelemetryName>(name: E, fn: (payload: TelemetryEvents[E]) => void): () => void
   /**
-   * Like `on`, but `fn` is called a moment later, when the callers have continued, and not in their async context. At most
-   * 1,024 events wait. Returns a function that calls `fn` for all waiting events now: call it before you read what `fn`
-   * collects.
+   * Like `on`, but queues the events and calls `fn` a moment later, so that the store's callers can continue first.
+   * `fn` does not run in their async context. If 1,024 events are queued, they are delivered at once.
+   *
+   * Returns a function that delivers all queued events now. Call it before you read the data that `fn` collects.
    */
   onLater<E extends TelemetryName>(name: E, fn: (payload: TelemetryEvents[E]) => void): () => void
   /**
-   * Registers this plugin as the one that traces single calls. Only during `setup`.
+   * Makes `tracer` the node's tracer, which follows individual calls. Allowed only during `setup`.
    *
-   * @throws `PLUGIN_INVALID` - another plugin is registered already.
+   * @throws `PLUGIN_INVALID` - another plugin has registered a tracer already.
    */
   trace(tracer: Tracer): void
-  /** The tracer of the registered plugin, if there is one; known from `onReady` on. */
+  /** The tracer that a plugin has registered with `trace`, if any. It is known from `onReady` on. */
   readonly tracer: Tracer | undefined
 }
 

@@ -47,7 +47,10 @@ export interface Leader {
   leader(): NodeId | null
   /** Resolves when the membership is as requested, and committed. */
   change(request: ChangeRequest, call: AuthorizedCall): Promise<void>
-  /** Runs `promotion`. If a plugin manages the members, also records that an operator has chosen this voter. */
+  /**
+   * Calls `promotion`, which makes `id` a voter. If a plugin decides which members vote, also records that an operator
+   * has chosen this voter.
+   */
   asChoice(id: NodeId, promotion: () => Promise<void>): Promise<void>
   handOver(to?: NodeId): Promise<NodeId | null>
   /** Resolves with the id of the new member. */
@@ -79,21 +82,20 @@ export async function execute(
 }
 
 /**
- * Hands leadership to another voter, and then throws `NOT_LEADER`, so that the request is repeated at the new leader. A
- * leader does not remove or demote itself, because it would be gone before it could report the outcome. Returns
- * normally if no voter has taken over.
- *
- * The first attempt (`undefined`) lets Raft choose among the voters that it has heard from. A newly elected leader has
- * not heard from any yet, so the further attempts name the other voters one by one.
+ * Called when the leader itself is to be removed or demoted. It does not make that change itself, because it would be
+ * gone before it could report the outcome. Instead, it hands leadership to another voter and throws `NOT_LEADER`, so
+ * that the request is repeated at the new leader. Returns normally if no voter has taken over.
  */
 async function transferAway(leader: Leader, self: NodeId): Promise<void> {
   const others = leader.membership.voters.filter((id) => id !== self)
+  // First pass `undefined`, which lets Raft choose among the voters that it has heard from. A newly elected leader has
+  // not heard from any yet, so then try the other voters one by one.
   for (const successor of [undefined, ...others]) {
     if (others.length > 0 && (await tookOver(leader, successor))) {
       throw new ConcordError('NOT_LEADER', 'the node to be removed or demoted has handed its leadership over')
     }
   }
-  // No other node can lead; the change itself is then refused for that reason.
+  // No other node can lead. The caller goes on to request the change, which is then refused for that reason.
 }
 
 const tookOver = (leader: Leader, successor: NodeId | undefined): Promise<boolean> =>

@@ -1,9 +1,14 @@
 /**
  * Deletes keys whose time to live has run out. Such a key is called "due". All members must delete it at the same point
- * in the log, so a node proposes an `expire` command that names the due keys. Under Raft, only the leader does so. On
- * PostgreSQL, one process normally does, and the others step in after a delay or for their own reads. A command names a
- * limited number of keys, and a node has only one such command under way at a time. The cost depends only on the keys
- * that expire, not on the size of the store.
+ * in the log, so a node proposes an `expire` command that names the due keys. Which node does so depends on where the
+ * log is kept:
+ *
+ * - Under Raft, only the leader proposes these commands.
+ * - On PostgreSQL, one process normally does. Another process steps in after a delay, or if its own read finds a due
+ *   key.
+ *
+ * A command names a limited number of keys, and a node has only one such command under way at a time. The cost depends
+ * only on the keys that expire, not on the size of the store.
  *
  * A command carries the term in which its keys were chosen, and has no effect in any other term. So a leader's decision
  * is not applied after the leadership has changed (H23 in docs/internals/hazards.md).
@@ -23,14 +28,16 @@ import type { NodeState } from './node-state.ts'
 
 /** Timeout of an `expire` command. Reads that wait for it have their own deadlines. */
 const EXPIRE_TIMEOUT_MS = 60_000
-/** Delay between two attempts of a reader; shorter than an election. */
+/** The pause between two attempts of `retryExpiry`. It is shorter than an election. */
 const RETRY_MS = 50
 /**
  * The errors after which `retryExpiry` tries again, because another attempt or another leader may succeed.
  * `CANNOT_CONNECT` is among them because the leader may have crashed.
  *
- * `TIMEOUT` is left out because an attempt has the deadline of its read, so no time remains after it. `STOPPED` is left
- * out because it may come from this node, and a read that kept trying would delay the node's close.
+ * Two codes are left out on purpose:
+ *
+ * - `TIMEOUT`: an attempt may use all the time of its read, so none remains for another attempt.
+ * - `STOPPED`: it may come from this node, and a read that kept trying would delay the node's close.
  */
 export const TRANSIENT = codesOf(['noLeader', 'overloaded', 'connectionLost'], { also: ['CANNOT_CONNECT'] })
 
@@ -47,7 +54,10 @@ interface Awaited {
 export interface ExpiryPolicy {
   /** The term in which this node may propose `expire` commands now, or undefined if it may not. */
   term(): number | undefined
-  /** The node expires the keys that are due by this cluster time, in addition to the keys that reads wait for. */
+  /**
+   * The cutoff, in cluster time (the clock for TTLs). The node expires the keys that are due by this time. It also
+   * expires the keys that reads wait for, whatever the cutoff.
+   */
   dueTime(): number
 }
 
@@ -88,9 +98,9 @@ export class Expiry {
       return
     }
     const keys = this.#collect()
-    // Propose a command without keys if expired request ids must be removed. The store remembers these ids to recognize
-    // repeated writes. Normally every log entry removes a few expired ones, but a store that refuses writes gets no
-    // entries.
+    // Even without due keys, propose a command if there are expired request ids. The store remembers request ids to
+    // recognize repeated writes, and each log entry removes a few expired ones. A store that refuses writes gets no
+    // other entries, so it needs this empty command to remove them.
     if (keys.size === 0 && !this.#node.memory.hasExpiredRequests(this.#policy.dueTime())) return
     this.#underWay = true
     this.#propose(term, [...keys.values()]).then(

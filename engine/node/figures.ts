@@ -17,7 +17,7 @@ import type { LogFigures, LogStatus } from './replicated-log.ts'
 
 /**
  * A member as this node sees it now. Only a leader knows `lagEntries`, `heardAgoMs` and `isCaughtUp`, so they are null
- * on other nodes. In the entry for this node itself, all fields from `lagEntries` on are null.
+ * on other nodes. If the member is this node itself, `lagEntries` and all fields below it are null.
  */
 export interface MemberFigures {
   /** The member's id, in the form `name/incarnation`, as in `Member`. */
@@ -35,8 +35,8 @@ export interface MemberFigures {
   /** The time since the member last answered this leader, in ms. */
   readonly heardAgoMs: number | null
   /**
-   * Whether the member answers, and is less than an election timeout behind the committed log. A learner must meet this
-   * condition to become a voter.
+   * Whether the member answers, and lags behind the committed log by less than an election timeout. A learner must meet
+   * this condition to become a voter.
    */
   readonly isCaughtUp: boolean | null
   /** Whether this node has a connection to it. */
@@ -65,7 +65,7 @@ export interface NodeFigures {
     readonly leader: string | null
     /** `status().ready`. */
     readonly isReady: boolean
-    /** Total: how often this node has learned of another leader, or the first one. */
+    /** Total: how often the known leader has changed. Learning of the first leader counts as a change. */
     readonly leaderChanges: number
     /**
      * The intended number of voters: `cluster.voters`, or its default. Null if the number is left to a plugin that
@@ -76,8 +76,9 @@ export interface NodeFigures {
     readonly appliedIndex: number
     readonly lastIndex: number
     readonly snapshotIndex: number
-    /** Commands from callers of this node that are not applied yet, and their bytes. */
+    /** The number of commands (encoded writes) from this node's callers that are not applied yet. */
     readonly pendingCommands: number
+    /** The size of the pending commands in bytes. */
     readonly pendingBytes: number
     /**
      * Totals: the commands that this node has proposed, for callers, for plugins or for itself. Each is counted by the
@@ -98,13 +99,13 @@ export interface NodeFigures {
   }
   /** Reads that could not be answered at once. */
   readonly reads: {
-    /** Reads that wait for the leader to confirm them, or for this node to reach a state. */
+    /** Reads that wait for the leader to confirm them, or for this node to apply more of the log. */
     readonly pending: number
-    /** Total: reads that the leader had to confirm (ReadIndex). */
+    /** Total: reads for which the leader had to confirm that it still leads (Raft's ReadIndex). */
     readonly confirmed: number
     /**
-     * Total: the reads in `confirmed` that had the level `leader` and arrived while this node led. They had to be
-     * confirmed because the node had no lease at that moment.
+     * Total: the part of `confirmed` that a lease would have spared. These reads had the consistency `leader`, and
+     * arrived while this node led but had no lease.
      */
     readonly withoutLease: number
   }
@@ -125,13 +126,13 @@ export interface NodeFigures {
     /** The part of `memoryBytes` that the values take. */
     readonly valueBytes: number
   }
-  /** The estimated memory of the data, and the quotas of the smallest member. */
+  /** The estimated memory of the data, and its limits. Each limit is the lowest among the members. */
   readonly memory: LogStatus['memory']
   /** The log, and the directory that it is in. */
   readonly log: {
-    /** Entries that can be sent to members that are behind. */
+    /** The number of entries that the log still holds, and so can send to members that are behind. */
     readonly entries: number
-    /** The bytes that these entries take in memory. The data of older entries is only on disk. */
+    /** The bytes that these entries take in memory. The older ones among them have their data only on disk. */
     readonly memoryBytes: number
     /** The bytes of the entries on disk. With `storage: 'memory'`, this field and the three below are null. */
     readonly diskBytes: number | null
@@ -146,13 +147,16 @@ export interface NodeFigures {
   }
   /** The change log; null when no plugin keeps one. */
   readonly changes: {
-    /** The least revision after which changes can be read. */
+    /** The change log can supply all changes after this revision. */
     readonly oldest: number
     readonly bytes: number
   } | null
   /** Calls of all operations at this node, open streams included. */
   readonly calls: {
-    /** Calls that have not ended. A call is counted only if call events had listeners when it began. */
+    /**
+     * Calls that have not ended. A call is counted only if, when it began, someone was listening to the telemetry
+     * events about calls.
+     */
     readonly underWay: number
   }
   /** Transactions that run on this node. A client's transaction function runs in the client, and is not counted. */
@@ -162,12 +166,12 @@ export interface NodeFigures {
      * had read.
      */
     readonly reruns: number
-    /** Transactions that wait for their turn at a key. */
+    /** Transactions that wait for the lock on a key. */
     readonly waiting: number
   }
 }
 
-/** What only the implementation of the log knows. */
+/** The figures that `NodeState` does not show, because they depend on whether Raft or PostgreSQL keeps the log. */
 interface ReplicationFacts {
   /** The entries after this index are in the log, and take `logBytes` of memory. */
   readonly baseIndex: number

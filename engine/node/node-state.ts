@@ -7,9 +7,13 @@
  * interfaces to the outside, such as clock and disk (`NodePorts`), its `NodeLimits`, and a `NodeListener` for its
  * events.
  *
- * The machine is the node's copy of the replicated state, and a slice is a plugin's part of it. The change log is the
- * history that watches read. A turn is one pass of the node's main loop. A node drains before it closes: it refuses new
- * commands, and lets the waiting calls finish. To replay means to apply again the entries found at the start.
+ * Terms:
+ *
+ * - The machine is the node's copy of the replicated state, and a slice is a plugin's part of it.
+ * - The change log is the history that watches read.
+ * - A turn is one pass of the node's main loop.
+ * - A node drains before it closes: it refuses new commands, and lets the waiting calls finish.
+ * - To replay means to apply again the log entries that the node found at its start.
  */
 import type { MemoryLimits, MemoryStatus } from '../../core/api/status.ts'
 import type { NodeChangeLog } from '../change-log/change-log.ts'
@@ -60,7 +64,10 @@ export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow
   machine: Machine
 
   readonly proposals: Proposals
-  /** Learns from the log what became of the commands that were sent to a leader. Only under Raft. */
+  /**
+   * The part that forwards commands to the leader, which exists only under Raft. It is told of each applied entry and
+   * each installed snapshot, so that it learns what became of the forwarded commands.
+   */
   readonly forwarding?: { applied(entry: Entry): void; installed(term: Term): void }
   readonly pacing: Pacing
   readonly applier: Applier
@@ -81,8 +88,8 @@ export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow
   /** The error with which commands are refused. Unlike `refusal`, it is also set while the node drains. */
   readonly commandRefusal: ConcordError | undefined
   /**
-   * Whether the log's volume is full. This is false if the log only waits for a file descriptor, because deleting files
-   * would not help then.
+   * Whether the log's volume is full. It is false if the log cannot grow only because too many files are open, since
+   * deleting files would not help then.
    */
   readonly lacksSpace: boolean
   /**
@@ -131,9 +138,9 @@ export interface NodeStart {
   readonly slices: readonly Slice[]
   /** Index of the last entry that was found at startup: entries up to here are replayed. */
   readonly recoveredIndex: number
-  /** Term of that entry. Absent for a log whose entries are all committed. */
+  /** The term of the entry at `recoveredIndex`. Absent for a log whose entries are all committed. */
   readonly recoveredTerm?: Term | undefined
-  /** Tells which calls of slices in those entries failed, and which succeeded, before the restart. */
+  /** Tells which calls of slices in the replayed entries had failed before the restart, and which had succeeded. */
   readonly sliceHistory?: RecordedHistory | undefined
   /** Replicated settings that this node's config requests. */
   readonly wanted?: SettingValues | undefined
@@ -167,8 +174,8 @@ export interface NodeLimits {
   /** Default: none. */
   readonly memory?: MemoryLimits | undefined
   /**
-   * The records that plugins keep among the users' keys. They have a reserve, which is memory that they may use beyond
-   * the limits in `memory`. Default: none.
+   * Describes the data that plugins store among the users' keys. This data may exceed the limits in `memory` by a
+   * reserve. Default: none.
    */
   readonly records?: readonly DeclaredRecords[] | undefined
   /** The intended number of voters. */
@@ -185,7 +192,7 @@ export interface NodePorts {
   readonly network: Network
   /** The random id of this start of the node. */
   readonly runId: string
-  /** The node's data directory, for commands in messages; undefined if it stores nothing. */
+  /** The node's data directory, for the shell commands that error messages suggest. Undefined if it stores nothing. */
   readonly dataDir?: string | undefined
   /** Absent if no plugin reads the change log. */
   readonly changeLog?: NodeChangeLog | undefined
@@ -194,7 +201,10 @@ export interface NodePorts {
    * that has no peers or no disk.
    */
   readonly recordCommit?: (() => Promise<void>) | undefined
-  /** Present if the log may have lost entries before this start. Called to record that a leader has restored them. */
+  /**
+   * Notes that a leader has restored the entries that this node's log may have lost before this start. Absent if there
+   * was no such possible loss.
+   */
   readonly settle?: (() => Promise<void>) | undefined
   /** Whether the node would join the cluster again if it learned now that it was removed. If absent, it never does. */
   readonly mayRejoin?: (() => boolean) | undefined
@@ -218,21 +228,24 @@ export interface NodeListener {
   stall(durationMs: number): void
   snapshot(done: SnapshotDone): void
   /**
-   * If `isFull` is true, the log cannot grow, because the volume is full or too many files are open (`isOutOfFiles`).
-   * If it is false, the log can grow again.
+   * The log can no longer grow (`isFull` is true), or can grow again (false). If `isOutOfFiles` is true, the cause is
+   * too many open files, not a full volume.
    */
   space(isFull: boolean, isOutOfFiles?: boolean): void
   /** The data has come near the memory quota, has reached it, or has shrunk again. */
   memory?(level: MemoryLevel, status: MemoryStatus): void
-  /** This node's disk has long been much slower than those of a quorum: leadership goes to `successor`. */
+  /** This leader hands over to `successor`, because its disk has long been much slower than the disks of a quorum. */
   slowDisk?(successor: NodeId): void
-  /** Entries could not be read back for a follower; the node continues. Reported once, until a read succeeds. */
+  /**
+   * Entries that a follower needs could not be read from this node's log. The node continues. This is not reported
+   * again until a read has succeeded.
+   */
   unreadableLog?(error: Error): void
-  /** The state was replaced by a leader's snapshot: changes up to it were not seen one by one. */
+  /** A leader's snapshot has replaced the state. The changes that it covers are not reported through `applied`. */
   installed(installed: Installed): void
   /**
-   * A restore from a backup has replaced keys. Their changes are not reported one by one. If `isSkip` is true, the
-   * restore has only skipped revisions.
+   * A restore from a backup has replaced keys. Their changes are not reported through `applied`. If `isSkip` is true,
+   * the restore had no keys, and has only moved the revision forward.
    */
   restored?(restored: RestoredKeys, isSkip?: boolean): void
   /**
@@ -242,9 +255,9 @@ export interface NodeListener {
   sliceFailed?(failure: SliceFailure, count: number): void
   /** The membership has changed; also called once at the start. */
   membership(membership: Membership): void
-  /** The voters had different states at an index; this node is not known to be wrong, and continues. */
+  /** The voters' data differed at a log index. This node continues, because its own data is not known to be wrong. */
   differing(comparison: Comparison): void
-  /** Settings in this node's config are not in effect, and why. */
+  /** Settings in this node's config are not in effect, and `why` gives the reason. */
   disagreed(values: SettingValues, why: string): void
   /**
    * The settings that this node's config requests for a plugin's slice are not in effect, and `why` gives the reason.

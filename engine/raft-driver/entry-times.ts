@@ -79,8 +79,8 @@ export class ReplicationTimes {
     for (const { index, term } of ids) this.#appended.push({ index, term, atMs })
     if (this.#appended.length <= 2 * MAX_UNREPLICATED) return
     this.#appended.splice(0, this.#appended.length - MAX_UNREPLICATED)
-    // Forget the followers that are behind the whole list, because they may have been removed from the cluster. Nothing
-    // is lost by that: `received` treats them like followers that have not answered yet.
+    // Forget the followers that have acknowledged no listed entry, so that removed members do not stay in the map. This
+    // changes no event: `received` treats a forgotten follower as if it had acknowledged index 0.
     for (const [id, index] of this.#reached) if (index < this.#appended[0]!.index) this.#reached.delete(id)
   }
 

@@ -1,8 +1,9 @@
 /**
- * Writes to the log where plugin code has failed, so that a restart does not change the outcome of a write. A slice is
- * a plugin's part of the replicated state machine. If a slice fails, for example by throwing, its command is refused.
- * After a restart, the node applies the log again, possibly with another version of the plugin. A fixed plugin must not
- * accept a write that was refused, and a plugin with a new bug must not drop an acknowledged write.
+ * Notes in the replicated log at which entries plugin code has failed, so that a restart does not change the outcome of
+ * a write. A slice is a plugin's part of the replicated state machine. If a slice fails, for example by throwing, its
+ * command is refused. After a restart, the node applies the log again, possibly with another version of the plugin. A
+ * fixed plugin must not accept a write that was refused, and a plugin with a new bug must not drop an acknowledged
+ * write.
  *
  * So the node writes "records" (core/machine/slices/slice-records.ts). A record names a range of entries that this node
  * has applied, and the failures in that range. For example, a record for the entries 10 to 20 may list one failure, in
@@ -23,11 +24,14 @@ import {
 import type { Index } from '../../../core/raft/index.ts'
 import type { NodeState } from '../node-state.ts'
 
-/** The delay before a record without failures is written, and between attempts. Also the timeout of one attempt. */
+/**
+ * This one value is the delay before a record without failures is written, the pause before a failed write is retried,
+ * and the timeout of one write.
+ */
 const RECORD_MS = 1000
 /**
- * The most records that may wait for another attempt. Beyond that, the oldest are dropped. The only effect is that a
- * restart does not learn from them how their entries ended.
+ * The maximum number of records that wait for another attempt. Beyond that, the oldest are dropped. The only effect is
+ * that, after a restart, the node does not know which calls in their ranges had failed.
  */
 const MAX_UNWRITTEN = 256
 
@@ -68,8 +72,8 @@ export class SliceFailures {
 
   /** Called after an entry in which slices ran has been applied. `all` lists the calls that failed in it. */
   applied(index: Index, all: readonly SliceFailure[]): void {
-    // Leave out failures that were only repeated from a record. An entry that has no new failure, and that a record
-    // already covers, needs no second record.
+    // Leave out the failures that a record from before the restart already lists. If no failure remains, and such a
+    // record covers this entry, there is nothing new to record.
     const failures = all.filter(({ isRecorded }) => !isRecorded)
     if (failures.length === 0 && this.#history?.covers(index) === true) return
     if (this.#through === undefined) this.#notBeforeMs = this.#node.nowMs() + RECORD_MS
@@ -84,8 +88,8 @@ export class SliceFailures {
   }
 
   /**
-   * Called when a snapshot up to `index` has replaced the state. The next record begins after it, because this node has
-   * not applied all those entries itself, and so cannot tell how they ended.
+   * Called when a snapshot up to `index` has replaced the state. The next record begins after `index`. This node has
+   * not applied all the entries up to there itself, so it cannot tell whether slices failed in them.
    */
   installed(index: Index): void {
     this.#from = index + 1

@@ -1,12 +1,16 @@
 /**
- * Spreads the member history (member-history.ts) to all members. That history records what each member has had on its
- * disk, so that a member which returns with an older copy of its data can be refused. The leader sees the
- * acknowledgements that prove this, but the others need the records too, because any of them may lead next.
+ * Spreads the member history (member-history.ts) to all members. The history has one record per member, which says what
+ * that member has had on its disk. With it, a member that returns with an older copy of its data can be refused. Only
+ * the leader sees which entries the members acknowledge, but the others need the records too, because any of them may
+ * lead next.
  *
- * Every half second, the leader updates its history, and sends all records to each member that lacks the newest
- * version. In addition, every node sends its records once to each "run" of another member. A run is one start of a
- * node, and a member that has just started may know less than the others. If a call fails, the member still counts as
- * lacking the records, so they are sent again.
+ * The records are sent in two cases:
+ *
+ * - Every half second, the leader updates its history, and sends it to each member that lacks the newest version.
+ * - Every node sends its history once to each "run" of another member. A run lasts from a node's start to its end. A
+ *   member that has just started may know less than the others.
+ *
+ * If a call fails, the member still counts as lacking the records, so they are sent again.
  */
 import { untilBeat } from '../../../core/base/time.ts'
 import type { Clock, Timer } from '../../ports.ts'
@@ -30,9 +34,7 @@ export interface HistorySyncParts {
 
 export class HistorySync {
   readonly #parts: HistorySyncParts
-  /**
-   * What each member has received: the version of the history, and the run of the member that received it.
-   */
+  /** For each member, the version of the history that it last received from this node, and its run at that time. */
   readonly #sent = new Map<NodeId, { readonly version: number; readonly run: string | undefined }>()
   /** The members to which a call is under way. */
   readonly #sending = new Set<NodeId>()
@@ -71,24 +73,24 @@ export class HistorySync {
   }
 
   /**
-   * Whether the member needs the history now. Any node sends it if the member's current run has not received it from
-   * this node. The leader also sends it after each change, because new acknowledgements are recorded there.
+   * Whether the member needs the history now. Every node sends the history once to each run of the member. The leader
+   * also sends it after each change, because only the leader learns of new acknowledgements.
    */
   #isDue(id: NodeId, leads: boolean): boolean {
     const { history } = this.#parts
-    const reported = this.#sent.get(id)
+    const delivery = this.#sent.get(id)
     if (this.#sending.has(id)) return false
-    return reported?.run !== history.runOf(id) || (leads && reported?.version !== history.version)
+    return delivery?.run !== history.runOf(id) || (leads && delivery?.version !== history.version)
   }
 
   #send(id: NodeId): void {
     const { clock, history, send } = this.#parts
-    const reported = { version: history.version, run: history.runOf(id) }
+    const delivery = { version: history.version, run: history.runOf(id) }
     this.#sending.add(id)
     send(id, encodeHistory(history.records), { deadlineMs: clock.monotonicMs() + TIMEOUT_MS }).then(
       () => {
         this.#sending.delete(id)
-        this.#sent.set(id, reported)
+        this.#sent.set(id, delivery)
       },
       () => this.#sending.delete(id),
     )

@@ -94,8 +94,9 @@ export class MemberAdmission {
    * Checks the node's namesakes, and then adds the node as a learner. The checks are skipped if the node is a member
    * already.
    *
-   * The namesakes are called after the new node has been heard from, so a namesake that answers is running at the same
-   * time as the new node. The new node then cannot be its next incarnation, which could start only after it has ended.
+   * An answer from a namesake proves that two nodes share the name. The new node was heard from before the call, so
+   * both nodes are running at once. If the new node were the namesake restarted on an empty directory, the namesake's
+   * process would have ended already.
    *
    * @param silentMs how long a namesake at another address must have been silent.
    */
@@ -134,7 +135,8 @@ export class MemberAdmission {
     const nowMs = this.#node.nowMs()
     const leftMs = silentMs - (nowMs - (consensus.heardAtMs(member) ?? nowMs))
     if (leftMs <= 0) return
-    // Round up to 10 s. The node asks repeatedly and reports each new message, so the text should seldom change.
+    // Round up to a multiple of 10 s, so that the message seldom changes. The joining node asks repeatedly, and reports
+    // the message whenever it differs from the last one.
     const left = `${Math.ceil(leftMs / 10_000) * 10} s`
     const message = `${idOf(node)} at ${node.address} cannot join yet: the name ${node.name} belongs to ${member} at ${address}, which may return. It is admitted when that member has been silent for another ${left} at most, or after \`npx concord-kv member add ${node.address}\` on the machine of a member`
     throw new ConcordError('NOT_READY', message)

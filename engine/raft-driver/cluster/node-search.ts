@@ -10,16 +10,17 @@
  * - The list may come from a cache, and be older than one of the nodes (`cacheDoubt`).
  * - The DNS server may have cut its answer short without saying so (`doubt`).
  *
- * A reason is returned as words that complete "waits for", such as "DNS to list this node", for the log and the status.
+ * Each reason is a text for log messages and the status, where it follows the words "waits for". An example is "DNS to
+ * list this node".
  */
 import { messageOf } from '../../../core/errors.ts'
 import type { Clock, Discovery, NodeDescriptor, Timer } from '../../ports.ts'
 import { decodeNodeInfo, encodeJoinRequest, type NodeInfo } from '../peers/join-messages.ts'
 import { wasRefusedAs } from '../peers/refusal.ts'
 
-/** Once a node has answered that can admit this one, the others get this much longer. */
+/** Once one answer is enough for the caller of `run`, the round waits only this much longer for the others. */
 const STRAGGLER_MS = 100
-/** Bounds the addresses that are remembered as this node's own. */
+/** The maximum number of addresses that are remembered as this node's own. */
 const MAX_OWN = 16
 
 export interface NodeSearchParts {
@@ -32,7 +33,7 @@ export interface NodeSearchParts {
   readonly ask: (address: string, request: Uint8Array) => Promise<Uint8Array>
 }
 
-/** Results of a round of requests, for the log. */
+/** The result of a round, as shown in log messages. */
 export interface SearchResult {
   /** Nodes that have answered, by name and address. */
   readonly answered: readonly string[]
@@ -41,9 +42,9 @@ export interface SearchResult {
 }
 
 export interface Search extends SearchResult {
-  /** Monotonic time before the first request, also the one to DNS. */
+  /** The monotonic time at which the round began, before its DNS query. */
   readonly startedMs: number
-  /** The nodes that have answered, each once, this one excluded. */
+  /** The other nodes that have answered. A node that answered at several addresses is listed once. */
   readonly seen: readonly NodeInfo[]
   /** Why addresses were silent, and why DNS has failed. */
   readonly errors: readonly string[]
@@ -54,7 +55,7 @@ export interface Search extends SearchResult {
 /** A node that has answered at an address. */
 interface Occupant {
   readonly incarnation: string
-  /** A monotonic time at which it already had that address. */
+  /** The earliest monotonic time at which the node is known to have had that address. */
   readonly sinceMs: number
 }
 
@@ -123,12 +124,12 @@ export class NodeSearch {
   }
 
   /**
-   * Returns a reason to wait if a list that DNS gives at `atMs` may be older than this node, or than a node that has
-   * answered. For example, if caches may keep a list for 30 s, and the newest node appeared 10 s ago, the list can be
-   * trusted only in another 20 s.
+   * Returns a reason to wait if DNS, asked at `atMs`, may give a cached list from before the newest node appeared. The
+   * newest node is this one, or one that has answered. For example, if caches may keep a list for 30 s, and the newest
+   * node appeared 10 s ago, the list can be trusted only in another 20 s.
    *
-   * The age matters because addresses are reused. An old list may name a node's address, but mean the previous instance
-   * at that address. That instance's cluster may still be running, at addresses that the list lacks.
+   * An old list can look complete, because addresses are reused. It may contain the new node's address only because a
+   * previous instance had that address. That instance's cluster may still be running, at addresses that the list lacks.
    */
   cacheDoubt(atMs: number = this.#parts.clock.monotonicMs()): string | undefined {
     const maxAgeMs = this.#parts.maxAgeMs?.() ?? 0
@@ -152,7 +153,7 @@ export class NodeSearch {
     this.#overlooked = (listed ?? []).filter(
       (address) => !this.#own.has(address) && !this.#occupants.has(address),
     )
-    // Check the age again: these answers may have had a longer TTL.
+    // Check the age again, because the DNS answers just received may have a longer TTL than the earlier ones.
     return this.#gapIn(listed, this.#overlooked) ?? this.cacheDoubt(askedMs)
   }
 

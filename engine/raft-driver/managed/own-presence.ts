@@ -23,14 +23,14 @@ import { decodeVerdict, isUnknownCall } from '../peers/peer-answers.ts'
 import { encodeCall } from '../peers/peer-calls.ts'
 import type { Presence, Verdict } from './presence-messages.ts'
 
-/** A call for a presence or a verdict is given up, and then repeated, after this time. */
+/** The timeout of a call that asks for a presence or a verdict. A call that times out is repeated. */
 export const PRESENCE_MS = 2000
 /** Pause between two calls with the same presence. */
 const REPEAT_MS = 50
-/** A node becomes ready only while it has applied what its leader had committed this long ago. */
+/** To become ready, a node must have applied everything that its leader had committed this long ago. */
 const APPLIED_WITHIN_MS = 1000
 
-/** A promise that may be rejected while nobody waits for it. */
+/** Creates a promise that causes no unhandled rejection if it is rejected while nobody waits for it. */
 function deferred<T>(): PromiseWithResolvers<T> {
   const result = Promise.withResolvers<T>()
   result.promise.catch(() => undefined)
@@ -44,12 +44,12 @@ export class OwnPresence {
   readonly #node: RaftNode
   readonly #zone: string | null
   readonly #hasFixedMembers: boolean
-  /** Tells this start of the node from its other starts. It is the wall time of the start. */
+  /** The wall time at which this node started. It lets the leader notice that the node has restarted. */
   readonly #run: number
   /** Gives the verdict without a network call, for when this node is the leader itself. */
   readonly #judge: (presence: Presence) => Verdict
   #confirmedAtMs: number | undefined
-  /** The leader that has answered last, if it lacks the plugin. */
+  /** The leader that answered last, if that leader is unmanaged. Otherwise undefined. */
   #unmanagedLeader: NodeId | undefined
   /** Rises whenever `isLeaving` changes, so that an answer to an earlier presence can be recognized. */
   #sequence = 0
@@ -87,7 +87,7 @@ export class OwnPresence {
     return this.#confirmedAtMs === undefined ? 0 : Math.floor(this.#node.nowMs() - this.#confirmedAtMs)
   }
 
-  /** Why this node is not confirmed yet, in words that complete "waits for". */
+  /** Why this node is not confirmed yet, as a text that follows the words "waits for". */
   get waitsFor(): string {
     return this.#unmanagedLeader === this.#node.leader.id
       ? `a leader that can give it a vote: ${this.#unmanagedLeader} has no plugin that manages the members. Turn the plugin on in the voters first, or promote this member`
@@ -178,7 +178,7 @@ export class OwnPresence {
       if (!isUnknownCall(answer)) this.#accept(presence.sequence, decodeVerdict(answer))
       else if (leader === node.leader.id) this.#acceptUnmanaged(presence.sequence, leader)
     } catch {
-      // A later tick tells it again.
+      // A later tick of the node's timer sends the presence again.
     }
     if (this.#call === call) this.#call = undefined
     this.#nextCallMs = node.nowMs() + REPEAT_MS
@@ -191,8 +191,8 @@ export class OwnPresence {
     this.#answeredSequence = sequence
     this.#unmanagedLeader = undefined
     this.chosen = chosen
-    // Also require that this node has applied the recent entries. The leader knows only what the node has stored. If
-    // the node became ready while it was still applying a long log, its callers would time out.
+    // `canVote` is not enough, because the leader knows only what this node has stored, not what it has applied. If the
+    // node became ready while it was still applying a long log, its callers would time out.
     if (canVote && this.#node.contactMs() <= APPLIED_WITHIN_MS) this.#confirm()
     if (!mayGo) return
     this.#isReleased = true
@@ -200,17 +200,19 @@ export class OwnPresence {
   }
 
   /**
-   * Handles the answer of a leader that lacks the plugin. No verdict will come, so this node stops waiting to leave. It
-   * also confirms itself, unless it is a "spare": a learner that an operator has not told to stay a learner.
+   * Handles the answer of an unmanaged leader. No verdict will come, so this node decides by itself whether it is
+   * confirmed, and any waiting `leave` resolves.
    */
   #acceptUnmanaged(sequence: number, leader: NodeId): void {
     if (sequence !== this.#sequence) return
     this.#answeredSequence = sequence
     this.#unmanagedLeader = leader
     const { id, membership } = this.#node
-    // If a spare became ready, the deployment platform would end a voter in its place, and this leader would not move
-    // that voter's vote. With fixed members (`cluster.members`), no deploy replaces a voter in that way.
+    // A "spare" is a learner (a member without a vote) that an operator has not told to stay a learner. A spare must
+    // not become ready: the deployment platform would then shut down a voter, and this leader would not move that
+    // voter's vote to the spare.
     const isSpare = !membership.voters.includes(id) && membership.members[id]?.staysLearner !== true
+    // With fixed members (`cluster.members`), no deploy replaces a voter in that way, so a spare may become ready.
     if (!isSpare || this.#hasFixedMembers) this.#confirm()
     this.#depart('unmanaged')
   }

@@ -22,8 +22,8 @@ export type JoinRequest =
   /** Asks a founder to accept this founding durably, and to accept no other until the coordinator has withdrawn it. */
   | { readonly kind: 'accept'; readonly founding: Founding }
   /**
-   * Like `accept`, but sent to `node`, which is not among the founders. Its acceptance keeps it from taking part in a
-   * second founding. Sent only if that node has `canWitness`.
+   * Like `accept`, but sent to `node`, which is not a founder. By accepting, that node promises not to take part in a
+   * second founding. Sent only to a node whose `NodeInfo` has `canWitness`.
    */
   | { readonly kind: 'witness'; readonly founding: Founding; readonly node: NodeDescriptor }
   /** All founders have accepted: the cluster exists. */
@@ -51,7 +51,9 @@ export interface NodeInfo extends NodeDescriptor {
   readonly isSurvivor?: boolean
 }
 
-/** What a node needs to be a member: the cluster, and the membership that its log begins with. */
+/**
+ * The answer to `join`. The founding tells the new member the cluster's id, and the members that the log begins with.
+ */
 export interface JoinAnswer {
   readonly founding: Founding
 }
@@ -84,8 +86,8 @@ export const encodeAnswer = (answer: NodeInfo | JoinAnswer | undefined): Uint8Ar
 export const encodeError = (error: unknown): Uint8Array => encodeMessage('join', { no: refusalOf(error) })
 
 /**
- * Returns if the answer is a success. Throws the other node's error if it is a refusal, and `MalformedError` if it is
- * invalid. `decodeNodeInfo` and `decodeJoin` throw in the same way.
+ * Checks an answer that has no result. Throws the other node's error if the answer is a refusal, and `MalformedError`
+ * if it is invalid. `decodeNodeInfo` and `decodeJoin` throw in the same way.
  */
 export function decodeConfirmation(bytes: Uint8Array): void {
   openAnswer(bytes)

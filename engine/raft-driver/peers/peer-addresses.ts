@@ -20,10 +20,11 @@ export interface PeerDialer {
 /** A member that this node is not connected to. */
 export interface Missing {
   readonly id: NodeId
-  /** The address at which it is dialled now, and the one in the log. */
+  /** The address at which the member is dialled now. */
   readonly dialled: string
+  /** The member's address in the log. */
   readonly recorded: string
-  /** The address that it gave when it was last connected. */
+  /** The address that the member gave as its own when it was last connected. */
   readonly announced: string | undefined
 }
 
@@ -43,8 +44,8 @@ export class PeerAddresses {
   }
 
   /**
-   * Takes in a new membership from the log, and returns the members that are new. If the log has changed a member's
-   * address, that address replaces the one at which the member was found.
+   * Takes in a new membership from the log, and returns the ids of the added members. If the log has changed a member's
+   * address, the member is dialled there, and any address from `dialAt` is forgotten.
    */
   record(members: Members): readonly NodeId[] {
     const before = this.#members

@@ -15,8 +15,9 @@ import { decodeNodeInfo, encodeJoinRequest } from './join-messages.ts'
 import type { CallDeadline } from '../../node/replicated-log.ts'
 import type { PeerAddresses } from './peer-addresses.ts'
 
-/** The pause between two searches: `LEADERLESS_MS` while no leader is known, and `LED_MS` otherwise. */
+/** The pause between two searches while no leader is known. */
 const LEADERLESS_MS = 2000
+/** The pause between two searches while a leader is known. */
 const LED_MS = 15_000
 /** A node that does not answer within this time is taken to be absent. */
 const ANSWER_MS = 1000
@@ -30,7 +31,7 @@ export interface PeerFinderParts {
   readonly clusterId: () => string
   readonly hasLeader: () => boolean
   readonly addresses: Pick<PeerAddresses, 'reached' | 'missing' | 'dialAt'>
-  /** Called at the time of each search, also when no member is missing. */
+  /** Lets other work share this timer. Called before each search, even if no member is missing. */
   readonly onRound?: (() => void) | undefined
 }
 

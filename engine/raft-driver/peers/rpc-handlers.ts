@@ -35,11 +35,11 @@ import type { Pacing } from '../../node/pacing.ts'
 import type { Divergence } from '../divergence.ts'
 
 /**
- * How long this node works on a call. The calling node sends no deadline, because it enforces the deadlines of its own
- * callers itself.
+ * The timeout for serving a call. Calls carry no deadline, because the calling node enforces its users' deadlines
+ * itself.
  */
 const TIMEOUT_MS = 10_000
-/** Most bytes of a block of the change log in one answer. */
+/** The maximum number of change log bytes in one answer. A larger block is sent in several pieces. */
 const PIECE_BYTES = 1024 * 1024
 /** The timeout of a `read` call. It is short because the calling node asks again after a second anyway (../read.ts). */
 const READ_TIMEOUT_MS = 1000
@@ -49,8 +49,8 @@ export interface ServingNode {
   nowMs(): number
   readonly leads: boolean
   /**
-   * Whether the node's next revisions may already have been used by an earlier cluster of the same name. The leader
-   * then refuses `place` and `read`, until it has skipped those revisions. See `Network.isBelowFloor`.
+   * Whether the next writes could get revisions that an earlier cluster of the same name has already used. If so, the
+   * leader refuses `place` and `read` until its revision has jumped past the used ones. See `Network.isBelowFloor`.
    */
   readonly isBelowFloor?: boolean
   /** Appends entries of commands to the log, and returns the id of the first. If it throws, none has been appended. */
