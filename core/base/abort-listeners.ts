@@ -3,9 +3,9 @@
  * signal already has. If each call added a listener to the application's signal, the total time would grow with the
  * square of the number of calls. Tens of thousands of calls could then block the event loop for seconds.
  *
- * So this file adds just one real listener to a signal, the shared listener. It keeps the listeners of the calls in a
- * set, and the shared listener calls them when the signal aborts. The shared listener is added to the signal with the
- * first of them, and is normally removed with the last.
+ * So this file adds just one real listener to a signal, the "shared listener". The listeners of the calls are kept in a
+ * set, and the shared listener calls them when the signal aborts. The shared listener is added when the first call
+ * begins to listen, and is normally removed when the last call stops listening.
  */
 
 type Listener = () => void
@@ -46,10 +46,11 @@ class SharedListener {
 }
 
 /**
- * A signal that never aborts. `db.with` can set a signal for all calls, but some calls must go ahead even after that
- * signal has aborted, such as the release of a lock. Those calls pass this signal instead.
+ * A signal that never aborts. `db.with` can set a signal for all calls. But some calls, such as the release of a lock,
+ * must go ahead even after that signal has aborted. They override it with `NEVER_ABORTS`.
  *
- * It ignores listeners. It would never call them, and holding them would keep the stores that they refer to in memory.
+ * This signal discards the listeners that are added to it. It lives as long as the process, so a listener that it kept
+ * would prevent the garbage collection of the store that the listener refers to.
  */
 export const NEVER_ABORTS: AbortSignal = Object.assign(new AbortController().signal, {
   addEventListener: () => {},
@@ -69,8 +70,9 @@ export function addAbortListener(signal: AbortSignal | undefined, listener: List
   if (signal == null || signal === NEVER_ABORTS) return
   let shared = bySignal.get(signal)
   if (shared === undefined) {
-    // A signal without `dispatchEvent` is the cheap stand-in that a running call of a plugin's operation has
-    // (engine/plugin-host/operations/running-calls.ts). It keeps its own set of listeners, so use it directly.
+    // A signal without `dispatchEvent` is not a real `AbortSignal`, but the cheap imitation that plugins' operations
+    // get (engine/plugin-host/operations/running-calls.ts). It has its own set of listeners, so it needs no shared
+    // listener.
     if (typeof signal.dispatchEvent !== 'function') return signal.addEventListener('abort', listener)
     bySignal.set(signal, (shared = new SharedListener()))
   }
@@ -92,7 +94,8 @@ export function removeAbortListener(signal: AbortSignal | undefined, listener: L
 
 /**
  * Returns a controller whose signal is meant to serve one call after another. The shared listener stays on this signal
- * between the calls. Adding and removing it for each call would cost a tenth of the time of a client's put.
+ * between the calls. Adding and removing it for each call would take a tenth of the time that a client spends on a
+ * `put`.
  */
 export function reusableAbort(): AbortController {
   const abort = new AbortController()

@@ -17,7 +17,7 @@ export interface InvalidArgumentOptions {
   readonly code?: ErrorCode | undefined
   /** The call or plugin that the field belongs to. The message begins with it and a colon. */
   readonly prefix?: string | undefined
-  /** True when `found` is a description already, such as `3 items`, and is shown as it is. Default false. */
+  /** If true, `found` is shown as it is, because it is a description already, such as `3 items`. Default false. */
   readonly described?: boolean | undefined
   /** A sentence of advice with its leading space, as `numberHint` and `didYouMeanOption` return it. May be empty. */
   readonly hint?: string | undefined

@@ -20,8 +20,8 @@ export function didYouMean(found: string, candidates: Iterable<string>): string 
 
 /**
  * Returns the candidate that differs from `found` by the fewest typing errors, ignoring case. If several are equally
- * close, returns the first. Returns undefined if none is close enough: a third of the length of `found` is allowed as
- * errors, but at least one.
+ * close, returns the first. Returns undefined if every candidate has too many errors. One error is always allowed, and
+ * a longer `found` may have one error per three characters.
  */
 export function closestTo(found: string, candidates: Iterable<string>): string | undefined {
   if (found.length > MAX_HINTED_LENGTH) return undefined
@@ -103,8 +103,9 @@ export function didYouMeanOption(name: string, known: Iterable<string>): string 
   const same = options.find((option) => plain(option) === plain(meant ?? name))
   const option = same ?? closestTo(name, options)
   if (option === undefined) return ''
-  // Mention the unit if the caller probably had another one in mind. Many other names for a TTL stand for milliseconds
-  // or for a point in time. A name that is the option plus `Ms` stands for milliseconds too.
+  // Add "in seconds" if the caller probably had another unit in mind. There are two such cases:
+  // - `name` is another store's name for `ttl`. Many of these, such as `px` and `exat`, do not mean seconds.
+  // - `name` is the option followed by `Ms`.
   const isOtherUnit = (option === 'ttl' && same !== undefined) || name === `${option}Ms`
   return ` Did you mean ${JSON.stringify(option)}${isOtherUnit ? ', in seconds' : ''}?`
 }
@@ -114,7 +115,9 @@ const UNITS: Readonly<Record<string, number>> = { ms: 0.001, s: 1, m: 60, h: 360
 
 /**
  * Converts a duration such as `30`, `500ms` or `1.5h` to seconds. A number without a unit is in seconds. Returns
- * undefined unless the text is a positive duration, or is zero and `minimum` is 0.
+ * undefined if the text is not a positive duration.
+ *
+ * @param minimum pass 0 to accept a duration of zero too.
  */
 export function secondsIn(text: string, minimum?: 0): number | undefined {
   const [, number, unit = 's'] = /^(\d+(?:\.\d+)?)(ms|s|m|h|d)?$/.exec(text) ?? []
@@ -144,8 +147,9 @@ export function numberHint(found: unknown, unit: 'seconds' | 'milliseconds' | un
  * Quotes one word of a suggested shell command. A word that needs no quotes is returned as it is.
  *
  * On Windows it uses double quotes, the only quotes that both cmd.exe and PowerShell know. No escaping is right for
- * both shells. The word may be a key from an untrusted source, and PowerShell would run a `$(…)` in it. So the word is
- * escaped for PowerShell. At worst, cmd.exe then gets a wrong word. It also still expands `%NAME%` within the quotes.
+ * both shells, so the word is escaped for the more dangerous one, PowerShell. The word may be a key from an untrusted
+ * source, and PowerShell would run a `$(…)` in it. In cmd.exe, the escapes may give a wrong word, and `%NAME%` is still
+ * expanded within the quotes.
  */
 export function inShell(word: string): string {
   if (process.platform === 'win32') {
@@ -168,9 +172,9 @@ export const inTurn = (...commands: readonly string[]): string =>
   commands.join(process.platform === 'win32' ? ', then: ' : ' && ')
 
 /**
- * The command that removes a plugin's commands from the replicated state.
+ * Returns the shell command that retires a plugin, which deactivates the plugin's part of the replicated state machine.
  *
- * @param dataDir data directory of the node to run it on; undefined if the node has none.
+ * @param dataDir the data directory of the node to run the command on. Undefined if the node has none.
  */
 export const retireCommand = (plugin: string, dataDir: string | undefined): string =>
   `npx concord-kv plugin retire ${plugin}${dataDir === undefined ? '' : ` --data ${inShell(dataDir)}`}`

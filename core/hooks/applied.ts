@@ -15,7 +15,8 @@ import type { Entry } from '../raft/types.ts'
 /**
  * Builds the batch for one entry. It is called only if the hook has functions (`hooks.applied.isUsed()`).
  *
- * @param revision the revision of the store after the entry.
+ * @param revision the store's revision (its counter of changes) after the entry.
+ * @param replay true while a restarted node applies its log again.
  */
 export function appliedBatch(
   entry: Pick<Entry, 'index' | 'term' | 'clusterTime' | 'wallTime'>,
@@ -33,7 +34,7 @@ export function appliedBatch(
     wallTime,
     replay,
     // The list is built when it is first read, because many hook functions only count entries or look at the revision.
-    // It has only the changes in `USERS`, the space of the application's keys, and none from the plugins' own spaces.
+    // It has only the changes to the application's keys (`USERS`). Plugins' private sets of keys are left out.
     get changes() {
       seen ??= Object.freeze(
         changes.filter(({ space }) => space === USERS).map((change) => new ChangeView(change)),

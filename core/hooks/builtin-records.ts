@@ -1,7 +1,7 @@
 /**
- * Hides the records of plugins from the functions on the hooks `write` and `read`, which are meant for the
- * application's values. A record is a value that a plugin keeps among the application's keys, such as a ticket in the
- * queue of a lock. The plugin declares a `RecordKind`, which has a key prefix and a test for the value.
+ * Keeps the hooks `write` and `read` away from plugins' own data, because these hooks are meant for the application's
+ * values. A "record" here is a value that a plugin keeps among the application's keys, such as a ticket in the queue of
+ * a lock. The plugin declares a `RecordKind`, which has a key prefix and a test for the value, `matches`.
  *
  * For example, with the prefix 'jobs/', the key 'jobs/mail/7' holds a record if `matches(value, '7')` is true. With any
  * other value, it is an ordinary key of the application.
@@ -62,9 +62,10 @@ export class BuiltinRecords {
   }
 
   /**
-   * Whether the hook `read` is skipped for this value. It is skipped for a record. A plugin that looks only for its
-   * records gives its read the option `READS_ONLY_RECORDS`. The hook is then skipped for every key under a declared
-   * prefix, so that a hook function that throws for an application's key there cannot fail the plugin's read.
+   * Whether the hook `read` is skipped for this value. That happens under a declared prefix, in two cases:
+   * - The value is a record.
+   * - The read has the option `READS_ONLY_RECORDS`, with which a plugin looks for its records. Such a read may come
+   *   across a key of the application. A hook function that throws for that key must not fail the plugin's read.
    */
   hidesRead(value: unknown, { key, options }: ReadRequest): boolean {
     const kind = this.#kindAt(key)
@@ -82,12 +83,12 @@ export class BuiltinRecords {
     if (kind === undefined || write.op === 'increment') return false
     if (write.op === 'put') return isRecord(kind, write.key, write.value)
     const stored = this.#storedValue(write.key)
-    // If the key is absent, judge by the form of the key alone. A record may be renewed or removed through a node that
-    // has not applied its creation yet.
+    // If the key is absent, judge by the form of the key alone. The record may exist all the same, because this node
+    // may not yet have applied the write that created it.
     return stored === undefined ? hasId(kind, write.key) : isRecord(kind, write.key, stored)
   }
 
-  /** Whether this write sets the TTL of an application's value below a declared prefix. */
+  /** Whether this write is a `touch` (a change of the TTL) of a key that has a declared prefix but is not a record. */
   readonly touchesNonRecord = (write: Write): boolean =>
     write.op === 'touch' && this.#kindAt(write.key) !== undefined && !this.hidesWrite(write)
 

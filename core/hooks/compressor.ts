@@ -2,8 +2,9 @@
  * Lets a plugin compress values before they are stored. Reads do not need the plugin, because core decompresses values
  * by itself.
  *
- * The plugin adds a function, called a tap, to the hook `compress`. For each call that writes, the tap may return a
- * compressor. The store passes that compressor each encoded value of the call that has at least `leastBytes` bytes.
+ * The plugin adds a function, called a tap, to the hook `compress`. Whenever the application calls a method that
+ * writes, such as `db.put`, the tap may return a compressor for that call. The store encodes the call's values, and
+ * passes the large ones to the compressor.
  *
  * This file wraps the tap and the compressor, and handles their errors differently. An error of the tap refuses the
  * call. An error of the compressor is only reported, and the value is stored uncompressed.
@@ -25,11 +26,11 @@ export interface CompressedBytes {
   readonly data: Uint8Array
 }
 
-/** How the values of one call are compressed. Numbers, bigints, booleans and null never are. */
+/** Compresses the values of one call. Numbers, bigints, booleans and null are never compressed. */
 export interface ValueCompressor {
   /**
-   * The least size, in bytes after encoding, of a value that is passed to `compress`. Smaller values are stored
-   * uncompressed, and cost only this comparison.
+   * The minimum size, in bytes after encoding, of a value that is passed to `compress`. Smaller values are stored
+   * uncompressed, and cost only a comparison of their size.
    */
   readonly leastBytes: number
   /**
@@ -38,8 +39,8 @@ export interface ValueCompressor {
    * is stored uncompressed.
    *
    * @param value the encoded value, of at most `limits.valueBytes` bytes. It must not be modified.
-   * @param callBytes the total size of the values that this call to the store wants compressed. `compress` is called
-   *   for these values one after another, without a pause.
+   * @param callBytes the total size of all values to be compressed for this call to the store, such as one batch.
+   *   `compress` is called for these values one after another, without a pause.
    */
   compress(value: Uint8Array, callBytes: number): MaybeCompressed | Promise<MaybeCompressed>
 }
@@ -53,7 +54,7 @@ export type MaybeCompressed = CompressedBytes | undefined
  */
 export type CompressTap = (options: CallOptions) => ValueCompressor | undefined
 
-/** A compressor as the store uses it. */
+/** The wrapper that the store calls in place of a plugin's `ValueCompressor`. */
 export interface PackingCompressor {
   readonly leastBytes: number
   /** Packs an encoded value. The result is undefined if the value is to stay uncompressed. Never throws or rejects. */
@@ -87,7 +88,7 @@ export function wrapCompress(
   }
 }
 
-/** Validates a plugin's compressor, and wraps it so that its errors go to `guard` instead of to the caller. */
+/** Validates a plugin's compressor, and wraps it so that its errors are reported to `guard` instead of thrown. */
 function packing(found: ValueCompressor, { plugin, hook }: Tap, guard: ObserverGuard): PackingCompressor {
   const { leastBytes, compress } = Object(found) as Partial<ValueCompressor>
   if (typeof leastBytes !== 'number' || !(leastBytes >= 0) || typeof compress !== 'function') {

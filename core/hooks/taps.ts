@@ -51,9 +51,9 @@ export function wrapAuthorize(tap: Tap): (request: CallRequest) => void {
 type Visible = CallRequest['visible']
 
 /**
- * A tap of `authorize` may set `request.visible`, a function that says which keys the caller may see in a scan. This
- * combines the function that a tap has set with the one that earlier taps have set. A key must pass both.
- * Otherwise a plugin that only wants to hide some keys would lift the limits that `auth` has set for the token.
+ * Combines two versions of `request.visible`, the function that says which keys the caller may see in a scan. `own` was
+ * set by this `authorize` tap, and `earlier` by the taps before it. A key must pass both. Otherwise a plugin that only
+ * wants to hide some keys would lift the limits that the plugin `auth` has set for the caller's token.
  */
 function narrowed(tap: Tap, earlier: Visible, own: Visible): Visible {
   if (own == null) return earlier
@@ -70,8 +70,8 @@ function narrowed(tap: Tap, earlier: Visible, own: Visible): Visible {
 }
 
 /**
- * Returns the prefixes of the keys that both lists cover, so that a tap can only narrow `visiblePrefixes`. For example,
- * `['app/']` and `['app/a/', 'other/']` give `['app/a/']`.
+ * Returns the intersection of two lists of key prefixes. For example, `['app/']` and `['app/a/', 'other/']` give
+ * `['app/a/']`. So a tap can narrow `request.visiblePrefixes`, but cannot widen it.
  */
 function sharedPrefixes(earlier: readonly string[], own: readonly string[]): string[] {
   const within = (prefixes: readonly string[], outer: readonly string[]): string[] =>
@@ -105,7 +105,7 @@ type Done = (error?: Error | null | false, result?: WriteRequest) => void
 
 /**
  * Wraps a `write` tap, which may be asynchronous. The wrapper calls `done` with an error that refuses the call, or with
- * the request to continue with. That is the original request if the tap returns undefined.
+ * the request to continue with. If the tap returns undefined, the call continues with the original request.
  */
 export function wrapWrite(tap: Tap): (request: WriteRequest, done: Done) => void {
   const fn = tap.fn as (request: WriteRequest) => unknown
@@ -137,8 +137,9 @@ export function wrapWrite(tap: Tap): (request: WriteRequest, done: Done) => void
 }
 
 /**
- * Throws if the write would give a command that no node can decode. A tap can change a write in place, which `rewrite`
- * does not notice. With a TTL of -1, for example, the command would stop every member, and again at each start.
+ * Throws if the write would put a command into the log that no node can decode, such as one with a TTL of -1. That
+ * command would stop every member of the cluster, and stop it again at each restart. The checks in `rewrite` are not
+ * enough, because they do not notice a write that a tap has changed in place.
  */
 function checkWrite(write: Write): void {
   checkKey(write.key)
@@ -205,8 +206,10 @@ function ttlOf(found: unknown): number | undefined {
 }
 
 /**
- * Turns what a tap has thrown into the error for the caller. An `AbortError` or a `ConcordError` is passed on, and a
- * `ConcordError` gets the names of the plugin and the hook if possible. Anything else becomes `PLUGIN_FAILED`.
+ * Turns what a tap has thrown into the error for the caller:
+ * - An `AbortError` is passed on.
+ * - A `ConcordError` is passed on, with the plugin and the hook added to its `details` if possible.
+ * - Anything else becomes `PLUGIN_FAILED`.
  */
 export function refusal(tap: Tap, error: unknown): Error {
   try {
@@ -236,7 +239,7 @@ function pluginFailed({ plugin, hook }: Tap, why: string, cause: unknown): Conco
 
 // ------------------------------------------------------------------------------------------- observers
 
-/** Receives the failures and delays of observing taps. */
+/** Reports that an observer has failed or was slow. The wrappers call it instead of throwing. */
 export interface ObserverGuard {
   /** Milliseconds of a monotonic clock. */
   nowMs(): number
@@ -325,9 +328,9 @@ export function wrapTrace(
  * Wraps an observer so that the caller continues even if the observer throws, returns a promise or is slow. These
  * faults are reported to `guard`.
  *
- * The wrapper takes a list of events, calls the observer for each, and measures the time once for the whole list.
- * `atMs` is the present time, or NaN if the caller has not read the clock. The wrapper returns the time at its end,
- * which saves the next listener a reading of the clock (see `TimedListener`).
+ * The wrapper takes a list of events, calls the observer for each, and measures the time once for the whole list. To
+ * save readings of the clock, listeners hand the time on to each other (see `TimedListener`). So the wrapper gets its
+ * start time as `atMs`, and returns its end time. If `atMs` is NaN, the wrapper reads the clock itself.
  */
 export function guarded<E>(
   plugin: string,

@@ -1,6 +1,7 @@
 /**
- * Keeps the store's own configuration in the machine, which is the replicated state. Each piece of it is called a fact,
- * and is stored as a key in `machine.facts`. So snapshots and the state hash cover facts like any other keys.
+ * Keeps the store's own configuration in the "machine", the replicated state. Each piece of configuration is called a
+ * "fact", and is stored as a key in `machine.facts`. So snapshots include the facts like any other keys, and so does
+ * the hash with which nodes compare their states.
  *
  * The facts are:
  * - `setting/NAME`: the value of a setting of the cluster.
@@ -9,10 +10,12 @@
  * - `slice-settings/NAME`: the settings of that slice, as JSON text.
  * - `index/SLICE/NAME`: an index that the slice has created. indexes/indexes.ts maintains these facts.
  *
- * The machine also has a copy of the facts that is fast to read, in fields such as `settings`, `spaceIds` and `active`.
- * The first functions here change a fact and its copy together. The `restore…` functions rebuild the copy when a
- * snapshot is loaded. `sliceCodeOf` is called here only as a check: it throws if this node needs a slice's code and
- * does not have it.
+ * For fast reading, the machine also has a copy of the facts in fields such as `settings`, `spaceIds` and `active`.
+ * Each function that changes a fact updates the copy too. The `restore…` functions rebuild the copy when a snapshot is
+ * loaded.
+ *
+ * This file ignores the result of `sliceCodeOf`. It calls that function only because it throws if this node needs a
+ * slice's code and does not have it.
  */
 import type { Stored } from '../codec/index.ts'
 import { MalformedError } from '../codec/bytes.ts'
@@ -50,9 +53,9 @@ export function setSettings(
 /**
  * Creates the space of a plugin, at `revision`, with the next free id.
  *
- * Creating a space can also mark a slice as used, after which every node needs the slice's code (see
- * slices/unused-slices.ts). So the active slices are checked again. Throws `UnsupportedByThisNode` if this node lacks
- * code that it now needs.
+ * A node can do without the code of some slices until their first use. That use is recorded by creating a special space
+ * (see slices/unused-slices.ts). So this function checks the active slices again, and throws `UnsupportedByThisNode` if
+ * this node lacks code that it now needs.
  */
 export function makeSpace(machine: Machine, name: string, revision: number): Keyspace {
   const id = FIRST_PLUGIN_SPACE + machine.spaceIds.size
@@ -90,8 +93,8 @@ export function retireSlice(machine: Machine, name: string): void {
  * Restores the settings from the facts. Throws `UnsupportedByThisNode` for a setting or a kind of fact that this node
  * does not know.
  *
- * Call this before the other `restore…` functions. If a newer version of Concord wrote the snapshot, they might report
- * its facts as damaged, when the real problem is that this node is too old.
+ * Call this before the other `restore…` functions. Given a snapshot from a newer version of Concord, those functions
+ * might report damaged facts, when the real problem is that this node is too old.
  */
 export function restoreSettings(machine: Machine): void {
   const values: [name: string, value: Stored][] = []

@@ -3,12 +3,13 @@
  * so the engine can use either. All of its data is lost when the process ends.
  *
  * It has four parts:
- * - The identity says who the node is and which cluster it belongs to. It includes the incarnation, an id that tells
- *   this life of the node from earlier ones. A node without a disk has a new incarnation at every start, because it has
- *   forgotten its Raft votes.
- * - The Raft log stores no entries, because Raft itself keeps in memory those that may still be requested.
+ * - The identity says who the node is and which cluster it belongs to. It includes the "incarnation", an id that
+ *   changes when a node has lost its data, including its Raft votes. So a node without a disk has a new incarnation at
+ *   every start.
+ * - The Raft log stores no entries, because Raft itself keeps in memory every entry that may still be requested.
  * - The snapshot store keeps the newest snapshot, which is a copy of the store's state.
- * - The change store keeps the history of changes to keys, in blocks that each cover a range of revisions.
+ * - The change store keeps the history of changes to keys, in blocks. Each block covers a range of revisions. (The
+ *   revision is a counter that rises with each write that changes a key.)
  */
 import { assert } from '../../core/base/assert.ts'
 import type {
@@ -92,8 +93,8 @@ class MemoryLog implements LogStore {
 }
 
 /**
- * A snapshot in memory. Its chunks stay separate pieces, as they were written, because joining the chunks of a large
- * state would block the event loop.
+ * A snapshot in memory. `pieces` are the chunks as they were written. They are not joined into one buffer, because for
+ * a large state that would block the event loop.
  */
 interface Kept {
   readonly meta: SnapshotMeta

@@ -3,8 +3,8 @@
  * private state of one node, and tests and the simulator call it after every step. It checks the state itself, and also
  * compares it with the state at the previous check. For example, the commit index must not have fallen.
  *
- * Invariants between nodes (one leader per term, one entry per index) are not checked here, but where all nodes are
- * visible.
+ * Invariants between nodes, such as one leader per term or one entry per index, are not checked here. They need a view
+ * of all nodes.
  *
  * The checks use these positions in the log (see core/raft/log.ts):
  * - base: the entry just before the first one in memory.
@@ -66,9 +66,9 @@ function checkPointers(raft: RaftState): void {
   assert(log.base.index <= log.stagedIndex, 'base <= staged')
   assert(log.base.index <= log.releasedIndex, 'base <= released')
   assert(log.releasedIndex <= Math.min(raft.appliedIndex, log.stagedIndex), 'released <= applied, staged')
-  // `truncateFrom` is a truncation that the log on disk still needs. It is compared with the base, because it may be at
-  // or below the snapshot's index. For example, a node replaces its entries from 8 on in memory. A snapshot at the new
-  // entry 10 can then become durable before that truncation has been written.
+  // `truncateFrom` is the index from which the log on disk has yet to be truncated. It must be above the base, but need
+  // not be above the snapshot's index. For example, a node replaces its entries from 8 on in memory, so `truncateFrom`
+  // is 8. A snapshot at the new entry 10 can then become durable before the truncation has been written.
   assert(log.truncateFrom === null || log.truncateFrom > log.base.index, 'truncated below the log')
   assert(log.ends.length === log.entries.length, 'one size for each entry')
 }
@@ -134,8 +134,8 @@ function checkRole(raft: RaftState): void {
 }
 
 /**
- * Checks what a leader records about the other members and about waiting reads. `noopIndex` is the entry that the
- * leader appended when it was elected. A round is one numbered set of heartbeats.
+ * Checks what a leader records about the other members and about waiting reads. `noopIndex` is the index of the entry
+ * that the leader appended when it was elected. A "round" is one heartbeat to each member, and rounds are numbered.
  */
 function checkLeader(raft: RaftState, role: Leader): void {
   const last = lastIndex(raft.log)

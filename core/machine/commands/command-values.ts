@@ -3,8 +3,8 @@
  * `engine/calls/write/bare-command.ts` finds the values with `largeValuesIn`, has a plugin compress them, and puts the
  * results into a copy of the command with `withValues`. Neither keys nor values are decoded for this.
  *
- * An encoded value is called an envelope. The envelope itself shows where it ends, and the command does not store the
- * envelope's length. So a shorter envelope can take its place, and the other bytes of the command stay the same.
+ * An encoded value shows by itself where it ends, and the command does not store the value's length elsewhere. So a
+ * shorter value can take its place, and the other bytes of the command stay the same.
  *
  * command.ts describes the layout of a command. The code here skips over the fields that decode.ts reads, so the two
  * files must agree.
@@ -15,9 +15,9 @@ import { FLAG, KIND, OP } from './command.ts'
 import { readGuards } from './decode.ts'
 
 /**
- * Returns the values worth compressing in the command at `buffer[from .. to)`, in order. These are the uncompressed
- * strings and containers (such as objects and arrays) of at least `leastBytes` that the command puts. For a
- * transaction, both branches are searched.
+ * Returns the values worth compressing in the command at `buffer[from .. to)`, in order. A value qualifies if it
+ * belongs to a `put`, is an uncompressed string or container (such as an object or an array), and has at least
+ * `leastBytes` bytes. In a transaction, both the `success` and the `failure` operations are searched.
  */
 export function largeValuesIn(buffer: Uint8Array, from: number, to: number, leastBytes: number): Encoded[] {
   const found: Encoded[] = []
@@ -58,9 +58,9 @@ export function largeValuesIn(buffer: Uint8Array, from: number, to: number, leas
 }
 
 /**
- * Returns a "bare" copy of a command, whose header has no field but the id of the space (the set of keys that the
- * command works on). `encodeUnder` can later give the copy a full header. The TTL flag is kept, because it describes
- * the body.
+ * Returns a "bare" copy of a command, which lacks the optional fields of the header, such as the actor and the request
+ * id. `encodeUnder` can later give the copy a full header. The copy keeps the id of its space (the set of keys that the
+ * command works on). It also keeps the TTL flag, because the TTL is in the body.
  */
 export function bareCommand(command: Uint8Array): Uint8Array {
   const reader = new Reader(command)

@@ -29,7 +29,7 @@ const TAG = {
   slice: 10,
 } as const
 
-/** The size limit for a slice's answer. It is the maximum size of any value, not the store's configured limit. */
+/** The size limit for a slice's answer. It is the fixed maximum for any value, whatever limit is configured. */
 const MAX_ANSWER_BYTES = 16 * 1024 * 1024
 
 /** Appends the encoded result. The command must have taken effect. */
@@ -90,7 +90,7 @@ function writeBatch(writer: Writer, { revision, results }: BatchDone): void {
 
 function writeTxn(writer: Writer, { succeeded, revision, results, conflict }: TxnDone): void {
   writer.u8(TAG.txn)
-  // One byte holds two flags: 1 if the transaction succeeded, and 2 if a conflict follows the results.
+  // One byte holds two flags: 1 if the transaction succeeded, and 2 if `conflict` is written after the results.
   writer.u8((succeeded ? 1 : 0) | (conflict === undefined ? 0 : 2))
   writer.varint(revision)
   writeOps(writer, results)
@@ -158,7 +158,7 @@ function readOp(reader: Reader, tag: number): OpResult {
   }
 }
 
-/** Writes 0 for an absent key, or 1 followed by the key's record. */
+/** Writes 0 for an absent key. Otherwise writes 1, followed by the key, its value and its metadata. */
 function writeRecord(writer: Writer, record: RecordView | undefined): void {
   writer.u8(record === undefined ? 0 : 1)
   if (record === undefined) return

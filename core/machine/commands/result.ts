@@ -1,9 +1,9 @@
 /**
- * Defines what comes out of the machine, the replicated state to which every node applies the commands in the log. Each
- * command gives one `CommandResult`, for its caller. Each change of a key gives one `Change`, for watchers.
+ * Defines what applying a command produces. Every node applies the commands in the log to its copy of the replicated
+ * state. Each command gives one `CommandResult`, for its caller. Each change of a key gives one `Change`, for watchers.
  *
- * Results have the shape in which the API returns them, so that they need not be copied. The values inside are still
- * `Stored`, which means that an object is still encoded. They are decoded before users get them.
+ * Results already have the shape in which the API returns them, so they need not be copied. But the keys' values in
+ * them have the type `Stored`, in which objects are still encoded. These values are decoded before users get them.
  *
  * Terms:
  * - The revision is a counter for the whole store, which rises with each write that changes a key. The `revision` of a
@@ -15,7 +15,7 @@
 import type { Stored } from '../../codec/index.ts'
 import type { ErrorCode } from '../../errors.ts'
 
-/** The state of a key at one moment. */
+/** The "record" of a key: its value and metadata at one moment. */
 export interface RecordView {
   readonly key: string
   readonly value: Stored
@@ -29,14 +29,15 @@ export interface RecordView {
   readonly expiresAt: number
 }
 
-/** One changed key, as observing hooks see it. A `touch` keeps the value and changes the deadline. */
+/** One changed key, as hooks such as `applied` are told of it. A `touch` changes only the time of expiry. */
 export interface Change {
   readonly space: number
   readonly type: 'put' | 'touch' | 'delete' | 'expire'
   readonly key: string
   readonly revision: number
-  /** `createRevision` and `version` are from after the change. For a removed key, they are from before the removal. */
+  /** Revision of the change that created the key. A removed key keeps the one that it had. */
   readonly createRevision: number
+  /** The key's version after this change. For a removed key, the version before the removal. */
   readonly version: number
   /** Absent when the key was removed. */
   readonly value?: Stored | undefined
@@ -44,6 +45,7 @@ export interface Change {
   readonly previous?: RecordView | undefined
   /** When the key is due to expire, or 0 for never. For a removed key, this is the deadline that the key had. */
   readonly expiresAt: number
+  /** The index of the log entry that made the change. */
   readonly index: number
   readonly clusterTime: number
   readonly wallTime: number
@@ -96,9 +98,9 @@ export interface BatchDone {
 
 /** The result of a transaction. `results` belongs to the branch that ran, which is `success` or `failure`. */
 export interface TxnDone extends BatchDone {
-  /** All compares held, and the operations of `success` ran. */
+  /** True if all of the transaction's conditions (`compares`) held, so that the operations of `success` ran. */
   readonly succeeded: boolean
-  /** The first compare that did not hold, and the current record of its key. */
+  /** The position of the first condition that did not hold, and the current record of its key. */
   readonly conflict?: { readonly index: number; readonly current: RecordView | undefined } | undefined
 }
 
@@ -120,7 +122,7 @@ export interface RestoreDone {
   readonly revision: number
 }
 
-/** The id of a plugin's space, whether it is new or already existed. Registering a slice has this result too. */
+/** The result of creating a plugin's space or registering a slice. `space` is the id of the new or existing space. */
 export interface SpaceDone {
   readonly space: number
   readonly revision: number

@@ -8,7 +8,7 @@
  * another. So the index keys of several fields can be joined, followed by the key, and the result still sorts field by
  * field and can be split again.
  *
- * Different fields can have the same index key, so an index may find more than was requested, but never less:
+ * In these cases, different values get the same index key. So a look-up may find too many entries, but never too few:
  * - Text, bytes and the digits of a bigint are truncated after `MAX_UNITS`, except in the check for uniqueness.
  * - A container (an array, set, map or object) is encoded as its type alone.
  * - -0 is encoded as 0.
@@ -47,19 +47,20 @@ const NUMBER_UNITS = 9
 /** How many UTF-16 code units of a text, bytes of a byte array or hex digits of a bigint an index key keeps. */
 const MAX_UNITS = 256
 /**
- * In the index key of a text or of bytes, U+0000 is an escape character. `END` ends a complete text, `NUL` stands for a
- * U+0000 in the text itself, and `CUT` ends a truncated text. `END` sorts before anything that could continue the text,
- * so 'a' sorts before 'ab'.
+ * Ends the index key of a complete text or byte array. It sorts before anything that could continue the text, so 'a'
+ * sorts before 'ab'. Like `NUL` and `CUT`, it begins with U+0000, which serves as the escape character.
  */
 const END = '\0\u0001'
+/** Stands for a U+0000 in the text itself. */
 const NUL = '\0\u0002'
+/** Takes the place of `END` if the text was truncated. */
 const CUT = '\0\u0003'
 
 /** The fields that an index covers. */
 export interface IndexedFields {
-  /** Each path is a list of names, as in `findField`. */
+  /** The path of each field, as a list of names. For example, `['address', 'city']` means `value.address.city`. */
   readonly paths: readonly (readonly string[])[]
-  /** An array at the path has one index key for each of its items. Only with a single path. */
+  /** If true, an array in the field gets one index key for each of its items. Allowed only with a single path. */
   readonly multi: boolean
 }
 
@@ -81,9 +82,10 @@ export function indexKeysOf(value: Encoded, { paths, multi }: IndexedFields): re
 }
 
 /**
- * Returns the index keys of a value that a unique index must keep unique. They are not truncated, so that two long
- * texts with the same beginning do not conflict. There are none if a field is missing, null or a container. With
- * `multi`, an array gives one index key for each item that is not of those kinds.
+ * Like `indexKeysOf`, but for checking a unique index. It differs in two ways:
+ * - Nothing is truncated, so that two long texts with the same beginning do not conflict.
+ * - A value gets no index key if one of its fields is missing, null or a container, and so never conflicts. With
+ *   `multi`, this rule applies to each item of the array separately.
  */
 export function uniqueIndexKeysOf(value: Encoded, { paths, multi }: IndexedFields): readonly string[] {
   let all = ''
@@ -108,14 +110,14 @@ const exists = (item: unknown): boolean => item !== undefined
 const countsAsUnique = (found: unknown): boolean =>
   found !== undefined && found !== null && (typeof found !== 'object' || isDate(found) || isBytes(found))
 
-/** Compares the indexed fields of two values by their encoded bytes. True means that the index keys are the same. */
+/** Whether the indexed fields of two values have the same encoded bytes, which implies the same index keys. */
 export function haveSameIndexKeys(a: Encoded, b: Encoded, { paths }: IndexedFields): boolean {
   return paths.every((path) => haveSameField(a, b, path))
 }
 
 /**
- * Whether two decoded values have the same index keys, compared without truncation. The values need not be ones that
- * the store could encode.
+ * Whether two decoded values have the same index keys, compared without truncation. It also accepts values that the
+ * store could not encode.
  */
 export function areIndexedAlike(a: unknown, b: unknown, { paths, multi }: IndexedFields): boolean {
   const keysOf = (field: unknown): string =>
@@ -193,9 +195,11 @@ function numberKey(mark: string, value: number): string {
 }
 
 /**
- * Encodes a bigint in hex so that it sorts by size. The length comes before the digits, because a longer number is
- * larger. For the same reason, the length is preceded by its own number of digits. For example, 255n is '112ff': '1'
- * for "not negative", '1' for a length of one digit, the length '2', and the digits 'ff'.
+ * Encodes a bigint in hex so that it sorts by size. For example, 255n becomes '112ff', which has four parts:
+ * - '1' is the sign, and means "not negative".
+ * - '1' is the number of digits in the next part, so that a length of '10' sorts after a length of 'f'.
+ * - '2' is the number of digits in the bigint, so that a longer number sorts after a shorter one.
+ * - 'ff' is the bigint itself.
  *
  * A negative number begins with '0', and each later digit d becomes 15 - d, so that a larger magnitude sorts earlier.
  */
@@ -263,14 +267,18 @@ function bigintEnd(entry: string, from: number): number {
 export interface Bounds {
   readonly least?: unknown
   readonly most?: unknown
-  /** The beginning of a text. */
+  /** A prefix with which the text must begin. If it is given, `least` and `most` are ignored. */
   readonly start?: string | undefined
 }
 
 /**
- * Returns the range of entries that begin with `before`, and whose next field is within the bounds. `before` is the
- * joined index keys of the earlier fields. `least` and `most` are inclusive. If only one is given, the range extends to
- * the other end of that type. The range may include too much where a text, bytes or a bigint is truncated.
+ * Returns the range of entries whose first fields are fixed, and whose next field is within the bounds. The range may
+ * include too much where a text, bytes or a bigint is truncated.
+ *
+ * `least` and `most` are inclusive. If one is missing, the range still stays within the type of the other. For example,
+ * `{ least: 5 }` covers all numbers from 5 up, but no text.
+ *
+ * @param before the joined index keys of the fixed fields.
  */
 export function between(before: string, { least, most, start }: Bounds): TextRange {
   if (start !== undefined) {

@@ -2,14 +2,15 @@
  * Defines the file format of a snapshot, and reads such files. A snapshot is the whole state of the store at one entry
  * of the log. It can be large, so a reader must be able to verify a part of it without reading the rest.
  *
- * The file has a header that names the entry, then blocks, and then a footer. The payload, which is the snapshot's own
- * bytes, is cut into blocks of 64 KiB. Each block is followed by a trailer, which is a checksum of the block that is
- * seeded with the block's number. So a single block can be verified, and a block in the wrong place is detected. A run
- * is a group of consecutive blocks that are read or written in one call.
+ * The file has a header that names the entry, then blocks, and then a footer. The payload, which is the encoded state,
+ * is cut into blocks of 64 KiB. A "run" is a group of consecutive blocks that are read or written in one call.
  *
- * A trailer cannot show that its block belongs to this snapshot and not to another. The chain does that. It is a
- * running checksum that starts from the header's checksum and takes in every trailer. The footer stores the final chain
- * and the size of the payload. Only a reader of the whole file can check the chain.
+ * Each block is followed by a "trailer", a checksum of the block that is seeded with the block's number. So a single
+ * block can be verified, and a block in the wrong place is detected.
+ *
+ * A trailer cannot show whether its block belongs to this snapshot or to another. So there is also the "chain", a
+ * running checksum that starts from the header's checksum and takes in every trailer. The footer stores the final value
+ * of the chain, and the size of the payload. Only a reader of the whole file can check the chain.
  *
  * snapshot-writer.ts writes the file. The exact bytes are described in docs/internals/disk-format.md.
  */
@@ -42,7 +43,7 @@ export interface SnapshotFile {
   readonly headerBytes: number
   readonly payloadBytes: number
   readonly blocks: number
-  /** The chain before the first block, and after the last one. */
+  /** The chain's value before the first block (`from`), and its value after the last block (`to`). */
   readonly chain: { readonly from: number; readonly to: number }
 }
 
@@ -53,8 +54,10 @@ export const encodeHeader = (meta: SnapshotMeta, owner: FileOwner): Buffer =>
 export const chainStart = checksumIn
 
 /**
- * Writes the trailer of block number `block`, whose payload is `run[from .. to)`, at `to`. Returns the chain after the
- * block.
+ * Computes the trailer of the block in `run[from .. to)`, and writes it directly after the block. Returns the new value
+ * of the chain.
+ *
+ * @param block the number of the block in the file.
  */
 export function sealBlock(run: Buffer, from: number, to: number, block: number, chain: number): number {
   run.writeUInt32LE(crc32(run.subarray(from, to), block), to)
@@ -169,8 +172,8 @@ export async function readBlocks(snapshot: SnapshotFile, first: number, count: n
  * Yields the whole payload, one run at a time. While the caller uses one run, the next run is read into a second
  * buffer. The two buffers take turns, so a run is valid only until the caller requests the next one.
  *
- * Rejects with `CORRUPTED` if a block is damaged. It also does so after the last run if the chain does not match, so
- * the caller must read to the end before it trusts the data.
+ * Rejects with `CORRUPTED` if a block is damaged or the chain does not match. The chain is checked only after the last
+ * run, so the caller must read to the end before it trusts the data.
  */
 export async function* readRuns(snapshot: SnapshotFile): AsyncGenerator<Buffer, void, undefined> {
   const { blocks, chain: ends, path } = snapshot

@@ -42,13 +42,13 @@ export interface SnapshotOptions {
   readonly owner: () => { readonly clusterId: string; readonly incarnation: string }
 }
 
-/** A snapshot file that has its final name. It was found by `open`, or written since. */
+/** A snapshot file that has its final name. Either `FileSnapshots.open` found it, or this process has written it. */
 interface Known {
   readonly id: EntryId
   readonly path: string
   /** Number of readers that have it open. */
   readers: number
-  /** True if this process has written the file or verified all of its checksums. `latest` then skips that check. */
+  /** True if this process has written the file or verified all of its checksums, so they need no further check. */
   verified: boolean
   damage: Damage | undefined
   /** A new snapshot with the same index and term is being renamed over this file. */
@@ -70,7 +70,7 @@ export class FileSnapshots implements SnapshotStore {
   #failure: ConcordError | undefined
   /** The paths of the snapshots that are being written. */
   readonly #temporaries = new Set<string>()
-  /** The end of the queue of renames. They run one at a time, because two of them may have the same target. */
+  /** Resolves when all queued renames have ended. They run one at a time, because two may have the same target. */
   #renaming: Promise<unknown> = Promise.resolve()
 
   constructor(options: SnapshotOptions) {
@@ -92,14 +92,14 @@ export class FileSnapshots implements SnapshotStore {
     this.#known.sort((a, b) => newestFirst(a.id, b.id))
   }
 
-  /** The damage of each snapshot that `latest` has skipped. The recovery of the log asks for this list. */
+  /** Says what is wrong with each snapshot that `latest` has skipped. The recovery of the log asks for this list. */
   get unreadable(): readonly Damage[] {
     return this.#known.flatMap(({ damage }) => (damage === undefined ? [] : [damage]))
   }
 
   /**
-   * The snapshot from which a restart would begin. The watchdog checks that its file is not deleted or replaced. The
-   * list is empty while this class replaces the file itself, which the watchdog must not take for a loss.
+   * Lists the snapshot from which a restart would begin, so that the watchdog (watchdog.ts) notices if its file is
+   * deleted or replaced. While this class replaces the file itself, the list is empty, so the watchdog raises no alarm.
    */
   get dataFiles(): readonly DataFile[] {
     const newest = this.#known.find(({ damage }) => damage === undefined)
@@ -120,10 +120,10 @@ export class FileSnapshots implements SnapshotStore {
   }
 
   /**
-   * Called when a reader closes. If it was the last reader of an obsolete snapshot, deletes that snapshot now.
-   * Otherwise the next snapshot would have to be written beside two others, and the volume may have no room for that.
+   * Called when a reader closes. If it was the last reader of an obsolete snapshot, deletes that snapshot at once. If
+   * the file stayed until the next snapshot is written, the volume would need room for three snapshots.
    *
-   * An error of the deletion is not thrown here. If it is fatal, `#failure` keeps it, and the next `create` throws it.
+   * Does not throw if the deletion fails. A fatal error is kept in `#failure`, and the next `create` throws it.
    */
   async #release(known: Known): Promise<void> {
     if (--known.readers === 0 && known.isObsolete === true) await this.prune().catch(() => undefined)
@@ -150,7 +150,7 @@ export class FileSnapshots implements SnapshotStore {
     }
   }
 
-  /** Throws if the header names another cluster, or another index or term than the name of the file does. */
+  /** Throws if the header names another cluster, or if its index and term differ from those in the file's name. */
   #check({ id, path }: Known, { meta, owner }: SnapshotFile): void {
     const { clusterId } = this.#options.owner()
     if (owner.clusterId !== '' && owner.clusterId !== clusterId) {
@@ -194,9 +194,9 @@ export class FileSnapshots implements SnapshotStore {
   /**
    * Returns a temporary path that no other snapshot is being written to, and marks it as taken.
    *
-   * A node may take a snapshot while it receives one at the same index, so both may want the same path. The second one
-   * then gets the temporary name for the next term. A name of another form would not do, because earlier versions of
-   * Concord delete only temporary files with names of this form. COMPAT(data, a02cb9ec)
+   * A node may take a snapshot while it receives one at the same index and term, so both would get the same path. The
+   * second snapshot then uses `term + 1` in its temporary name. The name must keep its usual form, because earlier
+   * versions of Concord would not delete a temporary file with another form of name. COMPAT(data, a02cb9ec)
    */
   #reserveTemporary({ index, term }: EntryId): string {
     const temp = temporary(join(this.#dir, snapshotName({ index, term })))

@@ -95,8 +95,8 @@ export class FileSnapshotWriter implements SnapshotWriter {
   }
 
   /**
-   * Begins to write the filled buffer, and swaps the two buffers. It first waits for the previous write, whose buffer
-   * is the next to be filled. It does not wait for the new write. The header is written ahead of the first run.
+   * Waits for the previous write to free its buffer. Then begins to write the filled buffer, and swaps the two buffers
+   * without waiting for the new write. The first call also writes the header.
    */
   async #flush(): Promise<void> {
     await this.#writing
@@ -119,8 +119,8 @@ export class FileSnapshotWriter implements SnapshotWriter {
     try {
       await writeAll(file, bytes, this.#position)
     } catch (error) {
-      // If the disk is full, delete the ballast and try once more. The ballast is a file of zeros that holds space for
-      // this case (see space.ts). If no space can have become free, give up.
+      // The ballast is a file of zeros that reserves space for when the disk is full (see space.ts). Delete it and try
+      // once more. Give up if `releaseBallast` says that a second attempt would be useless.
       if (!isDiskFull(error) || !(await space.releaseBallast())) throw error
       await writeAll(file, bytes, this.#position)
     }
@@ -161,8 +161,8 @@ export class FileSnapshotWriter implements SnapshotWriter {
   }
 
   /**
-   * Returns the error to throw for a failed step. After a full disk the store carries on, and this method aborts the
-   * snapshot unless the writer is closed already. All other errors are fatal for the store.
+   * Returns the error to throw for a failed step. A full disk is the only error that the store survives, so in that
+   * case this method also cleans up by calling `abort`.
    */
   async #failed(action: string, error: unknown): Promise<ConcordError> {
     const failure = this.#context.fail(action, error)

@@ -7,13 +7,15 @@
  * reading a file, for which the loader of ES modules would have to wait for the thread pool.
  *
  * A call takes three steps:
- * 1. The caller posts the message `[name, ...args]` to `ports[0]`. For a write it normally posts nothing, because
- *    cloning a message would cost more than the rest of the call. It puts the data into `shared` and the arguments into
- *    `writeArguments` instead. Both are shared memory.
- * 2. The caller increments `sent`, a counter in shared memory. The thread sleeps on that counter, which wakes it faster
- *    than its event loop would. If the thread finds no message, it makes the write from shared memory.
- * 3. The thread posts a `Reply`. It alternates between the two `ports`, so that a series of replies cannot keep the
- *    caller's timers and sockets from running (see the constructor in disk-thread.ts).
+ * 1. The caller posts the message `[name, ...args]` to `ports[0]`.
+ * 2. The caller increments `sent`, a counter in shared memory. The thread sleeps on that counter with `Atomics.wait`,
+ *    which wakes it faster than its event loop would.
+ * 3. The thread makes the call and posts a `Reply`. It alternates between the two `ports`, so that a series of replies
+ *    cannot keep the caller's timers and sockets from running (see the constructor in disk-thread.ts).
+ *
+ * A write normally needs no message in step 1, because cloning one would cost more than the rest of the call. The
+ * caller puts the data into `shared` and the arguments into `writeArguments`, which are both shared memory. So if the
+ * thread wakes and finds no message, it makes that write.
  */
 import type { FileStats } from '../disk.ts'
 
@@ -37,8 +39,8 @@ export interface ThreadCalls {
   readdir(dir: string): string[]
   syncDir(dir: string): void
   /**
-   * Makes the thread post `expired` to its parent port if no other call arrives within `ms`. The parent then ends the
-   * thread, unless a node has taken it meanwhile.
+   * Called when a node gives the thread up for reuse. If no other call arrives within `ms`, the thread posts `expired`
+   * to its parent. The parent then ends the thread, unless another node has taken it meanwhile.
    */
   expireAfter(ms: number): void
 }
