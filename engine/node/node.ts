@@ -1,7 +1,8 @@
 /**
  * The base class of a running node. Concord can keep its replicated log with Raft (engine/raft-driver/node.ts) or in
  * PostgreSQL (runtime/postgres/node.ts). This class has what both need: it accepts commands, asks the other members
- * what they support, and shuts down. Most of the work is done by the parts in its fields.
+ * what they support, and shuts down. It delegates most of that work to the objects in its fields, such as `proposals`
+ * and `memberQueries`.
  *
  * A subclass adds the log itself, its reads and its status. It also runs the node's loop. A turn is one pass of that
  * loop, and `schedule` requests one when there is new work. A tick is a periodic call for work that depends on time.
@@ -59,7 +60,10 @@ export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']
 
   /** Why the node has stopped; undefined while it runs. Only `#halt` sets it. */
   stopCause: Error | undefined
-  /** Ends the wait of `drain`. It is set when the drain begins, and from then on the node refuses new commands. */
+  /**
+   * Resolves the promise that `drain` waits for. Undefined until `drain` is called. Once it is set, the node refuses
+   * new commands.
+   */
   #onDrained: (() => void) | undefined
 
   constructor(id: NodeId, start: NodeStart, ports: Ports, limits: NodeLimits, events: NodeListener) {
@@ -100,7 +104,7 @@ export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']
   abstract readonly lacksSpace: boolean
   abstract readonly earlySnapshotBytes: number
   abstract readonly snapshotIndex: Index
-  /** Whether none of the calls that a drain waits for, such as commands and reads, is left. */
+  /** True if no command, read or other call that `drain` waits for is pending. */
   abstract readonly isIdle: boolean
 
   abstract hasSpaceFor(bytes: number): boolean
@@ -115,7 +119,10 @@ export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']
   abstract snapshotTaken(done: SnapshotDone): void
   abstract status(): LogStatus
 
-  /** Called when a drain begins. Requests a turn, and returns any work of the log that the drain must also wait for. */
+  /**
+   * Called when a drain begins. Requests a turn. If the subclass has work of its own to finish, it returns a promise
+   * for that work, and `drain` waits for the promise too.
+   */
   protected abstract beginDrain(timeoutMs: number): Promise<void> | undefined
   /** Rejects the waiting calls other than commands. */
   protected abstract rejectWaiting(stopped: () => ConcordError): void

@@ -3,9 +3,11 @@
  * again) the log entries that it has found after that snapshot. Meanwhile the machine, which is the node's copy of the
  * replicated state, may be older than it was before the node stopped.
  *
- * Two things must not rely on that older state. A check of a caller's rights could accept a token that was revoked, so
- * it consults `mayBeOlder`. A stream that begins "now", such as a watch, would report old writes as new, so it begins
- * at `finalRevision`.
+ * Two things must not rely on that older state:
+ *
+ * - A check of a caller's rights could accept a token that was revoked. So the check consults `mayBeOlder`.
+ * - A stream that begins "now", such as a watch, would report old writes as new. So it begins at `finalRevision`. A
+ *   revision is the number that the store gives to a write.
  *
  * Normally the replay ends when the last entry that was found has been applied. It ends earlier if a new leader has
  * replaced the end of the log (`committed`). A snapshot from the leader can end it too (`installed`).
@@ -16,7 +18,7 @@ import type { Machine } from '../../core/machine/index.ts'
 import type { EntryId } from '../../core/raft/index.ts'
 import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 
-/** What the store knows of the replay. */
+/** The read-only view of `Replay` that the store uses. */
 export interface ReplayProgress {
   readonly isOver: boolean
   /**
@@ -25,8 +27,8 @@ export interface ReplayProgress {
    */
   readonly mayBeOlder: boolean
   /**
-   * Resolves with the revision at which the replay has ended. Every write that is called after the start gets a later
-   * revision. The wait has no deadline, because a member of a cluster needs a leader to finish its replay.
+   * Resolves with the revision at which the replay has ended. Every write that a caller makes after the node's start
+   * gets a later revision. The wait has no deadline, because a member of a cluster needs a leader to finish its replay.
    *
    * @throws `AbortError`.
    */
@@ -80,12 +82,15 @@ export class Replay implements ReplayProgress {
   }
 
   /**
-   * Called when a snapshot from the leader replaces the machine. Ends the replay if the snapshot reaches `lastIndex`. A
-   * snapshot of a later term also ends it, because any entries found beyond that snapshot were never committed.
+   * Called when a snapshot from the leader replaces the machine. The replay ends in two cases:
    *
-   * @param revision the final revision, if the replay ends here. It is the snapshot's revision, unless the snapshot may
-   *   contain writes that were called after the start. Streams must not miss those, so it is then the revision of the
-   *   replaced machine.
+   * - The snapshot includes the entry `lastIndex`.
+   * - The snapshot ends with an entry of a later term than the log had at the start. Any entries that the log had
+   *   beyond the snapshot were then never committed, so there is nothing left to replay.
+   *
+   * @param revision becomes the final revision if the replay ends here. Pass the snapshot's revision if the snapshot is
+   *   known to be older than the node's start. Otherwise pass the revision of the replaced machine, because the
+   *   snapshot may contain new writes, which streams must not miss.
    */
   installed({ index, term }: EntryId, revision: Revision): void {
     if (term > this.#lastTerm) this.#lastIndex = Math.min(this.#lastIndex, index)

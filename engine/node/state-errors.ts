@@ -5,9 +5,13 @@
  * needs a newer Concord, bytes are damaged, or there is a bug. A slice is a plugin's part of the replicated state. To
  * retire a plugin means to remove its slice from that state.
  *
- * The other functions concern a node that has stopped. Its calls get `STOPPED`, unless a new node is started in its
- * place. Two causes of a stop require a new incarnation, which means a node with a new id and without the old data.
- * Either the cluster has removed the node while it was away, or the whole cluster has ended.
+ * The other functions concern a node that has stopped. Calls to it fail with `STOPPED`, or with `restartingError` if a
+ * new node is being started in its place.
+ *
+ * The new node must be a new "incarnation", with a new id and without the old data, in two cases:
+ *
+ * - The cluster has removed the node while it was away (`isRejoining`).
+ * - The whole cluster has stopped for good, and a new cluster continues from its last backup (`hasEnded`).
  */
 import { MalformedError, NEEDS_NEWER_VERSION, NewerFormatError } from '../../core/codec/bytes.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
@@ -22,7 +26,8 @@ import { retireCommand } from '../../core/base/hints.ts'
  */
 export function unusableStateError(error: unknown, where: string, dataDir?: string): Error {
   const message = `${where}: ${messageOf(error)}`
-  // Pass a `ConcordError` on. Only add the place to `PLUGIN_FAILED`, which names the plugin but not the entry.
+  // Return a `ConcordError` unchanged, except for `PLUGIN_FAILED`. Its message names the plugin but not the entry, so
+  // it gets `where` as a prefix.
   if (ConcordError.is(error))
     return error.code === 'PLUGIN_FAILED'
       ? new ConcordError('PLUGIN_FAILED', message, { cause: error, details: error.details })
@@ -52,7 +57,8 @@ const adviceFor = (plugin: string, dataDir: string | undefined): string =>
 
 /**
  * The error for calls that a node refuses because it has stopped, or is about to. If a failure has stopped the node,
- * the message and `details.reason` repeat that failure, because `cause` reaches neither a client nor most logs.
+ * the message and `details.reason` repeat that failure, because an error's `cause` is not sent to clients, and most
+ * logs omit it.
  */
 export function stoppedError(cause: unknown): ConcordError {
   const reason = ConcordError.is(cause) ? cause.details?.['reason'] : undefined
@@ -62,8 +68,10 @@ export function stoppedError(cause: unknown): ConcordError {
 
 /**
  * The error for a call whose node has failed with `cause`, and is being started again. It replaces `STOPPED`, which
- * would tell the caller to give up. `stopped` is the error that the call has got, if any. The result is
- * `CONNECTION_LOST` if the call may have taken effect, and otherwise `NOT_READY`.
+ * would tell the caller to give up. The result is `CONNECTION_LOST` if the call may have taken effect, and otherwise
+ * `NOT_READY`.
+ *
+ * @param stopped the `STOPPED` error with which the failed node has rejected the call, if the call got that far.
  */
 export function restartingError(
   cause: Error,
@@ -101,8 +109,8 @@ export const hasEnded = (error: unknown): boolean =>
 export const needsNewIncarnation = (error: unknown): boolean => isRejoining(error) || hasEnded(error)
 
 /**
- * Returns the words that follow "this node has stopped", or `''` if the node was simply closed. The message of an
- * unexpected error may contain anything, so the text only points to the node's log.
+ * Returns the words that follow "this node has stopped", or `''` if the node was simply closed. A `ConcordError` is
+ * quoted. For any other error the text only points to the node's log, because its message may contain anything.
  */
 export function failureText(cause: unknown): string {
   if (!ConcordError.is(cause)) return cause === undefined ? '' : ' with an unexpected error: see its log'

@@ -26,7 +26,7 @@ export interface NodeDescriptor {
  */
 export interface Founding {
   readonly id: string
-  /** The coordinator; only it may withdraw the attempt. */
+  /** The coordinator. No other node may withdraw the attempt. */
   readonly by: { readonly name: string; readonly incarnation: string }
   /** Counts the coordinator's attempts, from 1, so that a delayed message does not undo a later attempt. */
   readonly attempt: number
@@ -34,7 +34,10 @@ export interface Founding {
   readonly members: readonly NodeDescriptor[]
   /** Milliseconds since 1970 UTC: the wall time at which the log begins. */
   readonly foundedAt: number
-  /** The cluster serves no call until its first state is restored (runtime/lifecycle/managed/first-state.ts). */
+  /**
+   * If set, the new cluster serves no call until its initial data has been restored
+   * (runtime/lifecycle/managed/first-state.ts).
+   */
   readonly awaitsState?: true | undefined
 }
 
@@ -46,11 +49,14 @@ export interface Failure {
   readonly at: number
 }
 
-/** The versions that a member has confirmed. They cannot change during one of its runs. */
+/** The versions that a member has said it supports. They cannot change until the member restarts. */
 export interface ConfirmedVersions {
   /** The newest version of the rules for applying the log that the member supports; 0 if unknown. */
   readonly applyVersion: number
-  /** The member's slices, each at this version or above. A slice is a plugin's part of the replicated state. */
+  /**
+   * The slices that the member has, each with a lower bound for its version. A slice is a plugin's part of the
+   * replicated state.
+   */
   readonly slices: readonly (readonly [name: string, version: number])[]
 }
 
@@ -60,13 +66,19 @@ export interface ConfirmedVersions {
  */
 export interface MemberRecord {
   readonly id: NodeId
-  /** The last committed entry that it is known to have had on its disk. */
+  /** The last committed entry that the member is known to have had on its disk. */
   readonly entry: EntryId
-  /** The run in which it had that entry. */
+  /** The id of the run in which the member had `entry`. */
   readonly run: string
-  /** Pairs of runs, in which `after` was started on the data that `before` left. At most 8, with the latest last. */
+  /**
+   * The member's recent restarts, oldest first, and at most 8. Each is a pair of run ids: the run `after` was started
+   * on the data that the run `before` left.
+   */
   readonly runs: readonly (readonly [before: string, after: string])[]
-  /** The versions that `run` has confirmed. Absent if they are unknown, or the member has started again since. */
+  /**
+   * The versions that the member supported during `run`. Absent if they are unknown, or the member has started again
+   * since.
+   */
   readonly versions?: ConfirmedVersions | undefined
 }
 
@@ -80,7 +92,10 @@ export interface IdentityStore {
   readonly incarnation: string
   /** Empty until the node has founded or joined a cluster; then the id of `founding`. */
   readonly clusterId: string
-  /** The attempt that the node has accepted, and later the one that founded its cluster. */
+  /**
+   * The attempt to found a cluster that the node has accepted. Once the node has a cluster, this is the attempt that
+   * founded it.
+   */
   readonly founding: Founding | null
   /**
    * The cluster that removed this node's previous incarnation while it was away. If this is set, the node joins only
@@ -88,24 +103,24 @@ export interface IdentityStore {
    */
   readonly formerClusterId?: string | undefined
   /**
-   * The id of a cluster that has ended, and whose data an earlier incarnation of this node has set aside. The field is
-   * cleared once this node has been ready in the next cluster.
+   * The id of this node's previous cluster, if that cluster has ended. The node has moved its data from that cluster to
+   * the folder `before-rejoin`. The field is cleared once the node has become ready in the next cluster.
    *
    * A cluster can "end" if a plugin manages its members. Its nodes all stop in an orderly way, and the last voter saves
    * the state, from which a new cluster can continue (runtime/lifecycle/managed/end-watch.ts).
    */
   readonly endedClusterId?: string | undefined
   /**
-   * The term in which this node, as the last voter, recorded the end of its cluster. It matters only until the log has
-   * an entry of a later term.
+   * The term in which this node, as the last voter, recorded the end of its cluster. As long as the log's last entry is
+   * of this term, the node has seen no write since the end.
    */
   readonly endTerm?: Term | undefined
   /**
-   * Set to the cluster's id if the cluster started empty because it found no backup. It is stored here because a
-   * restarted node needs to know this before it has applied its log.
+   * Equals `clusterId` if the cluster looked for a backup to start from, found none, and so started empty. The fact is
+   * stored here because a restarted node needs it before it has applied its log.
    */
   readonly unaskedClusterId?: string | undefined
-  /** `cluster.name`; absent until the node has known a leader, and on a single node. */
+  /** The config option `cluster.name`. Absent until the node has known a leader. Always absent on a single node. */
   readonly clusterName?: string | undefined
   /**
    * Set when the node carries on although its log may have lost acknowledged entries, as in a power failure. Either an
@@ -113,16 +128,19 @@ export interface IdentityStore {
    * the log's last entry at that moment. It matters only until the log has an entry of a later term.
    */
   readonly lossTerm?: Term | undefined
-  /** The run that recorded `lossTerm`. Entries that the node acknowledged in that run are not part of the loss. */
+  /**
+   * The id of the run in which `lossTerm` was stored. Entries that the node acknowledged in that run are not part of
+   * the loss.
+   */
   readonly lossRun?: string | undefined
   /** What this node knew of the members' data when it was last stopped. */
   readonly history?: readonly MemberRecord[] | undefined
   /** The last failure, in this run or an earlier one. */
   readonly failure?: Failure | undefined
   /**
-   * The longest lease that this node may have confirmed to a leader, in ms. During a lease, the leader answers reads
-   * alone, trusting that no other leader is elected. So after a restart, the node grants no votes for this long,
-   * because the lease may still be running.
+   * The duration of the longest lease that this node may have confirmed to a leader, in ms. A lease is a period in
+   * which the leader answers reads without asking the other nodes, trusting that they elect no other leader. A lease
+   * may outlast a restart of this node, so after a restart the node grants no votes for this long.
    */
   readonly promisedMs?: number | undefined
   /**
@@ -145,11 +163,11 @@ export interface IdentityChange {
   readonly history?: readonly MemberRecord[]
   /** The reason why no node may start on this data again. */
   readonly quarantine?: string
-  /** With `quarantine`: the data is intact, but the cluster has another history. */
+  /** Set together with `quarantine` if the data is intact, but its log contradicts the leader's log. */
   readonly hasOtherHistory?: boolean
-  /** The node was removed while it was away: the next start is that of a new incarnation. */
+  /** Makes the node begin as a new incarnation at its next start, for example because it was removed while away. */
   readonly mustRejoin?: boolean
-  /** With `mustRejoin`: the cluster has ended, so the new incarnation may found or join another. */
+  /** Set together with `mustRejoin` if the cluster has ended, so that the new incarnation may found or join another. */
   readonly hasEnded?: boolean
   readonly endedClusterId?: string | undefined
   readonly endTerm?: Term

@@ -35,7 +35,10 @@ export interface LogBatch {
 /** What `recover` finds in the log when a node starts. */
 export interface RecoveredLog {
   readonly hardState: HardState
-  /** Contiguous, ascending. Recovery fails if there is a gap between the newest snapshot and the first one. */
+  /**
+   * The entries in ascending order, without gaps. Recovery fails if entries are missing between the newest snapshot and
+   * the start of the log.
+   */
   readonly entries: readonly Entry[]
   /**
    * Whether the node last stopped cleanly. A clean `close` writes a closing mark at the end of the log to show this.
@@ -48,17 +51,17 @@ export interface RecoveredLog {
 /** Free space for entries, in bytes. `Infinity` means unlimited, and a negative number means no space at all. */
 export interface LogRoom {
   /**
-   * The space for new commands, however they are divided into batches. The figure is cautious, so `hasRoom` may accept
-   * a single command that is larger.
+   * The space for new commands. It is a lower bound that holds for batches of any size, so `hasRoom` may accept a
+   * single command that is larger.
    */
   readonly commandBytes: number
   /**
    * The space for entries that cannot simply be refused, such as those that the leader has already accepted. On a full
-   * volume they may use the reserve, which is a small spare segment. Only the space for recording a term and a vote is
-   * kept from them.
+   * volume they may use the reserve, which is a small spare segment. They must leave only enough space to record a term
+   * and a vote.
    *
-   * Infinity while the volume is not full and no snapshot is short of space. An append may then still have to wait
-   * until the next segment has been created.
+   * Normally this is `Infinity`. It is finite only while the volume is full or a snapshot is short of space. Even with
+   * `Infinity`, an append may have to wait until the next segment has been created.
    */
   readonly entryBytes: number
 }
@@ -75,7 +78,7 @@ export interface LogRoom {
  *   in smaller pieces or when there is space. An `append` also rejects with this code if the log is closed while it
  *   waits for space.
  * - `STORAGE_FAILED`: any other failure. The store then refuses all further calls, because nobody knows what a failed
- *   fsync has left on the disk. A failure of `readEntries` is the exception.
+ *   fsync has left on the disk. Only after a failure of `readEntries` does the store stay usable.
  */
 export interface LogStore {
   /**
@@ -89,7 +92,8 @@ export interface LogStore {
    * `snapshotIndex` and `snapshotTerm` identify the last entry that the node's newest snapshot includes. If the log
    * ends before that index, or has an entry of another term there, the log is older than the snapshot, and is dropped.
    *
-   * @param check gets the entries of a log on disk before any file changes. If it rejects, so does the recovery.
+   * @param check is called with the entries that were found on disk, before the recovery changes any file. If it
+   *   rejects, so does the recovery.
    */
   recover(
     snapshotIndex: Index,
@@ -111,7 +115,7 @@ export interface LogStore {
   readonly readEntries?: ((from: Index, through: Index) => Promise<readonly Entry[]>) | undefined
   /**
    * Whether the log can take about `bytes` more. If not, the node must refuse its callers' commands until there is
-   * space again. The node asks before it proposes each of those, so this must be cheap. A store that has failed returns
+   * space again. The node calls this for each such command, so this must be cheap. A store that has failed returns
    * true, so that its next `append` reports the real error.
    */
   hasRoom(bytes: number): boolean
@@ -121,8 +125,8 @@ export interface LogStore {
   readonly isOutOfFiles?: boolean
   /**
    * Tells the store roughly how large a snapshot of the present data would be, and whether one is being written. The
-   * store then keeps that space free of new commands, and of the change log (the history of changes that watches read),
-   * which is on the same volume.
+   * store then reserves that much space for the snapshot. Neither new commands nor the change log may use it. The
+   * change log is the history of changes that watches read, and is on the same volume.
    *
    * Called in every round of the node's main loop, so it must be cheap. Absent in stores without a disk.
    */
@@ -138,19 +142,21 @@ export interface LogStore {
    */
   readonly spaceLag?: number
   /**
-   * Returns the most data, in bytes, that the node can hold and still have space for a snapshot. `quotaBytes` assumes
-   * that the node has the volume to itself. `quotaBesideOthersBytes` counts only the space that other files leave.
+   * Returns upper bounds on the data, in bytes, that the node can hold and still have space for a snapshot:
    *
-   * The node calls this at every tick of its timer, which keeps the measurement up to date. Absent in stores without a
-   * disk.
+   * - `quotaBytes` assumes that the node has the volume to itself.
+   * - `quotaBesideOthersBytes` allows for the space that other files take up on the volume.
+   *
+   * The node calls this at every tick of its timer, and a call starts a new measurement of the volume if one is due.
+   * Absent in stores without a disk.
    */
   volumeQuota?(): { readonly quotaBytes: number; readonly quotaBesideOthersBytes: number }
   /** How much could be appended right now. Called in every round of the node's main loop, so it must be cheap. */
   room(): LogRoom
   /**
-   * The current size on disk, in bytes, with the sizes of the volume and the newest snapshot as of the last check. A
-   * call starts a new check in the background. `totalBytes` is 0 if the file system reports no sizes. Absent in stores
-   * without a disk.
+   * Returns sizes on disk, in bytes. `logBytes` is current. The sizes of the newest snapshot and of the volume come
+   * from the last measurement, and a call starts a new measurement in the background. `totalBytes` is 0 if the file
+   * system reports no sizes. Absent in stores without a disk.
    */
   usage?(): {
     readonly logBytes: number
@@ -166,9 +172,10 @@ export interface LogStore {
    */
   reset(meta: SnapshotMeta, hardState: HardState): Promise<void>
   /**
-   * Closes the files. First it rejects an `append` that waits for space, or waits for an `append` that is being
-   * written. If `clean` is true and no write was refused, it also writes the closing mark that `RecoveredLog.cleanStop`
-   * reports.
+   * Closes the files. A pending `append` is rejected if it is waiting for space, and is allowed to finish if it is
+   * being written.
+   *
+   * If `clean` is true and no write was refused, this also writes the closing mark (see `RecoveredLog.cleanStop`).
    */
   close(clean: boolean): Promise<void>
 }

@@ -24,10 +24,7 @@ import type {
   AdmissionResult,
 } from './handshake.ts'
 
-/**
- * A peer, and the address (`host:port`) at which it can be dialled, which means that this node opens a connection to
- * it.
- */
+/** A peer, and the address (`host:port`) at which to dial it. To dial means to open a connection. */
 export interface PeerAddress {
   readonly id: NodeId
   readonly address: string
@@ -43,7 +40,7 @@ export interface Caller {
   readonly isMember: boolean
 }
 
-/** An event to log. Reported when a condition begins, not again at every retry. */
+/** An event for the node to log. A lasting problem is reported once, and not again at every retry. */
 export interface TransportNotice {
   readonly kind:
     | 'connected'
@@ -89,9 +86,9 @@ export interface TransportHandlers {
 }
 
 export interface PeerStats extends PeerAddress {
-  /** This node has dialled all the connections that it needs for sending to the peer. */
+  /** Whether all the outgoing connections that this node needs for sending to the peer are open. */
   readonly connected: boolean
-  /** Accepted by `send` or `call`, and not yet passed to the operating system. */
+  /** The bytes that `send` or `call` has accepted, and has not yet passed to the operating system. */
   readonly queuedBytes: number
   readonly sentBytes: number
   readonly receivedBytes: number
@@ -120,7 +117,8 @@ export interface TransportStats {
 /** Connections to the other nodes. Their background work does not keep the process alive. */
 export interface Transport {
   /**
-   * Listens, and then also dials. Called once. Resolves with the address that was bound, including the actual port.
+   * Starts to accept connections, and then to dial the peers. Called once. Resolves with the address that was bound,
+   * including the actual port.
    *
    * @throws `CANNOT_CONNECT` - the address cannot be bound. `INVALID_OPTION` - the certificate of this node was not
    * issued for its name or address.
@@ -165,14 +163,14 @@ export interface Transport {
   ): Promise<Uint8Array>
   /** Uses these certificates for new connections. Existing connections stay open. */
   renewCertificates?(certificates: PeerCertificates): void
-  /** Returns figures for monitoring. Nothing in core/ depends on them. */
+  /** Returns figures for monitoring. The Raft code in core/ does not depend on them. */
   stats(): TransportStats
   /**
    * Closes every socket. This node's pending calls reject with `STOPPED` if they were not sent yet, and otherwise with
    * `CONNECTION_LOST`.
    *
-   * The peers still get the answers that this node has already given, and learn which of their calls have not arrived.
-   * The transport waits at most a second for that.
+   * Before the sockets close, the transport delivers the answers that this node has already given, and tells the peers
+   * which of their calls have not arrived. It waits at most a second for this.
    */
   close(): Promise<void>
 }

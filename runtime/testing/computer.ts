@@ -46,11 +46,15 @@ export interface SimulatedEnvironment {
   /** The cluster's DNS name, which resolves to this computer, among others, while a process runs on it. */
   readonly dns?: SimulatedDns | undefined
   /**
-   * The simulated time at which this computer was added. Set only if a removed computer had the same name. Random
-   * numbers are derived from the name, so without this time the new computer would generate the same ids as the old.
+   * Set only if this computer reuses the name of a removed one, to the simulated time at which it was added. The time
+   * goes into the seed of its random numbers. With only the name as the seed, it would generate the same ids as the
+   * removed computer.
    */
   readonly builtAtMs?: number | undefined
-  /** True if no plugin waits for anything real. The time limits of plugins then use simulated time too. */
+  /**
+   * True if no plugin waits for something outside the simulation, such as a real file. The time limits of plugins then
+   * use simulated time too.
+   */
   readonly arePluginsSimulated?: boolean | undefined
   /** The size of the files into which the node's Raft log is divided. */
   readonly segmentBytes: number
@@ -116,8 +120,8 @@ export class Computer {
   }
 
   /**
-   * Like `start`, but returns what the public `open()` returns. If the config lets a failed node be replaced by a new
-   * one in the same process, that is a handle which passes each call to the current node.
+   * Like `start`, but returns what the public `open()` returns. The result differs if the config lets a failed node
+   * restart within its process: it is then a handle that passes each call to whichever node is running.
    */
   open(config: ResolvedConfig, act: StartAct, over = (storage: NodeStorage) => storage): Promise<NodeHandle> {
     return openNode(config, act, this.#portsOf(this.#spawn(), over))

@@ -6,7 +6,7 @@
  * - `checkClose`: `close()` lets the calls that were made before it finish.
  * - `checkOrder`: a caller's writes are applied in the order of its calls, even if it does not await each one.
  * - `checkFullStore`: a store at its memory quota refuses new data, but calls such as locks keep working. The check
- *   lists every call that rejects, so its caller must allow for the calls that add data.
+ *   reports every call that rejects, so its caller must filter out the calls that were rightly refused for adding data.
  *
  * Each check takes a list of `CallSample`s, which describe the calls to make, and returns a `Breach` for each call that
  * has broken the promise. `pluginConformance`, the test for plugin authors, runs these checks on a plugin's calls. The
@@ -17,7 +17,7 @@ import type { Store } from '../../../engine/api/store.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 
-/** How long the event loop is blocked. This is long enough for a node to take the silence for a loss of contact. */
+/** How long the event loop is blocked. This is so long that a node could mistake the silence for a loss of contact. */
 const STALL_MS = 1500
 /** The key that `checkOrder` writes to learn the store's current revision. */
 const MARK_KEY = 'conformance-order'
@@ -34,15 +34,15 @@ export type PreparedCall = () => Promise<unknown>
 export interface CallSample {
   readonly name: string
   /**
-   * `checkClose` tests each kind on a store of its own. A `live` call opens something that `close()` is meant to end,
-   * such as a stream or a lock.
+   * A `live` call opens something that `close()` is meant to end, such as a stream or a lock. Any other call is an
+   * `operation` or a `method`. `checkClose` tests each kind on a separate store.
    */
   readonly kind: 'operation' | 'method' | 'live'
   /** Whether the promise about the order of writes applies to this call. If not, `checkOrder` leaves it out. */
   readonly isOrdered: boolean
   /**
-   * Writes any data that the call needs, and returns the call. It runs once before each call. The call must not depend
-   * on any other call, because the checks make many at once.
+   * Writes any data that the call needs, and returns the call. A check runs `prepare` anew each time that it wants to
+   * make the call. The call must not depend on any other call, because the checks make many at once.
    */
   readonly prepare: (db: Store) => PreparedCall | Promise<PreparedCall>
 }
@@ -110,9 +110,13 @@ export async function checkClose(
  * Makes a put, the call and another put without waiting in between, and checks that the call's writes land between the
  * two puts. Nothing else may write to the store meanwhile.
  *
- * Each write raises the store's revision by one, so two further puts, which are awaited, show where the call has
- * written. For example, if `start` is 10 and the call writes once, then `before`, `after` and `end` must be 11, 13 and
- * 14. If `before` is 12, the call wrote too early. If `after` is 12 and `end` is 14, it wrote too late.
+ * Each write raises the store's revision by one, so the revisions show the order. `before` and `after` are the
+ * revisions of the two puts. `start` and `end` come from two more puts, one before all of this and one after it. For a
+ * call that writes once:
+ *
+ * - `start` 10, `before` 11, `after` 13, `end` 14: the call wrote revision 12, which is correct.
+ * - `start` 10, `before` 12: the call wrote revision 11, which is too early.
+ * - `after` 12, `end` 14: the call wrote revision 13, which is too late.
  */
 export async function checkOrder({ name, db }: Subject, samples: readonly CallSample[]): Promise<Breach[]> {
   const breaches: Breach[] = []

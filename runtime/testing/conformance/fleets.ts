@@ -28,8 +28,9 @@ import { systemPorts } from '../../system/system-ports.ts'
 import { foundCluster } from '../cluster.ts'
 
 /**
- * How long a cluster runs before a node is replaced. This gives the leader time to record that plugins have applied the
- * recent log entries without an error. A restarted node consults that record when it applies the entries again.
+ * How long a cluster runs before a node is replaced. The leader needs this time to note in the log that plugin code has
+ * applied the recent entries without an error. A restarted node applies those entries again, and checks the outcome
+ * against that note (engine/node/member-checks/slice-failures.ts).
  */
 const BETWEEN_RESTARTS_MS = 2000
 
@@ -80,8 +81,9 @@ export async function clusterFleet(first: Config, builtins: BuiltinPlugins): Pro
 export async function sharedFleet(first: Config, builtins: BuiltinPlugins): Promise<Fleet> {
   const dir = await mkdtemp(join(tmpdir(), 'concord-conformance-'))
   const storage = { dir, fsync: 'never' } as const
-  // A `Participant` represents one process among those that share a node. The public `open()` makes only one for each
-  // directory in a real process. So make one by hand for each store, which then acts as a separate process.
+  // A `Participant` represents one process among those that share a node. The public `open()` would give all stores of
+  // this directory the same participant, because they are in one real process. So create a participant for each store
+  // here, which makes the store act as a separate process.
   const open = async (config: Config): Promise<Process> => {
     const resolved = await resolveConfig({ ...config, storage, shared: true }, { builtins })
     return new Handles(new Participant(resolved, { ...systemPorts, act: {} }), builtins).open(resolved)

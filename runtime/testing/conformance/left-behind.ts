@@ -19,7 +19,8 @@ import { systemPorts } from '../../system/system-ports.ts'
 const GRACE_MS = 1000
 const POLL_MS = 10
 /**
- * Types of resource that do not count as handles. Timeouts are tracked separately, and the other two are short-lived.
+ * Types of resource that do not count as handles. A `Timeout` is tracked by the async hook instead. An `Immediate` or a
+ * `TickObject` is short-lived.
  */
 const NOT_HANDLES: ReadonlySet<string> = new Set(['Timeout', 'Immediate', 'TickObject'])
 /** Matches the stack frames inside Node.js that lie between a call such as `setTimeout` and the async hook. */
@@ -92,8 +93,8 @@ function handlesNow(): Map<string, number> {
 }
 
 function listenersNow(): Map<string, number> {
-  // The first use of the log on stderr adds a listener that stays. Cause that before counting, so that the listener
-  // does not look like a leak.
+  // The first call of `stderrLog` adds a permanent listener. Call it before counting, so that the listener does not
+  // look like a leak.
   stderrLog()
   return new Map(process.eventNames().map((event) => [String(event), process.listenerCount(event as string)]))
 }

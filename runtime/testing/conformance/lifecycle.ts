@@ -45,8 +45,8 @@ interface Node {
 }
 
 /**
- * Runs all the checks. Returns the record of what the plugin did on the first node on which its `setup` was called, or
- * undefined if `setup` was never called.
+ * Runs all the checks. Returns what the plugin did on the first node that called its `setup`, or undefined if no node
+ * got that far.
  */
 export async function runLifecycle(life: LifecycleTest, findings: Findings): Promise<Observed | undefined> {
   // `watched` is the plugin in a wrapper, which adds a record to `nodes` at each call of `setup`.
@@ -98,8 +98,8 @@ async function testOneNode(
   findings: Findings,
 ): Promise<boolean> {
   const node = await open().catch((error: unknown) => {
-    // An invalid config is a mistake in the test, so throw. But if an earlier check has found a fault in the schema of
-    // the plugin's options, that may be the cause, so report the error as a finding.
+    // An invalid config is normally a mistake in the author's test, and is thrown. It becomes a finding only if the
+    // rule `options` is already broken, because the plugin's faulty schema may then be the cause.
     if (isOfConfig(error) && !findings.all.some(({ rule }) => rule === 'options')) throw error
     findings.add(ruleOf(error), messageOf(error))
   })
@@ -182,7 +182,10 @@ async function end({ db, observed }: Node, findings: Findings): Promise<void> {
   findings.add('left-behind', `after the close there is a timer of ctx.clock: cancel it in onClose`)
 }
 
-/** Whether the plugin has the name of a built-in plugin that cannot be replaced through `use` in a config. */
+/**
+ * Whether the plugin under test has the name of a built-in plugin, and that name is reserved. The config option `use`,
+ * which adds plugins, refuses such a name.
+ */
 const isBuiltin = ({ builtins, definition }: LifecycleTest): boolean =>
   Object.hasOwn(builtins, definition.name) && builtins[definition.name]!.isReplaceable !== true
 

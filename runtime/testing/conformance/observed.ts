@@ -47,7 +47,10 @@ export interface Observed {
   readonly history: SliceInput[]
   /** Timers of `ctx.clock` that have neither fired nor been cancelled. */
   readonly timers: Set<Timer>
-  /** The functions for `onReady`, `onDrain` and `onClose` that are running now, each with the name of its step. */
+  /**
+   * The functions for `onReady`, `onDrain` and `onClose` that are running now, each mapped to `ready`, `drain` or
+   * `close`.
+   */
   readonly running: Map<Handler, string>
 }
 
@@ -99,8 +102,8 @@ function recordCommand(observed: Observed, command: unknown): void {
 }
 
 /**
- * Records each write with a `write` hook. The highest `stage` makes this hook run after the others. They may transform
- * a value, and the record must hold the value that the slice gets.
+ * Adds a `write` hook that records each write. The highest `stage` makes it run last, after any hook that transforms
+ * the value, so it records the value that the slice gets.
  */
 function recordWrites(ctx: Context<unknown, unknown>, observed: Observed): void {
   ctx.hooks.write.tap(
@@ -135,8 +138,8 @@ function observedOperations(
 }
 
 /**
- * Listens for the node's reports that a hook of the plugin has failed or was slow. They become findings under the rule
- * `window`, which says that a hook that observes the node must neither fail nor hold the node up.
+ * Listens for the node's reports that a hook of the plugin has failed or was slow. The reports become findings under
+ * the rule named `window`: a hook that only observes the node must neither throw nor block it.
  *
  * @param slowHooks the hooks that have been slow before, on any node.
  */

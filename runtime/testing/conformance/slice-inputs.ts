@@ -12,7 +12,7 @@
 import { kindOf } from '../../../core/codec/index.ts'
 import { isNonArrayObject } from '../../../engine/plugin-host/definition-checks.ts'
 
-/** Limits how many valid commands are varied, and how many fields of a command or of a written value. */
+/** At most this many valid commands are varied. The same limit applies to the fields of one command or value. */
 const MAX_MODIFIED = 20
 
 /** The store's limit for the length of a key in UTF-8. */

@@ -6,8 +6,8 @@
  * machine (`Machine`), which holds the store's data and applies the entries of the log one after another.
  *
  * The functions here make up such entries, one for each command or write, and apply them at once. An entry's time
- * depends only on its position. So two machines that get the same inputs must end in the same state, and if they do
- * not, the slice has used something else. `atDate` provokes that by faking the system date and `Math.random`.
+ * depends only on its position. So two machines that get the same inputs must end in the same state, unless the slice
+ * depends on something besides its inputs. `atDate` exposes such a slice by faking the system date and `Math.random`.
  */
 import { inspect } from 'node:util'
 import { Writer } from '../../../core/codec/bytes.ts'
@@ -88,9 +88,10 @@ export const deleteOf = (key: string, what = 'a delete'): Write => ({
 })
 
 /**
- * Returns writes that create a key, overwrite it, set its TTL, delete it, create it again and let it expire. The last
- * put has a TTL of half the time between two entries. So the key expires when the final entry is applied, before that
- * entry's delete, which is there only to advance the time.
+ * Returns writes that create a key, overwrite it, set its TTL, delete it, create it again and let it expire.
+ *
+ * Time advances only with entries, so the expiry takes two writes. The last put has a TTL of half of `STEP_MS`. The
+ * final delete then advances the time by `STEP_MS`, and the key expires before the delete itself takes effect.
  */
 export const lifeOf = (key: string, value: unknown): Write[] => [
   putOf(key, value),
@@ -132,8 +133,8 @@ export function send(machine: Machine, command: unknown): Outcome {
 }
 
 /**
- * Applies whatever `encode` writes as the next entry of the log, and returns the results. The machine catches and lists
- * the failures of a slice, so this function throws the first of them.
+ * Applies whatever `encode` writes as the next entry of the log, and returns the results. If the slice throws, the
+ * machine only lists the error in `sliceFailures`. This function rethrows the first such error.
  */
 export function commit(machine: Machine, encode: (writer: Writer) => void) {
   const command = new Writer(256)

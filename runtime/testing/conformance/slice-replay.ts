@@ -43,7 +43,7 @@ import {
   write,
 } from './slice-machine.ts'
 
-/** At most this many writes of the history get a replay of their own, which tries extreme values at their key. */
+/** The maximum number of extra replays. Each tries extreme values at the key of one write in the history. */
 const MAX_VARIED = 16
 
 /** One step of a replay. `what` describes it in messages. */
@@ -99,7 +99,8 @@ function replaysOf(slice: Slice, history: readonly SliceInput[]): Action[][] {
       ? [{ input, at }]
       : [],
   )
-  // Pick evenly spaced writes, counting back from the last. Of 40 writes, for example, every third is picked.
+  // Pick at most `MAX_VARIED` evenly spaced writes, counting back from the last. Of 40 writes, for example, every third
+  // is picked.
   const stride = Math.ceil(seen.length / MAX_VARIED)
   const varied = seen.filter((_, at) => (seen.length - 1 - at) % stride === 0)
   return [

@@ -1,10 +1,11 @@
 /**
- * Finds a plugin's slice that keeps state in a variable of its module, for `pluginConformance`.
+ * Checks that a plugin's slice keeps no state in a variable of its module. This is part of `pluginConformance`, the
+ * test that authors run on their plugins.
  *
  * A slice is the code that every node runs to keep a plugin's replicated state. It must keep that state in `space`, its
  * first argument, through which it reads and writes the plugin's keys. Suppose that it instead remembers the ids of
- * commands in a module-level `Set`. Replaying the commands later does not reveal that. The original run has already
- * filled the set, so all replays agree with each other.
+ * commands in a module-level `Set`. Comparing later replays of the commands would not reveal the set, because the
+ * original run has already filled it, and so all replays agree with each other.
  *
  * So this file repeats each call of the slice immediately, during the original run. The first call uses the real
  * `space`, and its uses of `space` are recorded. The second call gets a stand-in that plays back the recorded results

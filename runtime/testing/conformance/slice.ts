@@ -8,7 +8,8 @@
  *
  * - `slice-deterministic`: The same commands give the same answers and states on two machines, although their system
  *   dates are thirty years apart.
- * - `slice-snapshot`: So does a third machine, which starts from a snapshot that the first took halfway.
+ * - `slice-snapshot`: A third machine starts from a snapshot that the first took halfway. It must also give the same
+ *   answers and states.
  * - `slice-total`: The slice does not throw, even for malformed commands and for extreme keys and values.
  */
 import { isDeepStrictEqual } from 'node:util'
@@ -51,12 +52,12 @@ import {
 import { checkReplay } from './slice-replay.ts'
 
 /**
- * The most failures that one call of `reportFailures` reports. Failures with the same message count as one, but a
+ * An upper bound on the findings from one call of `reportFailures`. Merging equal messages is not enough, because a
  * slice's message may quote the input, and then differs each time.
  */
 const MAX_REPORTED = 10
 
-/** Stands in the list of commands for a special step, `configureAgain`. */
+/** A marker in a list of commands. At this marker, `run` calls `configureAgain` instead of sending a command. */
 const CONFIGURE = Symbol('configure')
 
 /**
@@ -91,8 +92,9 @@ export function checkSliceRules(
     const snapshot = bytesOf(machine)
     const first = [...begun, ...run(machine, commands.slice(half), FIRST_DATE)]
     compare(first, run(begin(slice), commands, SECOND_DATE), 'slice-deterministic', commands, findings)
-    // Resume from the snapshot only now. If the slice wrongly keeps state in its own variables, these hold the values
-    // from the end of the runs above. They no longer match the snapshot, which can make the outcomes differ.
+    // Resume from the snapshot only after both full runs. If the slice wrongly keeps state in its own variables, the
+    // variables now hold the final state, while the snapshot holds the halfway state. That mismatch can make the
+    // outcomes differ, and so reveal the bug.
     const rest = run(load(slice, snapshot), commands.slice(half), FIRST_DATE)
     const resumed = [...begun, ...rest]
     compare(first, resumed, 'slice-snapshot', commands, findings)
@@ -127,8 +129,9 @@ const PROTOCOL_PROPERTIES: ReadonlySet<string> = new Set([
 ])
 
 /**
- * Checks a slice that declares `storedValues`. With that flag, it promises to work on values that another plugin has
- * transformed, for example encrypted. So it must not read a field of a value by name.
+ * Checks a slice that declares `storedValues`. With that flag, the slice promises that it also works on values that
+ * another plugin has transformed, for example encrypted. Such a value no longer has its original fields, so the slice
+ * must not read a field by name.
  *
  * The check passes the values to `change` in proxies that note such reads. It writes to the keys in `steps`, which are
  * the recorded calls of the author's function `exercise`, and to one key of its own.
@@ -279,13 +282,16 @@ function reportFailures<Input>(
   const reported = new Set<string>()
   for (const input of inputs) {
     try {
-      // Index 1 is the entry that turned the slice on, so the commands have not been applied yet.
+      // Apply the valid commands before the first input. Until then, the machine has applied only entry 1, which turned
+      // the slice on.
       if (machine.appliedIndex === 1) run(machine, commands, FIRST_DATE)
       attempt(machine, input)
     } catch (error) {
-      // One bug fails for many inputs, so report each distinct reason once. The outer error names the input. Its cause
-      // is the machine's error, whose cause in turn is what the slice threw. The reason is the code of that innermost
-      // error if it is a `ConcordError`, and otherwise its message.
+      // One bug fails for many inputs, so report each distinct reason once. The errors form a chain of causes:
+      // - `error` names the input, so it differs each time.
+      // - `failure` is the machine's error.
+      // - `thrown` is what the slice threw, or else `failure` again.
+      // The reason is the error code if the slice threw a `ConcordError`, and otherwise the message of `thrown`.
       const { cause: failure } = error as Error
       const thrown = (failure as Error | undefined)?.cause ?? failure
       const why = ConcordError.is(thrown) && thrown !== failure ? thrown.code : messageOf(thrown)

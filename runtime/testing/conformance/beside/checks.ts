@@ -53,7 +53,7 @@ export class Checks {
       return failures.length === 0
     } catch (error) {
       const isOfAuthorize = this.isRefusal(error) && error.details?.['hook'] === 'authorize'
-      // Plugins make calls of their own to do their work. If the `authorize` tap has refused one of those, it breaks
+      // Other plugins call the store to do their work. If the `authorize` tap has refused such a call, it has broken
       // the calling plugin, so that is a finding.
       const [ownCall] = refusedToPlugins
       if (ownCall !== undefined)
@@ -66,7 +66,8 @@ export class Checks {
       else report(messageOf(error))
       return false
     } finally {
-      // A tap that only observes can throw without failing any call, so look for such an error after every check.
+      // Some hooks only notify the plugin, and an error in their taps makes no call fail. So look for such an error
+      // after every check, even one that has not thrown.
       const [failure] = failures.splice(0)
       if (failure !== undefined) report(`a tap fails at ${failure}`)
     }
@@ -86,8 +87,11 @@ export class Checks {
    * Waits for a write, and returns undefined if it was refused. A refusal is no fault: a plugin may refuse any write of
    * an application, and the test repeats writes from the author's `exercise` function, which may be invalid.
    *
-   * Still throws if the write may have been applied, has timed out, or has failed in a `read` tap. Also throws if the
-   * plugin has refused a plugin's own call during this check, so that `run` reports it.
+   * The error is rethrown in these cases:
+   *
+   * - The write may have been applied, or has timed out.
+   * - The error comes from a `read` tap.
+   * - An `authorize` tap has refused a call that a plugin made during this check. `run` must report that.
    */
   async unlessRefused<T>(write: Promise<T>): Promise<T | undefined> {
     try {

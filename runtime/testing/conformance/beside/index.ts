@@ -6,8 +6,8 @@
  * The checks have three stages:
  *
  * - Open a real node with the plugin and with every built-in plugin that can run here.
- * - Write some keys, and try a short "probe" of each built-in plugin's features on them. Do this in the node's process,
- *   and where possible also through a client (one-node.ts).
+ * - Write some keys, and run each built-in plugin's "probe" on them. A probe is a short test of the plugin's features.
+ *   Do this in the node's process, and where possible also through a client (one-node.ts).
  * - If nothing has failed, do much the same on a simulated cluster of three nodes (three-nodes.ts).
  *
  * A broken rule is added to `findings`. A check that cannot be made is listed as skipped, and does not count against
@@ -55,7 +55,7 @@ export async function runBesideBuiltins(
     if (node !== undefined) {
       const run = { node, dir: configs.dataDir, builtins: configs.builtins, names, steps, checks }
       const isSound = await runOnNode(run, recorded.everyMember === true)
-      // The probe of a portable plugin needs only a store, so it can run on simulated nodes.
+      // Simulated nodes can run only the "portable" probes, which need nothing but the API of a store.
       const portable = names.filter((name) => BUILTINS[name]!.isPortable)
       if (isSound) await runOnThreeNodes(configs.beside(portable), configs.builtins, portable, steps, checks)
     }
@@ -131,7 +131,7 @@ async function obstacleOf(configs: Configs, name: string): Promise<string | unde
   if (config === undefined) return undefined
   const off = config.definitions[name]?.enables?.find((other) => config.definitions[other] === undefined)
   if (off !== undefined) return `the config turns ${off} off`
-  // Look only at the packages of built-in plugins. `config.use` names the plugins that the test has brought itself.
+  // Look only at the packages of built-in plugins. So leave out `config.use`, which names the author's own plugins.
   const definitions = Object.entries(config.definitions).filter(([each]) => !config.use.includes(each))
   const unmet = unmetPackages({ ...config, definitions: Object.fromEntries(definitions) })
   return reasonsOf(unmet.filter(({ optional }) => optional !== true))[0]
@@ -159,7 +159,8 @@ async function openBeside(
       try {
         await (await openResolved(await configs.resolve([name]), { openEndpoint: undefined })).close()
       } catch (error) {
-        // Report each message once. A plugin that turns on the conflicting plugin fails with the same message.
+        // Report each message once. If the conflict is with plugin A, and plugin B turns A on, then B fails with the
+        // same message.
         if (!failures.has(messageOf(error))) report(name, error)
         failures.add(messageOf(error))
       }

@@ -26,7 +26,7 @@ import { type Sample, callOperation, checkUnwrapping, writeSamples } from './sam
 
 export interface NodeRun {
   readonly node: Concord
-  /** Its data directory. */
+  /** The node's data directory. */
   readonly dir: string
   readonly builtins: BuiltinPlugins
   /** The built-in plugins that are on. */
@@ -39,7 +39,8 @@ export interface NodeRun {
 /**
  * Runs the checks, and then closes the node. Returns false if the plugin has broken a rule, or could not be checked.
  *
- * @param isForEveryMember whether the plugin declares `everyMember`, as a plugin that transforms values must.
+ * @param isForEveryMember whether the plugin declares `everyMember`, which means that every node of a cluster must run
+ *   it. A plugin that transforms values must declare this.
  */
 export async function runOnNode(run: NodeRun, isForEveryMember: boolean): Promise<boolean> {
   try {
@@ -75,8 +76,9 @@ async function runChecks(run: NodeRun, isForEveryMember: boolean): Promise<boole
       })
       for (const sample of samples) {
         await sample.expect(db, 'a second get', () => db.get(sample.key))
-        // Check that a read undoes any wrapping that the plugin adds to a written value. Skip this for a plugin that
-        // has neither a `read` hook function nor `everyMember`, because it may want callers to see the value as stored.
+        // If the plugin wraps a written value, as in `{ data: value }`, a read must unwrap it. Check this only if the
+        // plugin has a `read` hook function or declares `everyMember`. Any other plugin may want callers to see the
+        // wrapped value.
         if (checks.taps.hasReadTap || isForEveryMember) await checkUnwrapping(db, sample, checks)
       }
     })
@@ -115,8 +117,9 @@ const UNINTENDED_CODES: ReadonlySet<string> = new Set(['PLUGIN_FAILED', 'INVALID
  * Makes a call through the client, and returns true if it succeeds. Otherwise repeats the call on `db`, which is the
  * store in the node's process, to find out whether the client is the cause.
  *
- * Returns false if the call fails on `db` too, or if the plugin has refused the client on purpose. Throws in the
- * remaining case, in which the call works only in the node's process by accident.
+ * - If the call fails on `db` too, the client is not the cause. Returns false.
+ * - If the plugin has refused the client on purpose, that is allowed. Returns false.
+ * - Otherwise the plugin has a bug that affects only clients. Throws.
  */
 async function byClient(
   what: string,
@@ -134,7 +137,10 @@ async function byClient(
   }
 }
 
-/** Repeats a recorded call of one of the plugin's own operations through the client, as a check of its own. */
+/**
+ * Repeats a recorded call of an operation, which is a function that the plugin adds to the store. The call goes through
+ * the client, and counts as a separate check.
+ */
 const callByClient = (client: Store, db: Store, use: OperationUse, checks: Checks): Promise<boolean> =>
   checks.run('client', 'on a client', async () => {
     await byClient(use.operation, (store) => callOperation(store, use), client, db)
@@ -155,7 +161,8 @@ async function checkClient(client: Store, { db, samples }: ProbeContext): Promis
     try {
       isWritten = await byClient(`a put of ${shown(key)}`, put, client, db)
     } finally {
-      // Note the key's current state in any case. If the client's put has failed, `byClient` has repeated it on `db`.
+      // Note the key's new version even if the client's put has failed, because `byClient` has then repeated the put on
+      // `db`.
       await sample.note(db, written)
     }
     // Compare only if reads have so far returned exactly what was written. Otherwise the plugin changes values, and may

@@ -39,8 +39,8 @@ export interface ProbeContext {
 
 export interface Builtin {
   /**
-   * Returns the plugin's options for this test, given a temporary directory. They replace any options in the test's
-   * config, which could name real ports, directories and services.
+   * Returns the built-in plugin's options for this test, given a temporary directory. They replace any options in the
+   * test's config, which could name real ports, directories and services.
    */
   readonly options?: (dir: string) => object
   readonly probe?: (context: ProbeContext) => Promise<void>
@@ -130,8 +130,8 @@ async function probeHistory({ db, checks }: ProbeContext, sample: Sample): Promi
     const version = versions.find(({ revision }) => revision === change.revision)
     if (version !== undefined) await expectValue(what, () => change.value, version.value)
   }
-  // A revert writes the old value again. A plugin that changes written values may change it once more, so the result
-  // could not be predicted.
+  // Skip the revert if the plugin changes written values. A revert writes the old value again, and the plugin may
+  // change it a second time, with a result that the test cannot predict.
   if (!sample.isReadAsWritten) return
   const { revision, value } = versions[0]!
   const reverted = await withDescription(`a revert of ${shown(key)}`, () =>
@@ -161,9 +161,9 @@ async function probeQuery(context: ProbeContext): Promise<void> {
       return entries[0]?.key === key ? entries[0].value : undefined
     }
     await sample.expect(db, `a query by ${shown(field)}`, isFound)
-    // An index works on values as they are stored, so it cannot be used where a plugin transforms them. The store then
-    // refuses with an error that names the plugin, and the probe accepts that. The refusal can come when the index is
-    // created, at a write, or at a query.
+    // An index works on values as they are stored, so it cannot be used if a plugin transforms them, for example by
+    // encryption. The store then throws an error that names the plugin, and the probe accepts that error. It can come
+    // when the index is created, at a write, or at a query.
     try {
       await db.indexes.create({ name: NAME, prefix: key, path: field.path })
       await sample.expect(db, `a query by an index on ${shown(field.path)}`, isFound)

@@ -79,8 +79,8 @@ export class Sample {
   }
 
   /**
-   * Throws unless `read` gives the latest version's value. If the key has changed or gone since that version, the error
-   * is `Inconclusive`, because a plugin may do that itself, for example by giving keys a short TTL.
+   * Throws unless `read` gives the latest version's value. The error is `Inconclusive` if the key has been changed or
+   * deleted in the meantime, because a plugin is allowed to do that, for example by giving keys a short TTL.
    */
   async expect(db: Store, what: string, read: () => unknown): Promise<void> {
     try {
@@ -174,8 +174,10 @@ export async function writeSamples(
   const samples: Sample[] = []
   for (const sample of [...written.values()].sort((a, b) => concern(b) - concern(a))) {
     if (samples.length === MAX_SAMPLES) break
-    // Write the key once more, for two reasons. An operation may have changed the key since its last noted version, and
-    // the check of a watch needs a previous value. If the write is refused, keep the key only if it has not changed.
+    // Write the key once more, for two reasons:
+    // - An operation may have changed the key, so that its last noted version is out of date.
+    // - The check of a watch needs a previous value.
+    // If the write is refused, keep the key only if its last noted version is still current.
     const last = sample.latest
     const isWritten = await sample.write(db, last.written, checks)
     if (isWritten || (await db.getEntry(sample.key))?.revision === last.revision) samples.push(sample)
@@ -207,9 +209,10 @@ export async function checkUnwrapping(db: Store, sample: Sample, checks: Checks)
 }
 
 /**
- * Measures a value by its depth of nesting and the length of its text or bytes. Of the items in an array or object,
- * only the largest counts. So a plugin that appends to a list at each write, such as a list of changes, is not taken
- * for one that wraps.
+ * Returns a size that grows when a value is wrapped. A string or byte array counts as its length. An array or object
+ * counts as 1 plus its largest item, so `'abc'` gives 3 and `{ data: 'abc' }` gives 4.
+ *
+ * The items are not summed, because a plugin that appends to a list at each write would then seem to wrap the value.
  */
 function extentOf(value: unknown): number {
   if (typeof value === 'string' || isUint8Array(value)) return value.length

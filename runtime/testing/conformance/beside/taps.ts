@@ -22,8 +22,9 @@ export interface TapRecord {
   /** Whether an `authorize` tap has refused a call from another process. */
   refusesClients: boolean
   /**
-   * The key prefixes that the plugin has declared for its `read` taps, or for its slice. A slice is the plugin's own
-   * replicated state, and can follow the changes of keys with given prefixes.
+   * The key prefixes that the plugin is interested in. They come from the option `prefix` of its `read` taps and of its
+   * slice. A slice is the code that keeps the plugin's replicated state, and it can see writes of keys with its
+   * prefixes.
    */
   readonly prefixes: Set<string>
   /** Keys for which a `read` tap has returned another value than it was given. */
@@ -34,8 +35,9 @@ export interface TapRecord {
    */
   readonly refusedToPlugins: string[]
   /**
-   * The errors that the node has reported for this plugin in the event `plugin.failed`. That is how the test learns of
-   * an error in a tap that only observes, because such an error fails no call. Emptied after each check.
+   * The errors that the node has reported for this plugin in the event `plugin.failed`. Some hooks only notify the
+   * plugin, and an error in their taps makes no call fail, so the event is the only sign of it. Emptied after each
+   * check.
    */
   readonly failures: string[]
   /** Sends a command to the plugin's slice, on the node that was set up last. */

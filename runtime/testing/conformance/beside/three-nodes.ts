@@ -93,8 +93,8 @@ function unlessLate(error: unknown): never {
 }
 
 /**
- * Called when n1 has refused a put. Throws if n2 accepts the same put. The error advises a slice, which is plugin state
- * that is replicated to all nodes.
+ * Called when n1 has refused a put. Throws if n2 accepts the same put. The message advises the author to keep the
+ * deciding state in a slice, which is the part of a plugin's state that is replicated to all nodes.
  */
 async function checkRefusal(cluster: TestCluster, { key, value }: Put, checks: Checks): Promise<void> {
   // Repeat the put on n1 to get its error.
