@@ -5,8 +5,8 @@
  *
  * Plugins are set up while the node is still being opened, so most of the node's components do not exist yet. The
  * functions here therefore look a component up when they need it, and not in advance. Until it exists, most of them
- * throw `NOT_READY`, or reject with it. For example, a plugin can keep its store during setup, but cannot read from it
- * yet.
+ * throw `NOT_READY`, or reject with it. For example, a plugin can hold on to its store object during setup, but cannot
+ * read from the store yet.
  *
  * A plugin can have two kinds of replicated state. Its "space" is a set of keys apart from the users' keys. Its "slice"
  * is state that the plugin's own code updates on every member, as commands from the replicated log are applied.
@@ -60,10 +60,10 @@ export interface OpeningNode {
   readonly log: ManagedLog | undefined
   /**
    * A new cluster may have to restore a backup, its "first state", before it serves calls. This component tracks that
-   * restore. If it is still undefined when the plugins are set up, the cluster cannot be waiting for one.
+   * restore. If it is undefined when the plugins are set up, no such restore is pending.
    */
   readonly firstState: FirstState | undefined
-  /** A wrapper of `log` that makes reads and writes wait until the first state is there. */
+  /** A wrapper of `log` that makes reads and writes wait until the first state has been restored. */
   readonly logOfPlugins: ReplicatedLog | undefined
   readonly node: OpenNode | undefined
   /** The connections of clients in other processes. */
@@ -75,12 +75,13 @@ export interface OpeningNode {
 const ADMIN = [{ permission: 'admin' }] as const
 
 /**
- * Builds the ports. `node[CONTROL]` is the node's internal interface. It has a separate view of the store for each kind
- * of caller: plugins, plugins that act for the application, and clients.
+ * Builds the `HostPorts`. Many of them use `node[CONTROL]`, the node's internal interface. It offers one view of the
+ * store for each kind of caller: `forPlugins`, `forClients`, and `asApplication` for a plugin that acts on the
+ * application's behalf.
  *
  * @param description the facts about the node that plugins may read.
- * @param sliceVersion returns the version at which a plugin's slice is normally activated (its "base version"), or
- *   undefined if the plugin has no slice.
+ * @param sliceVersion returns the `baseVersion` of a plugin's slice: the version of its state and commands that it
+ *   starts with, unless a command needs a higher one. Returns undefined if the plugin has no slice.
  */
 export function hostPortsOf(
   opening: OpeningNode,
@@ -125,7 +126,8 @@ export function hostPortsOf(
       )
       return { actor: request.actor, whileAuthorized }
     },
-    // Starts the tracing and events for a call that bypasses the store. `by` says who is reported as its caller.
+    // Starts tracing, and emits the events, for a call that does not go through the store, such as a request to a
+    // plugin's HTTP route. `by` is the kind of caller to report.
     begin: (called, by) => {
       const { node } = opening
       const stores = {
@@ -135,7 +137,8 @@ export function hostPortsOf(
       }
       return stores[by]?.[BEGIN_OTHER](called)
     },
-    // How long ago the node was known to be up to date. `withoutStalls` leaves out time with a blocked event loop.
+    // The time since the node was last known to be up to date. With `withoutStalls`, periods in which the event loop
+    // was blocked do not count.
     contactMs: (options) =>
       (options?.withoutStalls === true ? opening.log?.silenceMs() : opening.log?.contactMs()) ?? Infinity,
     figures: () => {
@@ -164,7 +167,7 @@ export function hostPortsOf(
         clock,
         space: stateOf(plugin),
         log: logOfPlugins,
-        // The restore of the first state gets the plain `log`. With `logOfPlugins` it would wait for itself.
+        // `logOfPlugins` waits until the first state is restored, so that restore itself must use the plain `log`.
         first: opening.firstState && {
           state: opening.firstState,
           space: new PluginState(plugin, log, rules, undefined),

@@ -20,13 +20,13 @@ const OVERDUE_MS = 3000
 /** A single failure, such as a connection that was reset, is not an outage. */
 const FAILURES_OF_OUTAGE = 2
 /**
- * Limits the causes that are logged for one outage. The limit is needed because the application may supply the password
- * through a function, whose error message may differ each time.
+ * An upper bound on the distinct error messages that are logged in one outage. The application may supply the password
+ * through a function, and that function could throw a different message at every attempt.
  */
 const MAX_LOGGED_CAUSES = 8
 /**
- * The codes of the errors that may pass by themselves. `LEADERSHIP_LOST` is left out, because a database has no
- * leadership to lose. Of the codes for an unavailable node, only `CANNOT_CONNECT` applies to a database.
+ * The codes of temporary errors: the connection is lost or cannot be opened, or the storage fails or is full.
+ * `LEADERSHIP_LOST` does not apply, because a database has no leadership to lose.
  */
 export const TRANSIENT = codesOf(['connectionLost', 'storageUnavailable'], {
   except: ['LEADERSHIP_LOST'],

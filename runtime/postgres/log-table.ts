@@ -57,9 +57,10 @@ export interface NewEntry {
  * - `compacted`: the entry at that position was deleted as too old. The caller must load a snapshot of the state.
  * - `forked`: the database has lost the entry at that position.
  *
- * `placedAt` is the index of the appended entry, which is then durable. It is undefined after a read, and if the entry
- * was neither appended nor found from an earlier attempt. `isReadOnly` is true if the server accepts no writes. It may
- * then have been replaced by another server, which has later entries.
+ * `placedAt` is the index of the entry that `append` sent, whether this attempt or an earlier one stored it. The entry
+ * is then durable. `placedAt` is undefined after a read, or if the entry was neither stored nor found.
+ *
+ * `isReadOnly` is true if the server accepts no writes. Such a server may be a former primary with an outdated log.
  */
 export type Round =
   | {
@@ -103,14 +104,17 @@ interface Reply {
 }
 
 /**
- * A query that returns what the stored function `read_log` would, but does not require a new epoch to have begun. It is
- * for a read-only server (see `#withoutEpoch`), and is a plain query because such a server cannot create a function.
+ * A query that reads the log of a read-only server after an interruption (see `#withoutEpoch`). It returns the same as
+ * the stored function `read_log`, but does not need a new epoch. It is a plain query because a read-only server cannot
+ * create a function.
+ *
  * `s` is the quoted schema, and `store` is an SQL expression for the store's id `$1`. `$2` to `$4` are the index,
  * origin and epoch of the caller's position.
  *
- * The query returns no row on a standby (a replica). If the server has synchronous standbys, it also returns no row
- * unless the caller already has the last entry. The standbys may lack the further entries, so a failover could still
- * lose them.
+ * The query returns no row in two cases:
+ * - The server is a standby (a replica).
+ * - The server has synchronous standbys, and the caller is not at the log's last entry. The standbys may lack the
+ *   entries that the caller would get, so a failover could still lose those entries.
  */
 const readWithoutEpoch = (s: string, store: string): string => `
   select true as is_read_only, idx as head_idx, cluster_ms + greatest(0, ${s}.now_ms() - wall_ms) as cluster_now,
@@ -141,8 +145,8 @@ export class LogTable {
     this.#db = db
     this.#store = store.id
     this.#channel = `concord_${store.id}`
-    // Both expressions yield the store's id, and add safeguards to a call. They yield null if the schema was renamed,
-    // so that its functions would use the wrong tables. The second also makes the call fail on a read-only server.
+    // These SQL expressions pass the store's id to a stored function. They pass null instead if the schema was renamed,
+    // because the function would then use the wrong tables. `writableId` also fails on a read-only server.
     const id = checkedArgument(db, '$1::int8')
     const writableId = writableArgument(db, '$1::int8')
     this.#beginEpoch = `call ${db.schema}.begin_epoch(${writableId}, null)`
@@ -161,7 +165,7 @@ export class LogTable {
     return this.#round(this.#read, after, undefined, options)
   }
 
-  /** Appends an entry, unless an entry with its origin already follows the position. Then reads, as `read` does. */
+  /** Appends an entry, unless an earlier attempt has stored it after the position `after`. Then reads like `read`. */
   append(after: Position, entry: NewEntry, options?: QueryOptions): Promise<Round> {
     return this.#round(this.#append, after, entry, { ...options, isFirstAttempt: !entry.isResent })
   }
@@ -206,9 +210,8 @@ export class LogTable {
     if (status === 'busy' || status === 'interrupted') throw this.#busy()
     const placedAt = reply.placed ?? first.placed ?? undefined
     if (status === 'ok') {
-      // An append first inserts and then reads. The insert may have been skipped because a new epoch was needed, and
-      // another process may have begun that epoch before the read. The reply is then `ok` without an index, so send the
-      // entry again.
+      // The status can be `ok` although the entry was not stored. The stored function skips its insert if a new epoch
+      // is needed, but its read then succeeds if another process has just begun that epoch. Send the entry again.
       if (entry !== undefined && placedAt === undefined) return this.#round(text, after, entry, options)
       const rows = (reply.entries ?? []).map((cells, at) => this.#rowOf(cells, after.index + 1 + at, entry))
       return { status, headIndex: reply.head_idx, clusterTime: reply.cluster_now, rows, placedAt, isReadOnly }

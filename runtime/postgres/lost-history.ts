@@ -9,8 +9,9 @@
  *
  * The log is divided into "epochs". A new epoch begins after each restart, failover or restore of the server, and its
  * number is normally the store's age in seconds. When the epoch's number rises by n, every process skips n million
- * revisions. Usually that skip is already far more than was lost. If it is not, this file raises the epoch further. For
- * example, if the last surviving entry is in epoch 500, and 30 revisions were lost, the log must reach epoch 501.
+ * revisions. Usually that skip is already far more than was lost. If it is not, this file raises the epoch's number
+ * further. For example, if the last surviving entry is in epoch 500, losing 30 revisions requires epoch 501, and losing
+ * 2 million requires epoch 503, with a safety margin.
  */
 import { ConcordError } from '../../core/errors.ts'
 import type { CommittedEntry, Machine } from '../../core/machine/index.ts'
@@ -63,9 +64,9 @@ interface Start {
 const BEGINNING: Mark = { index: 0, revision: 0, wallTime: 0 }
 
 /**
- * Remembers what this process has seen of the log, to compare it with the database after a loss. The stretches show
- * where the two begin to differ. The marks give the revision and the time at that point. Older marks are thinned out,
- * to bound the memory.
+ * Remembers what this process has seen of the log, to compare it with the database after a loss. It keeps two lists.
+ * The "stretches" say which indexes belonged to which epoch, and so show where the loss begins. The "marks" give the
+ * revision and the time at an index. Older marks are thinned out, to bound the memory.
  */
 export class SeenHistory {
   readonly #db: Database
@@ -77,8 +78,8 @@ export class SeenHistory {
   constructor(db: Database, store: number, { machine, entries, position }: Start) {
     this.#db = db
     this.#store = store
-    // These entries do not carry their epoch, but the revisions that each one skips show by how much it has raised the
-    // epoch. So count back from the last entry to find the epoch of the loaded state, and then go forward again.
+    // Only the epoch of the last entry is known (`position.epoch`). But an entry that raised the epoch by n has skipped
+    // n million revisions. Subtract all these rises to get the epoch of `machine`, then add them back entry by entry.
     const epochsIn = ({ skippedRevisions = 0 }: CommittedEntry): number =>
       skippedRevisions / REVISIONS_PER_EPOCH
     let epoch = entries.reduce((later, entry) => later - epochsIn(entry), position.epoch)
@@ -114,8 +115,8 @@ export class SeenHistory {
     const epochs = await this.#epochs()
     if (epochs.length === 0) return replacedError(position)
     const firstIndex = this.#firstLostIndex(epochs, position)
-    // `kept` is the newest mark that has survived. The epochs since then must skip at least the revisions from there to
-    // the last mark, and the safety margin.
+    // `kept` is the newest mark before the loss. The epoch must rise far enough above the epoch of `kept` to skip every
+    // revision that this process has applied since, plus the safety margin.
     const kept = this.#marks.findLast(({ index }) => index < firstIndex)!
     const last = this.#marks.at(-1)!
     const keptEpoch = epochs.findLast(({ index }) => index <= kept.index)!.epoch
@@ -135,9 +136,10 @@ export class SeenHistory {
 
   /**
    * Returns the index of the first lost entry. After a loss, the server begins a new epoch before it serves the log
-   * again. So the loss starts where the first epoch begins that contradicts what this process has received. A process
-   * that has loaded a snapshot has skipped entries, and may find no contradiction. The latest epoch that begins at or
-   * before its position is then assumed.
+   * again. So the loss starts where the first epoch begins that contradicts what this process has received.
+   *
+   * There may be no contradiction if this process has skipped entries by loading a snapshot. The result is then the
+   * start of the latest epoch that begins at or before `position`.
    */
   #firstLostIndex(epochs: readonly Epoch[], position: Position): number {
     const begun = epochs.filter(({ index }) => index <= position.index)
@@ -165,8 +167,8 @@ export class SeenHistory {
 
   /**
    * Appends an empty entry with that epoch, under the lock that orders the store's appends. Does nothing if the log has
-   * already reached the epoch, so several processes that need the same epoch append only one entry. Processes of every
-   * version of Concord skip revisions when they apply the entry.
+   * already reached the epoch, so several processes that need the same epoch append only one entry. Every process skips
+   * revisions when it applies the entry, whichever version of Concord it runs.
    *
    * The SQL is an anonymous block rather than a stored function, because the database role may lack the right to create
    * a function.

@@ -41,8 +41,8 @@ const MAX_NAMED = 5
  * The query has these steps. The table `concord_format` tells it whether Concord has created its tables yet.
  *
  * - `space` is the schema.
- * - `granted` lists Concord's tables on which privileges have been set. `hides_rows` is true if a table has row-level
- *   security but no policy. It then shows its rows only to the roles that bypass that security (`ignores_policies`).
+ * - `granted` lists Concord's tables on which privileges have been set. `hides_rows` marks a table with row-level
+ *   security but no policy. Only a role that bypasses row-level security (`ignores_policies`) can read its rows.
  * - `planned` lists the roles to which default privileges will give access, if the tables do not exist yet.
  * - `others` lists the candidates: the roles that may use the schema. The id 0 stands for `PUBLIC`.
  * - The last `select` keeps the candidates that can read a table of `granted`, or that `planned` covers.

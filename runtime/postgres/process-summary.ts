@@ -1,5 +1,5 @@
 /**
- * Keeps the traffic small with which the processes of a store learn about each other.
+ * Lets the processes of a store learn about each other with little traffic.
  *
  * Every few seconds, each process writes a JSON "report" about itself into a table (a "heartbeat", see
  * process-table.ts), and gets news of the others in return. With 100 processes, fetching all reports would move 10,000
@@ -15,13 +15,13 @@
  *   out.
  * - `hashes` is all the text after `"hashes":`.
  *
- * A `config` or `hashes` that several processes share is sent once. The list of processes, with their `place` and
- * `config`, is the "roster". It is sent only if its digest differs from the digest that the caller already has.
- * `Summaries` joins the pieces of each process again, and parses them.
+ * If several processes have the same `config` or `hashes`, that text is sent once. The "roster" is the list of
+ * processes with their `place` and `config`. The caller sends the digest (a hash) of the roster that it has, and gets
+ * the roster only if it has changed. The class `Summaries` joins the pieces of each process again, and parses them.
  *
- * The server does not parse the reports, because that would cost more, and one malformed report would fail the
- * statement. A cut in the wrong place leaves brackets unbalanced, so parsing fails here. The caller then reads the
- * whole rows.
+ * The server cuts text instead of parsing JSON, because parsing costs more, and one malformed report would fail the
+ * whole statement. If a cut lands in the wrong place, the joined pieces have unbalanced brackets and fail to parse in
+ * `Summaries`. The caller then reads the whole reports.
  */
 import type { MemoryLimits } from '../../core/api/status.ts'
 import { isMemoryLimits } from '../../engine/node/member-checks/member-data.ts'

@@ -6,7 +6,7 @@
  * A process that crashes leaves its row behind, so each heartbeat also removes the rows of dead processes. A process is
  * `live` until its last heartbeat is 12 s old, and `silent` after that. After 20 s it can become `overdue`, which means
  * that its row is about to be removed. The difficulty is that an outage of the database makes all processes look dead.
- * `heartbeatOf` explains how that is told from a real death.
+ * `heartbeatOf` explains how a heartbeat distinguishes an outage from a dead process.
  *
  * The times in the table come from the server's clock. In the functions that build SQL, `s` is the quoted schema, and
  * `$1` is the store's id.
@@ -40,8 +40,8 @@ export const NOTICE_MS = 2500
  * The SQL that creates the table. It has three times:
  * - `started_ms` is when the row was inserted.
  * - `seen_ms` is the time of the last heartbeat.
- * - `since_ms` is normally when the process's current unbroken series of heartbeats began. If it is later than
- *   `seen_ms`, it is instead a notice: the time from which the row may be removed.
+ * - `since_ms` has two meanings. Normally it is when the process's unbroken series of heartbeats began. If it is
+ *   later than `seen_ms`, it is a "notice" that another process has set: the time from which the row may be removed.
  *
  * No index covers a column that a heartbeat changes, and `fillfactor` leaves free space in each page. So the server can
  * reuse the space of old versions of a row without a vacuum.
@@ -82,7 +82,7 @@ export interface Report {
   readonly support: Support
   readonly state: MemberState
   readonly hashes: readonly IndexedHash[]
-  /** The settings and plugins that the process is about to put into effect, unless another process lacks support. */
+  /** The settings and plugins that the process is about to activate. It does so only if the others support them. */
   readonly announced: readonly SupportQuestion[]
 }
 
@@ -112,9 +112,9 @@ const BACKGROUND = { background: true }
  * A query for the server's time (`ms`), and for `is_settled`. That is true if this server has served the store for more
  * than `REMOVE_MS`, so that every living process has had time to send it a heartbeat.
  *
- * A restart, a failover and a restore each begin a new "epoch" in the store's log. So the query checks in
- * `current_epoch` that the server has run without interruption since the last epoch began, and then checks the epoch's
- * age. Two times are known by which the epoch had begun, and the query takes the earlier one:
+ * A restart, a failover and a restore each begin a new "epoch" in the store's log. The query first checks in the table
+ * `current_epoch` that the server has not been interrupted since the last epoch began. It then checks that this epoch
+ * is older than `REMOVE_MS`. The epoch began no later than either of these times, so the query uses the earlier one:
  * - The time of the epoch's oldest entry that is still in the log.
  * - The store's creation plus the epoch's number in seconds, because an epoch is numbered by the store's age.
  */
@@ -128,8 +128,11 @@ const serverOf = (s: string): string => `
   from ${s}.now_ms() ms`
 
 /**
- * An SQL expression for the `Liveness` of the row `p`. It needs `ms` and `is_settled` from `serverOf`. A row is not yet
- * overdue if it has a notice with more than `NOTICE_MS` left to run.
+ * An SQL expression for the `Liveness` of the row `p`. It needs `ms` and `is_settled` from `serverOf`. A silent row is
+ * overdue if all of these hold:
+ * - Its last heartbeat is older than `REMOVE_MS`.
+ * - The server has served the store for longer than `REMOVE_MS` (`is_settled`).
+ * - It has no notice, or its notice runs out within `NOTICE_MS`.
  */
 const LIVENESS = `case
   when ms - p.seen_ms <= ${SILENT_MS} then 'live'
@@ -138,19 +141,21 @@ const LIVENESS = `case
 
 /**
  * The statement for a heartbeat. It writes the report `$4` into this process's row `$3`, and removes the rows of dead
- * processes. It returns a summary of the remaining rows as they were before the statement, for which `$2` is the digest
- * of the previous summary. `$5` is true if this process has just seen an outage of the database.
+ * processes. It returns a summary (process-summary.ts) of the remaining rows, as they were before the statement. `$2`
+ * is the digest of the previous summary. `$5` is `isAfterOutage`: this process has just failed to reach the database.
  *
  * After an outage all rows are old, and the first process to return must not take the others for dead. So silence
  * counts only while the database is known to have been within reach. A row that has been silent for `REMOVE_MS` is
  * removed in either of two cases:
  *
- * - This process has itself sent heartbeats without a break for that long, as its own `since_ms` shows.
- * - The row has a notice that has run out, the row is overdue, and `$5` is false.
+ * - This process has itself sent heartbeats without a break for `REMOVE_MS`, as its own `since_ms` shows.
+ * - The row is overdue, its notice has run out, and this process has not just seen an outage.
  *
- * A heartbeat that finds a silent row without a notice gives it one: it sets the row's `since_ms` to `NOTICE_MS` from
- * now. If `$5` is true, it sets the notice of each silent row to the full `REMOVE_MS` from now. If the silent process
- * is alive after all, its next heartbeat resets `since_ms`, and so withdraws the notice.
+ * A notice gives a silent process a last chance: its next heartbeat resets `since_ms`, and so withdraws the notice. A
+ * heartbeat sets the notices of other rows as follows:
+ *
+ * - Normally, each silent row without a notice gets one that runs out in `NOTICE_MS`.
+ * - After an outage, every silent row gets a new notice that runs out in `REMOVE_MS`.
  *
  * For example, a process starts, and finds the row of a process that crashed a minute ago. Its first heartbeat gives
  * notice. If the server has been running all that time, any heartbeat at least 2.5 s later removes the row.

@@ -8,7 +8,7 @@
  * A consistent read therefore waits for a round that is sent after the read began, which is called its "barrier". It
  * then waits until the process has applied the log up to the index in that round's answer. For example, if the process
  * has applied entry 40 and the round reports entry 42, the read proceeds once entry 42 is applied. All reads that are
- * waiting share one round. No lease lets a consistent read skip the round.
+ * waiting share one round. Unlike on a Raft leader with a lease, a consistent read can never skip the round.
  *
  * The result is a `ReadPoint`: that index, and the time on the store's clock by which the read judges TTLs.
  */
@@ -91,9 +91,9 @@ export class PostgresReader {
   }
 
   /**
-   * Waits until keys that a read has found past their TTL are deleted. Deleting them is a write, so a failure for lack
-   * of the database is reported like an unsent write. The wait also ends if the server is read-only, because the keys
-   * cannot be deleted then.
+   * Waits for the deletion of the expired keys that a read has found. The deletion is a write, so if the database is
+   * unavailable, the read gets the error of an unsent write. On a read-only server the keys cannot be deleted, and the
+   * wait ends without the deletion.
    */
   expireDue(keys: readonly DueKey[], deadline: CallDeadline): Promise<void> {
     const { ports, expiry, availability, rounds } = this.#node

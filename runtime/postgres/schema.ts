@@ -6,9 +6,8 @@
  * tables are created under an advisory lock, which is a lock on a number that the application chooses.
  *
  * `openStore` also deals with two problems of an existing schema:
- * - A newer version of Concord may have created it. The table `concord_format` holds the format's `version`, and
- *   `oldest_reader`, the lowest format that a process must support to use the tables. A process that supports only a
- *   lower format is refused.
+ * - A newer version of Concord may have created it. The table `concord_format` holds two format numbers. `version` is
+ *   the format of the tables. A process may use them only if its own `FORMAT` is at least `oldest_reader`.
  * - An administrator may have renamed it. The bodies of its functions then still name the old schema, and are
  *   rewritten.
  *

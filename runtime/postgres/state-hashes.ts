@@ -17,9 +17,9 @@ import { COMPARE_EVERY, type Comparison } from '../../engine/node/comparison.ts'
 import type { IndexedHash } from './process-table.ts'
 
 /**
- * For each of these steps, a process reports its hash at the last index that is a multiple of the step. Heartbeats are
- * sent at different times, so two processes are rarely at the same index of a busy log. With a step of 128, processes
- * at the indexes 1030 and 1100 both report 1024. The longer steps give a common index when the log grows faster.
+ * Intervals in log entries. Two processes are rarely at the same index of a busy log when they send their heartbeats.
+ * So for each interval, a process also reports its hash at the latest multiple. With an interval of 128, processes at
+ * the indexes 1030 and 1100 both report 1024. The longer intervals give a common index when the log grows faster.
  */
 const STEPS = [COMPARE_EVERY, COMPARE_EVERY * 16, COMPARE_EVERY * 256]
 
@@ -38,7 +38,7 @@ export interface ReportedHashes {
 export interface Verdict {
   /** Some process has another state, and no majority is known to share the state of this process. */
   readonly isInDoubt: boolean
-  /** The hashes at an index where a process differs. Set only if that process was not known to differ before. */
+  /** Set when a process is newly found to differ: the index, and the hashes of the processes at that index. */
   readonly found: Comparison | undefined
 }
 
@@ -52,7 +52,7 @@ export class StateHashes {
   /** A ring buffer: the hash at an index is in the slot `index % RECENT`. */
   readonly #recent = Array.from<IndexedHash | undefined>({ length: RECENT })
   #current: IndexedHash
-  /** Whether each of the others had this process's state at the last index that they had in common. */
+  /** For each other process, by id: whether its hash matched ours at the latest index that could be compared. */
   #isEqual = new Map<string, boolean>()
 
   constructor(id: string, current: IndexedHash) {
@@ -88,8 +88,8 @@ export class StateHashes {
   compare(others: readonly ReportedHashes[]): Verdict {
     const total = others.length + 1
     const before = this.#isEqual
-    // Start from the previous results, without the processes that are gone. A result stays valid until there is a
-    // common index again.
+    // Start from the previous results, without the processes that are gone. The result for a process stands until it
+    // reports an index at which this process also has a hash.
     const isEqual = new Map(others.filter(({ id }) => before.has(id)).map(({ id }) => [id, before.get(id)!]))
     const reported = new Map(this.reported)
     const all = others.flatMap(({ id, hashes }) => hashes.map(([index, hash]) => ({ id, index, hash })))

@@ -8,9 +8,9 @@
  * "block", with the changes after the revision `after`, up to and including `revision`. Other processes fetch blocks
  * only when a reader waits for them. A long history therefore does not slow down their start.
  *
- * In a failover, the database can lose the latest log entries, and then get different ones. So several methods take
- * `seen`, which identifies an entry that this process has received. Their SQL checks that the database has not lost
- * that entry. Otherwise the process could mix changes from before and after the failover.
+ * In a failover, the database can lose the latest log entries, and later store other entries at the same indexes. A
+ * process must not mix changes from these two histories. So several methods take `seen`, the position of a log entry
+ * that this process has received, and their SQL checks that the database has not lost that entry.
  *
  * In the SQL, `s` is the schema. `WITHOUT_WAITING` is a condition that is always true. As a side effect, the statement
  * commits without waiting for the disk or for a standby server.
@@ -110,10 +110,10 @@ export class StoredChanges {
   }
 
   /**
-   * Deletes the changes up to the revision `through`, after a call of `compactHistory` has discarded them. A block that
-   * also has later changes is rewritten to hold only those. If such a block is unreadable, it is deleted.
+   * Deletes the changes up to the revision `through` from the table, after `compactHistory` has erased them from the
+   * change log. A block that spans `through` is rewritten with only its later changes, or deleted if it is unreadable.
    *
-   * @param seen the log entry of that call, or a later one. Nothing is deleted if the database's log lacks this entry.
+   * @param seen the log entry of the `compactHistory` call, or a later one. If the log lacks it, nothing is deleted.
    */
   async erase(through: number, seen: Position): Promise<void> {
     const { schema: s } = this.#db
@@ -136,8 +136,9 @@ export class StoredChanges {
         [...values, revision, rest.length, await compress(rest)],
       )
     }
-    // Delete the blocks that end at or before `through`, and the unreadable ones. A readable block with later changes
-    // stays, even if a failover has undone its update above. The erasure is repeated after a failover.
+    // Delete the blocks that end at or before `through`, and the unreadable ones. Do not delete every block that begins
+    // before `through`: a failover may have undone the update above, and the block's later changes would be lost.
+    // `erase` runs again after a failover, and rewrites that block then.
     await this.#db.query(
       `delete from ${s}.changes where ${isCompacted} and (revision <= $2 or revision = any($5::int8[]))`,
       [...values, unreadable],
@@ -148,9 +149,9 @@ export class StoredChanges {
   /**
    * Returns the last revision of each block after which changes are missing.
    *
-   * The columns alone can show a hole that does not exist. If a block begins with a restore of some keys from a backup,
-   * its `after` is stored too high on purpose (see `storedBlock`). So this method loads the block after each apparent
-   * hole, which gives its true `after`.
+   * The columns can suggest a hole where there is none, because `storedBlock` deliberately stores too high an `after`
+   * for a block that begins with a restore from a backup. So this method loads the block behind each apparent hole, and
+   * takes the true `after` from the block's data.
    */
   async #beforeGaps(): Promise<number[]> {
     const ends = await this.#db.query<{ revision: number }>(
@@ -202,7 +203,7 @@ export class StoredChanges {
     // Check the length, because zstd reports no error for data that was cut off. It just returns fewer bytes.
     if (bytes.length !== block.sizeBytes)
       throw new ConcordError('CORRUPTED', `${where} has ${bytes.length} bytes, expected ${block.sizeBytes}`)
-    // A block has a Raft term, but it matters only when a node recovers blocks from its own disk. Any value will do.
+    // `ChangeBlock` requires a Raft term. Only a node that recovers blocks from its own disk uses it, so any will do.
     const loaded = loadedBlock({ ...block, term: 1 }, bytes)
     return loaded.after < revision ? { block: loaded, bytes } : undefined
   }

@@ -67,8 +67,8 @@ export class Inode {
   /**
    * Simulates a successful fsync: gives the durable copy the live size and the newest version of each dirty sector.
    *
-   * When an fsync fails, the disk empties `dirty` instead. Those sectors then count as clean, so a later sync does not
-   * make them durable.
+   * A failed fsync does not call this method, but only empties `dirty`. The unsynced sectors then count as clean, so
+   * even a later successful fsync does not make them durable.
    */
   sync(): void {
     this.#durable.resize(this.live.length)
@@ -83,7 +83,7 @@ export class Inode {
    * 0 to below 1. The file gets either its live size or its durable size.
    */
   afterPowerLoss(chance: () => number): Inode {
-    // The probability that a dirty sector has reached the disk. So none of them survive, about half, or all.
+    // The probability that a dirty sector has reached the disk: either none survive, or about half, or all.
     const share = [0, 0.5, 1][Math.floor(chance() * 3)]!
     const size = chance() < 0.5 ? this.live.length : this.#durable.bytes.length
     const bytes = Buffer.alloc(size)

@@ -67,8 +67,11 @@ export class Waiting {
     for (;;) {
       const target = this.#nextTarget()
       const { nextAt } = simulation
-      // If a target comes before the next event, go to the target. If a call is pending but there is no event, the call
-      // depends on work outside the simulation, so wait for a moment of real time.
+      // The four cases, in order:
+      // - A target comes before the next event: move the time to the target.
+      // - Nobody waits: stop.
+      // - A call is pending, but there is no event: it needs work outside the simulation, so let real time pass.
+      // - Otherwise, process the next event.
       if (target !== undefined && (nextAt === undefined || nextAt > target.atMs)) await this.#reach(target)
       else if (target === undefined && this.#calls === 0) break
       else if (nextAt === undefined) await outside()
@@ -110,8 +113,8 @@ interface Holding {
  * further calls, such as `db.cluster` or a lock, are wrapped too.
  */
 export function held<T extends object>(target: T, holding: Holding): T {
-  // The proxy stands on an empty object with the same prototype. `target` may be frozen, as a plugin's service can be,
-  // and JavaScript does not allow the proxy of a frozen object to return wrappers in place of its methods.
+  // Proxy an empty object with the same prototype, instead of `target` itself. `target` may be frozen, and JavaScript
+  // does not allow the proxy of a frozen object to return wrappers in place of its methods.
   const shape = Object.create(Object.getPrototypeOf(target) as object | null) as T
   return new Proxy(shape, {
     has: (_, property) => Reflect.has(target, property),
@@ -158,7 +161,7 @@ function answer(method: string | symbol, value: unknown, holding: Holding): unkn
     const result = holding.end.race(value)
     return holding.waiting.for(result.then((found) => (isHandle(found) ? held(found, holding) : found)))
   }
-  // `handleMethodOf` knows the methods of built-in plugins that return such an object directly, without a promise.
+  // Some methods of built-in plugins also return an object with methods synchronously. `handleMethodOf` knows which.
   const hasMethods = RETURNS_METHODS.has(method) || handleMethodOf(String(method)) !== undefined
   return hasMethods || Symbol.asyncIterator in value ? held(value, holding) : value
 }

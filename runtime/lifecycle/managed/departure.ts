@@ -26,8 +26,9 @@ const LEAVE_MS = 20_000
 /** How often a waiting node checks whether it should give up. */
 const CHECK_MS = 50
 /**
- * A node waits at least this long before it gives up for lack of a leader, because it may have just started. A learner
- * then gives up if it has had no contact with a leader for this long.
+ * This time has two uses:
+ * - No node gives up for lack of a leader before it has waited this long, because it may have just started.
+ * - A learner counts as cut off once it has had no contact with a leader for this long.
  */
 const FIRST_CONTACT_MS = 1000
 /** A voter gives up after so many election timeouts without a leader. */
@@ -71,7 +72,7 @@ export interface DepartureParts {
 
 export class Departure {
   readonly #parts: DepartureParts
-  /** The number of `leave` calls in progress. If the last one fails, the node withdraws its announcement. */
+  /** The number of `leave` calls in progress. If all of them fail, the node announces that it stays after all. */
   #waiting = 0
   /** The node has left, or is closing. From then on, a failed `leave` call does not withdraw the announcement. */
   #isFinal = false
@@ -128,7 +129,8 @@ export class Departure {
     managed.endAdmissions()
     const voters = members.filter(({ role }) => role === 'voter').map(({ name }) => name)
     const text = `this node closes with its vote: ${REASONS[kept]}. ${voters.length === 1 ? LAST_COPY : VOTE_IS_MISSED}`
-    // Only warn if the leader lacks the plugin. The operator then manages the votes, as in any cluster without it.
+    // This is an error, unless the leader has no plugin that manages the members. Moving votes is then the operator's
+    // job, so a warning is enough.
     log[kept === 'unmanaged' ? 'warn' : 'error']({ reason: kept, voters, waitedMs }, text)
     return kept
   }
@@ -162,7 +164,8 @@ export class Departure {
     // be cut off, and could still return to take the vote.
     const mayReturn = (id: string): boolean => closes && managed.mayBeRunning(id)
     try {
-      // A node that has not joined yet may go at once. If it still joins, it is announced as leaving, and gets no vote.
+      // A node that has not joined yet may go at once. Should its join complete later, it is already marked as leaving,
+      // and gets no vote.
       if (managed.view().members.length === 0) return undefined
       for (;;) {
         const outcome = await waitAtMost(clock, CHECK_MS, leaving)
@@ -193,9 +196,9 @@ export class Departure {
   /**
    * Whether the node has been without a leader for so long that it should give up.
    *
-   * @param leaderlessMs for how long the caller has seen no leader. `contactMs`, the time since the last contact with a
-   *   leader, is not enough for a voter. If the node has just stepped down as leader, its last contact dates from
-   *   before it led, and it would give up at once.
+   * @param leaderlessMs for how long `#handOver` has seen no leader. A voter needs this as well as `contactMs`, the
+   *   time since it last heard from a leader. In a node that has just stepped down as leader, `contactMs` includes its
+   *   whole time as leader, so it would give up at once.
    */
   #isCutOff({ members }: MembershipView, leaderlessMs: number): boolean {
     const { config, replicatedLog } = this.#parts

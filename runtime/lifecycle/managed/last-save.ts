@@ -25,11 +25,11 @@ const POLL_MS = 5
 /** The pauses between attempts grow from the first value to the second. */
 const FIRST_PAUSE_MS = 100
 const LONGEST_PAUSE_MS = 2000
-/** How long the latest attempt may still take, once an earlier one has succeeded. */
+/** Attempts can overlap. Once one has succeeded, this is how long to wait for the newest one to finish too. */
 const LATER_ATTEMPT_MS = 1000
 /**
- * The speed assumed for a slow backup. No second attempt starts beside a running one until the data could have been
- * saved at this speed, because the two would only compete for bandwidth.
+ * The speed of a slow but working backup. A running attempt gets the time that it would need at this speed before
+ * another starts beside it, because the two would only compete for bandwidth.
  */
 const SLOW_BYTES_PER_MS = 2000
 /**
@@ -80,8 +80,8 @@ export async function saveLast(
   // The cluster ends here only if this node is the only voter throughout. Other voters could elect a leader and go on.
   const wasOnlyVoter = isOnlyVoter()
   const isEnd = (): boolean => wasOnlyVoter && isOnlyVoter() && !log.isStopped
-  // Retry only if the cluster ends here and has data to lose. Other voters would have to wait for this leader during
-  // the retries.
+  // Retry only if the cluster ends here and has data to lose. If other voters remain, retries would keep them waiting
+  // for this closing leader.
   const attempts = new Attempts(parts, timeoutMs, () => isEnd() && !state.isAwaited)
   let isSaved = false
   const save = async (signal: AbortSignal): Promise<void> => {
@@ -174,16 +174,16 @@ class Attempts {
       withDeadline(on, limitMs, work, () => false as const, { signal, keepAlive: true })
     const halfLeftMs = (): number => (this.#deadlineMs - stepClock.monotonicMs()) / 2
     const pauses = new Backoff(FIRST_PAUSE_MS, LONGEST_PAUSE_MS)
-    // The pauses run on the node's clock. In a simulation they take no real time, and so bring the deadline on
-    // `stepClock` no closer. Their sum is therefore limited too.
+    // Limit the sum of the pauses too. In a simulation, the pauses take only simulated time, so they never use up the
+    // time limit, which runs in real time on `stepClock`.
     for (let pausedMs = 0; pausedMs < this.#timeoutMs;) {
       const attempt = (async () => call(signal))().then(() => success.resolve(true), failed)
       await waitFor(stepClock, Math.max(halfLeftMs(), slowMs), Promise.race([success.promise, attempt]))
       const pauseMs = pauses.next()
       pausedMs += pauseMs
       if (await waitFor(clock, pauseMs, success.promise)) {
-        // Some attempt has succeeded. Give the latest attempt a moment to finish too. A backup destination that was
-        // stalled answers all attempts at once, and the mark should name the newest backup.
+        // Some attempt has succeeded. Give the newest attempt a moment to finish too, so that the mark names the newest
+        // backup. When a stalled backup destination recovers, it completes all attempts at about the same time.
         await waitFor(stepClock, Math.min(halfLeftMs(), LATER_ATTEMPT_MS), attempt)
         this.#failure = undefined
         return finished.abort()

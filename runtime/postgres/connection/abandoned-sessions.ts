@@ -19,8 +19,8 @@ import { OWN_SESSIONS } from './own-sessions.ts'
 type Send = <Row>(text: string, values: readonly unknown[]) => Promise<Row[]>
 
 /**
- * Beyond this number, the oldest dropped connection is forgotten. Its session should have ended by then, unless the
- * server refuses to end sessions.
+ * When more dropped connections than this are remembered, the oldest is forgotten. Its session should have ended by
+ * then, unless the server refuses to end sessions.
  */
 const MAX_REMEMBERED = 64
 
@@ -35,8 +35,8 @@ const LEFT = `from ${OWN_SESSIONS}, pg_catalog.split_part(query, '*/', 1) as tag
 /**
  * Terminates an abandoned session in these cases:
  * - It is not running a statement, or it waits for a lock.
- * - Its statement has run for more than `$3` ms, and it cannot be committing. That is so if it has written nothing (it
- *   has no `backend_xid`), or if it waits for its client or for a timer.
+ * - Its statement has run for more than `$3` ms, and is certainly not committing. A statement is not committing if it
+ *   has written nothing (no `backend_xid`), or if it waits for its client or for a timer.
  *
  * Any other session is left alone. It may be about to finish, or its commit may be waiting until a synchronous standby
  * (a replica) has the data. Ending that wait would make a commit visible that is not replicated.
@@ -87,8 +87,8 @@ export class AbandonedSessions {
 
   /**
    * Ends the abandoned sessions that can be ended safely, and forgets the connections that have no session left.
-   * Resolves with the number of sessions that were still running a statement before that. If the server refuses to end
-   * a session, the next call counts it again.
+   * Resolves with the number of abandoned sessions that it found running a statement, whether or not it ended them. A
+   * session that survives is counted again by the next call.
    *
    * @throws what `send` throws, except for a missing privilege.
    */

@@ -58,8 +58,8 @@ export class Certificates {
       secureContext: this.#context,
       rejectUnauthorized: verify !== 'nothing',
       ...(servername !== undefined && { servername }),
-      // Compare the certificate with a name that is chosen here, because the driver `pg` may supply a wrong name. For
-      // an IP address it may use "localhost", and for other hosts it overwrites `servername`.
+      // Ignore the host name that the driver `pg` supplies for this check, because it can be wrong: `pg` may pass
+      // "localhost" for an IP address, and it overwrites a configured `servername` for any other host.
       checkServerIdentity: (_, certificate) =>
         verify === 'name' ? tls.checkServerIdentity(servername ?? host, certificate) : undefined,
     }
@@ -93,8 +93,8 @@ export class Certificates {
 }
 
 /**
- * Reads a file for the first time. This read also accepts a pipe. `refresh` reads only regular files, so what came from
- * a pipe stays in use.
+ * Reads a file for the first time. Unlike `refresh`, this also accepts a pipe. A pipe is therefore read only once, and
+ * its content stays in use.
  *
  * @param parameter the parameter of the URL that names the file. Undefined if the option `tls` names it.
  */

@@ -47,7 +47,7 @@ export class Connector {
    * `~/.pgpass`.
    */
   readonly #password: PasswordSource | undefined
-  /** The name of the server, which differs from the dialled address only with `hostaddr`. */
+  /** The server's name. Connections go to this host, unless the URL gives an IP address as `hostaddr`. */
   readonly #host: string
   readonly #user: string | undefined
   /** The password that was used last. `describe` removes it from messages. */
@@ -57,7 +57,7 @@ export class Connector {
    * Loads the driver and the certificates, and does not connect.
    *
    * @param types the parsers of results.
-   * @throws `CONFIG_INVALID`, `PLUGIN_FAILED` - `pg` is not installed.
+   * @throws `CONFIG_INVALID` - the URL or a TLS file cannot be used. `PLUGIN_FAILED` - `pg` is not installed.
    */
   static async create(options: DatabaseOptions, types: pg.CustomTypesConfig): Promise<Connector> {
     const { Client } = await loadDriver()
@@ -116,8 +116,8 @@ export class Connector {
       enableChannelBinding: ssl !== false && target.channelBinding !== 'disable',
     })
     /**
-     * Names the password source or the TLS files while they are being read. If the attempt times out then, `explain`
-     * can say that it was not waiting for the server.
+     * What the attempt is reading right now: the password source or the TLS files. Otherwise undefined. After a
+     * timeout, `explain` reports this, so that the server is not blamed.
      */
     let awaited: string | undefined
     const password = async (): Promise<string> => {
@@ -163,8 +163,8 @@ export class Connector {
     const text = errors.map(messageOf).join('; ')
     if (text.includes('client password must be'))
       return 'the server asks for a password, and none is set: put it in the URL, storage.postgres.password or passwordFile'
-    // Mask the password, unless it is also part of the user's name or of the address. In a message such as `role "***"
-    // does not exist`, the mask would tell the reader what the password is.
+    // Mask the password, unless it also occurs in the user name or the address. If user and password are both "ada",
+    // the message `role "***" does not exist` would reveal that they are the same.
     const secret = this.#secret
     const isSecret = secret !== undefined && !`${this.#user}@${this.address}`.includes(secret)
     return isSecret ? text.replaceAll(secret, '***') : text

@@ -68,14 +68,14 @@ export interface TlsTarget {
 type Parameters = ReadonlyMap<string, string>
 
 /**
- * Matches the parameters that `pg` does not get: the TLS parameters, and `query_timeout`. That timeout is meant for the
- * application's own queries. It would cut off the transfer of a snapshot of the store, or a commit that waits for a
- * replica.
+ * Matches the parameters that `pg` does not get: the TLS parameters, and `query_timeout`. A `query_timeout` in the URL
+ * is meant for the application's own queries. Here it would cut off the transfer of a snapshot of the store, or a
+ * commit that waits for a replica.
  */
 const WITHHELD_PARAMETER = /^(?:ssl\w*|uselibpqcompat|query_timeout)(?:=|$)/
 /**
- * The accepted values of `sslmode`. As in `pg`, and unlike in libpq, `prefer` and `require` verify the certificate and
- * never fall back to plain text.
+ * The accepted values of `sslmode`. `prefer` and `require` verify the certificate and never fall back to plain text.
+ * `pg` treats them the same way, whereas libpq is less strict.
  */
 const SSL_MODES = ['disable', 'no-verify', 'allow', 'prefer', 'require', 'verify-ca', 'verify-full']
 /**
@@ -89,7 +89,7 @@ export function targetOf(
   { url, tls }: Pick<DatabaseOptions, 'url' | 'tls'>,
   environment: NodeJS.ProcessEnv = process.env,
 ): Target {
-  // Refuse such a URL. Parts of the password would otherwise appear in messages, as the host or the database.
+  // Refuse an unescaped password. Parts of it would be parsed as the host or the database, and appear in messages.
   if (MISPLACED_AT.test(url)) throw malformedUrl()
   const [base = '', query = ''] = url.split(/\?(.*)/s)
   const others = query.split('&').filter((pair) => pair !== '' && !WITHHELD_PARAMETER.test(pair))

@@ -27,8 +27,8 @@ const LEAST_PATIENCE_MS = 500
  */
 const GRACE_MS = 250
 /**
- * The pause after a check that did not find the connection lost, in multiples of the patience. No further check begins
- * during the pause. It doubles while the server stays slow, because each check costs the server a connection.
+ * The bounds of the pause between checks, in multiples of the patience. The pause doubles while the server stays slow,
+ * because each check costs the server a connection. Finding a lost connection ends the pause.
  */
 const PAUSE = { least: 2, most: 32 } as const
 
@@ -36,8 +36,8 @@ const PAUSE = { least: 2, most: 32 } as const
  * Asks whether the server is working on a statement with the tag `$1`. A statement that waits for its client does not
  * count as work.
  *
- * A pooler (a proxy such as PgBouncer) may hold the watched statement in a queue, where the server cannot see it. But
- * this query then waits behind it in that queue, so the watched statement has begun by the time this query runs.
+ * This also works through a pooler (a proxy such as PgBouncer), whose queue the server cannot see. This query
+ * passes through the same queue, so it runs only after the watched statement has begun.
  *
  * The result is null if this query does not even find itself in the view, as when the server's setting
  * `track_activities` is off. It could then not find the watched statement either.
@@ -129,8 +129,8 @@ export class SilenceCheck {
   }
 
   /**
-   * Begins the pause that follows a check. If this check was needed soon after the last pause (before that much time
-   * had passed again), the server is still slow, and the pause doubles.
+   * Begins the pause that follows a check. The pause doubles if the server is still slow, and otherwise returns to its
+   * minimum. For example, after a pause of 2 s, the server is still slow if a check is needed within the next 2 s.
    */
   #beginPause(nowMs: number): void {
     const isStillSlow = nowMs < this.#notBeforeMs + this.#pause * this.#patienceMs

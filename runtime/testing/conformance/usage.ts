@@ -14,7 +14,7 @@ import { copyArgument } from '../../../core/codec/copy-argument.ts'
 import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
 import type { ClientMethods, Operation } from '../../../engine/plugin.ts'
 
-/** The most steps that are recorded. The same limit applies separately to calls of methods. */
+/** An upper bound on the recorded steps. Calls of methods are counted separately, with the same bound. */
 const MAX_STEPS = 100
 
 export interface Put {
@@ -26,7 +26,7 @@ export interface Put {
 export interface OperationUse {
   readonly operation: string
   readonly input: unknown
-  /** True if the operation declares its own `timeoutMs`, as one that waits for another caller should. */
+  /** True if the operation declares its own `timeoutMs`, which is a sign that it may wait for another caller. */
   readonly mayWait: boolean
 }
 
@@ -35,15 +35,15 @@ export interface MethodUse {
   readonly method: string
   /** The arguments. */
   readonly given: readonly unknown[]
-  /** True if the result is a function, has functions or is disposable. It may then live until it is closed. */
+  /** Whether the result may stay active until it is closed, because it is a function, has methods or is disposable. */
   readonly isLive: boolean
   /** Whether an operation that may wait was called while the method ran. */
   readonly mayWait: boolean
 }
 
 /**
- * A command for the plugin's slice. Commands have to be repeated along with the puts, because a slice without settings
- * is not told about any write until it has had its first command.
+ * A command for the plugin's slice. The checks must repeat these commands as well as the puts. A slice that has no
+ * settings sees no puts until it has had its first command.
  */
 export interface Proposal {
   readonly command: unknown
@@ -86,8 +86,8 @@ export function recordUsage(definition: AnyDefinition): {
     ClientMethods[string],
   ] => [
     name,
-    // `Object.assign` copies the properties of the method to the wrapper. One may be the symbol that marks the method
-    // as a fallback, which gives way if another plugin declares the same name.
+    // `Object.assign` copies the properties of the method to the wrapper. This keeps the symbol that marks a fallback:
+    // a method that gives way if another plugin declares the same name.
     Object.assign<ClientMethods[string], object>(async (ctx, ...given) => {
       // Do not record a call with a callback. Repeating it would call back into `exercise`, which does not expect that.
       const copied = nodes === 1 && !given.some(hasFunction) ? given.map(copyArgument) : undefined
