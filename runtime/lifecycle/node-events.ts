@@ -66,8 +66,8 @@ export function nodeListener({
     wantsChanges: () => hooks.applied.isUsed(),
     applied: (entry, revision, changes, replay) =>
       hooks.applied.call(appliedBatch(entry, changes, revision, replay)),
-    // Transactions have failed because these keys had changed. Tell the locks that let transactions take turns on a
-    // key.
+    // Transactions have failed to commit because these keys had changed. Report that to the node's key locks, which
+    // make transactions on the same key take turns.
     conflicts: (keys) => {
       for (const key of keys) node()?.[KEY_LOCKS].failed(key)
     },
@@ -75,8 +75,8 @@ export function nodeListener({
       if (hasElections) log.info({ role, term, leader, established }, 'leadership')
       if (change.isWanted) change.emit({ role, term, leader })
       if (established) peering?.leads()
-      // A newly elected leader is `established` once it can commit. Tell plugins and listeners that this node leads
-      // only then.
+      // A newly elected leader cannot commit at once. It is `established` when it can. Until then, do not tell plugins
+      // and listeners that this node leads.
       if (role !== 'leader' || established)
         node()?.[CONTROL].emitLeader({ leader, term, isSelf: leader === id })
     },
@@ -129,6 +129,7 @@ export function nodeListener({
       log.error({ ...comparison }, 'not all members had the same state')
       if (differs.isWanted) differs.emit(comparison)
     },
+    // The cluster uses other values than this node's config for some of its replicated limits.
     disagreed: (values, why) =>
       log.warn({ configured: values }, `limits of this config are not in effect: ${why}`),
     // A "slice" is a plugin's part of the replicated state, with the code that updates it on every member.
@@ -145,7 +146,7 @@ export function nodeListener({
     },
     restored: (done, isSkip) => {
       node()?.[CONTROL].stateReplaced()
-      // Such a restore has only raised the revision, and has brought back no keys.
+      // `isSkip` marks a restore that has only raised the revision, and has brought back no keys.
       if (isSkip === true) return
       log.info({ ...done }, 'keys restored from a backup')
       if (restored.isWanted) restored.emit(done)
@@ -197,8 +198,8 @@ export function emitStatus(
 }
 
 /**
- * Returns a warning if the config names nodes that are not members, or lacks some members. Otherwise returns undefined.
- * It also returns undefined if the membership lacks this node, because it then dates from before this node joined.
+ * Returns a warning if `cluster.members` in the config differs from the actual members, and otherwise undefined. A
+ * membership that lacks this node is not compared, because it dates from before this node joined.
  *
  * @param configured the names in `cluster.members`; undefined when the config has none.
  */

@@ -27,8 +27,10 @@ export interface CertificateFiles {
 }
 
 /**
- * Here `ca`, `cert` and `key` are the contents of the files, as PEM text. `endsAtMs` is when the node's own certificate
- * expires. `notNow` says why it is not valid at present, and is undefined if it is valid.
+ * The result of `readCertificates`:
+ * - `ca`, `cert` and `key` are the contents of the files as PEM text, not their paths.
+ * - `endsAtMs` is when the node's own certificate expires.
+ * - `notNow` is a message if that certificate has expired or is not valid yet, and otherwise undefined.
  */
 export type Certificates = CertificateFiles & CertificateDates
 

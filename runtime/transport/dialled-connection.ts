@@ -3,10 +3,9 @@
  * and runs the handshake in which the two nodes introduce themselves. If all of that succeeds, the result is a session
  * (`PeerSession`), which carries messages and calls until the socket closes.
  *
- * A "kept" connection is dialled again whenever an attempt fails or its session ends. By default, the pause before that
- * doubles from 50 ms to 2 s, with jitter. It returns to 50 ms after a session that has lasted at least `pingMs`, the
- * interval at which a silent connection is pinged. If such a session ends in a reset (see below), there is no pause. A
- * connection that is not kept is dialled only on request.
+ * A "kept" connection is dialled again whenever an attempt fails or its session ends. Any other connection is dialled
+ * only on request. By default, the pause before the next attempt doubles from 50 ms to 2 s, with jitter. It returns to
+ * 50 ms once a session has lasted for `pingMs`, the interval at which a silent connection is pinged.
  *
  * A kept connection also detects that the peer's process has died. When a process dies, its kernel closes its sockets
  * (a "reset"), and refuses new connections to its port. So if a session is reset and the next attempt is refused, the
@@ -30,8 +29,9 @@ import type { PeerSession } from './session.ts'
 import { type Closing, FramedSocket } from './framed-socket.ts'
 
 /**
- * For how many attempts after a reset a refused connection means that the peer is lost. One attempt is not enough,
- * because a dying process may still accept a connection or two, and reset them, before its port is closed.
+ * After a reset, this many attempts check whether the peer has died. If one of them is refused, the peer is lost. One
+ * attempt is not enough, because a dying process may still accept a connection or two, and reset them, before its port
+ * is closed.
  */
 const SUSPECT_DIALS = 3
 
@@ -39,7 +39,10 @@ const SUSPECT_DIALS = 3
 export interface DialledConnectionOwner {
   /** If this returns false, `dial` does nothing. The owner must call `dial` again when it wants the connection. */
   wants?(): boolean
-  /** For the handshake: the runs (starts) of the node `id`, other than `runId`, that are connected to this node now. */
+  /**
+   * Lists the other runs of the node `id` that are connected to this node now. A run is one start of a node, and
+   * `runId` is the run that is connecting. The handshake needs the list to decide whether to admit that run.
+   */
   otherRuns(id: NodeId, runId: string): HandshakeInfo['otherRuns']
   /** A session has begun. Called before the session has delivered any data. */
   up(session: PeerSession): void
@@ -51,8 +54,10 @@ export interface DialledConnectionOwner {
 
 export interface DialFailure {
   /**
-   * `refused`: this node has refused the peer in the handshake. `refusedBy`: the peer has refused this node.
-   * `malformed`: the peer has sent invalid data. `failed`: anything else, such as a timeout or a closed port.
+   * - `refused`: this node has refused the peer in the handshake.
+   * - `refusedBy`: the peer has refused this node.
+   * - `malformed`: the peer has sent invalid data.
+   * - `failed`: anything else, such as a timeout or a closed port.
    */
   readonly kind: 'refused' | 'refusedBy' | 'failed' | 'malformed'
   readonly message: string
@@ -91,8 +96,9 @@ export class DialledConnection {
   #pause: Timer
   readonly #backoff: Backoff
   /**
-   * How many of the `SUSPECT_DIALS` attempts after a reset are left. An attempt that ends in anything other than
-   * another reset sets this to 0, unless it merely runs out of time.
+   * How many attempts are left in which a refused connection means that the peer is lost. A reset of the session sets
+   * this to `SUSPECT_DIALS`. An attempt that is reset too, or exceeds `handshakeMs`, subtracts 1. Any other outcome
+   * sets it to 0.
    */
   #suspectDials = 0
   #upAtMs = 0
@@ -151,9 +157,9 @@ export class DialledConnection {
       const message = `expected host:port, found "${this.#goal.address}"`
       return this.#context.clock.soon(() => this.#failed(attempt, { kind: 'failed', message }))
     }
-    // An attempt can take several sockets. If the peer rejects one shared secret and this node has another key to
-    // offer, it gets `dialAgain`, which opens a new socket. `untraced` keeps the sockets out of the application's
-    // traces.
+    // One attempt can open several sockets in turn. If the peer rejects a key and this node has another one to offer,
+    // the error callback below receives `dialAgain`, which opens the next socket. `untraced` keeps the sockets out of
+    // the application's traces.
     const open = (dial: () => Socket): void => {
       attempt.socket?.destroy()
       attempt.socket = untraced(dial)
@@ -218,8 +224,8 @@ export class DialledConnection {
   }
 
   /**
-   * The message for a peer that has closed the connection during the handshake. `checksums` is true if this node uses
-   * no TLS, and then the cause may be that the peer does.
+   * The error message for a peer that has closed the connection during the handshake. A possible cause is that the peer
+   * uses TLS and this node does not. So add a hint if `checksums` is true, which means that this node uses no TLS.
    */
   get #closedEarly(): string {
     const hint = this.#secured.checksums
@@ -251,8 +257,8 @@ export class DialledConnection {
     if (!this.#goal.isKept || this.#stopped) return
     if (closing.cause === 'reset') this.#suspectDials = SUSPECT_DIALS
     if (closing.cause !== 'reset' || !hasLived) return this.#dialLater()
-    // Dial without a pause, to learn quickly whether the peer has died. But do not dial within this call, because the
-    // kernel of a dying peer is still closing its sockets.
+    // A session that had lasted for a while was reset. Dial without a pause, to learn quickly whether the peer has
+    // died. But do not dial synchronously, because the kernel of a dying peer is still closing its sockets.
     clock.soon(() => this.dial())
   }
 

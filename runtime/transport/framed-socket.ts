@@ -22,8 +22,11 @@ import { type Frame, PeerFrameReader, MAGIC } from './frames.ts'
 const WRITE_BYTES = 256 * 1024
 
 /**
- * Why a socket was closed. `reset`: the other side or its kernel has closed it. `malformed`: invalid data has arrived.
- * `timeout`: the other side is silent or unreachable. `local`: this node has chosen to close it.
+ * Why a socket was closed:
+ * - `reset`: the other side or its kernel has closed it.
+ * - `malformed`: invalid data has arrived.
+ * - `timeout`: the other side is silent or unreachable.
+ * - `local`: this node has chosen to close it.
  */
 export interface Closing {
   readonly cause: 'reset' | 'malformed' | 'timeout' | 'local'
@@ -65,7 +68,7 @@ export class FramedSocket {
   #planned = false
   #writing = false
   #progressAtMs = 0
-  /** The first reason for closing. Set as soon as it is known, while `#closed` waits for the socket's `close` event. */
+  /** Why the socket is closing. The first reason wins. `#closed` becomes true only later, at the `close` event. */
   #closing: Closing | undefined
   #closed = false
   queuedBytes = 0

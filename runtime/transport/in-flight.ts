@@ -37,7 +37,8 @@ export class InFlight {
   #from: Index = 0
   #through: Index = 0
   /**
-   * Counts how often a new range has begun. The arrival of a message from an older range must not shrink the new one.
+   * Numbers the ranges, and rises whenever a new one begins. When the peer reports a message as received, `#from`
+   * advances only if that message belongs to the current range.
    */
   #era = 0
   /** The total size of the messages in flight. */
@@ -74,9 +75,11 @@ export class InFlight {
   }
 
   /**
-   * Adds the message's entries to the range. If they do not continue the range in the same term, they begin a new one.
-   * That happens when the follower has rejected entries, and the leader goes back to an earlier index. All entries
-   * after that index must then be sent again, so the old range must no longer hold them back.
+   * Adds the message's entries to the range, or begins a new range if they do not continue it in the same term.
+   *
+   * For example, the entries 11 to 20 are in flight, but the follower has rejected them, and the leader goes back to
+   * send 5 to 10. The range becomes 5 to 10. The entries 11 to 20 must be sent again too, so `covers` must no longer
+   * count them as in flight.
    */
   #extend(message: AppendEntries): void {
     if (message.term !== this.#term || message.prevIndex !== this.#through) {

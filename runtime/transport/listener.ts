@@ -7,8 +7,8 @@
  * there are at most 64, each for at most 5 s, and their frames are limited to 4 KiB.
  *
  * Refusing new connections at the limit would let idle sockets lock out the real peers (H94 in
- * docs/internals/hazards.md). So the listener instead closes the oldest pending connection of the host that has the
- * most. A host that opens two thousand idle sockets then displaces its own.
+ * docs/internals/hazards.md). So the listener instead finds the host with the most pending connections, and closes that
+ * host's oldest one. A host that opens two thousand idle sockets then displaces only its own connections.
  */
 import cluster from 'node:cluster'
 import { createServer, type Server, type Socket } from 'node:net'
@@ -24,7 +24,7 @@ import type { Secured } from './security.ts'
 import type { PeerSession } from './session.ts'
 import { FramedSocket } from './framed-socket.ts'
 
-/** Silence after which the kernel begins to probe a connection. */
+/** After this much silence on a connection, the kernel begins to send TCP keep-alive probes. */
 const KEEP_ALIVE_MS = 15_000
 
 /** Added to the error for a port in use if this process is a worker, because another worker may have the port. */
@@ -32,7 +32,10 @@ const FOR_WORKERS =
   '. Each worker of node:cluster or pm2 that calls open() is a member with its own node.id, directory and port; or let the workers share one member: open({ shared: true })'
 
 export interface ListenerOwner {
-  /** For the handshake: the runs (starts) of the node `id`, other than `runId`, that are connected to this node now. */
+  /**
+   * Lists the other runs of the node `id` that are connected to this node now. A run is one start of a node, and
+   * `runId` is the run that is connecting. The handshake needs the list to decide whether to admit that run.
+   */
   otherRuns(id: NodeId, runId: string): HandshakeInfo['otherRuns']
   /** A peer has completed the handshake. */
   up(session: PeerSession): void

@@ -30,8 +30,9 @@ export function dial(
   expected: NodeId | undefined,
   network: MemoryNetwork,
 ): Promise<HandshakeOutcome | undefined> {
-  // Choose the name under which cuts and delays apply. If nothing listens at the address, the machine there would still
-  // refuse the connection. That response should pass only if the link to the expected node works.
+  // The network applies cuts and delays by node id, so find the id that belongs to the address. If nothing listens
+  // there, use the expected node. Its machine would refuse the connection, and that refusal too must be lost if the
+  // link to the machine is cut.
   const to = network.at(address)?.id ?? expected ?? address
   return new Promise((resolve) => {
     const back = (found: HandshakeOutcome | undefined): void =>
@@ -65,8 +66,9 @@ function handshake(
       dialled: endpoint === dialler,
       expected: endpoint === dialler ? expected : undefined,
       byAddress: expected === undefined,
-      // `checkPeer` compares the peer's log with what the peer has acknowledged, to notice lost data. Over TCP, a hello
-      // can be out of date when it arrives. Here both hellos were made just now, so the current value can be used.
+      // To notice lost data, `checkPeer` compares the end of the peer's log, from its hello, with the entries that the
+      // peer has acknowledged. Over TCP, a hello can be out of date when it arrives, so it needs an older value of
+      // `acknowledged`. Here both hellos were made just now, so the current value is right.
       acknowledged: endpoint.handlers.acknowledged(),
       otherRuns: otherRunsAt(endpoint, other.id, hello.runId),
     }
@@ -101,8 +103,9 @@ function endOlderRuns(session: MemorySession, endpoint: MemoryEndpoint, network:
 }
 
 /**
- * Lists the runs of the node `id`, other than `runId`, that are connected to `endpoint`. Two live runs mean that a data
- * directory was copied. The simulation has no pings, so each of these runs counts as heard just now.
+ * Lists the runs of the node `id`, other than `runId`, that are connected to `endpoint`. If two runs of one node are
+ * alive at once, its data directory was copied. The simulation has no pings that would show whether a run is alive, so
+ * `heardAgoMs` is always 0.
  */
 function otherRunsAt(endpoint: MemoryEndpoint, id: NodeId, runId: string): HandshakeInfo['otherRuns'] {
   const runs = [...endpoint.sessions]

@@ -21,7 +21,10 @@ export interface NetworkHooks {
   readonly delayMs?: ((from: NodeId, to: NodeId, lane: Lane) => number) | undefined
   /** Maps a node id or an address to the name by which `partition` and `reset` know it. By default it is unchanged. */
   readonly nodeOf?: ((end: string) => string) | undefined
-  /** Called when a message reaches the node or address `to`. Calling `arrive` hands it over, by default at once. */
+  /**
+   * Lets a test hold back a message that has reached the node or address `to`. The message is delivered when the hook
+   * calls `arrive`. Without this hook, it is delivered at once.
+   */
   readonly receive?: ((to: string, arrive: () => void) => void) | undefined
 }
 
@@ -51,9 +54,8 @@ export interface MemorySession {
   /** Calls in flight, from both ends. */
   calls: number
   /**
-   * Set if one end has closed the connection in an orderly way. Answers that this end has already sent still arrive.
-   * `lastCallId` is the number of the last call that it received, so the other end knows that later calls had no
-   * effect.
+   * Set if `endpoint` has closed the connection in an orderly way. Answers that it has already sent still arrive.
+   * `lastCallId` is the number of the last call that it received, so the caller knows that later calls had no effect.
    */
   closedBy?: { readonly endpoint: MemoryEndpoint; readonly lastCallId: number } | undefined
 }

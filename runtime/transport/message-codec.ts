@@ -4,10 +4,10 @@
  * the data to a node that is too far behind.
  *
  * An encoded message consists of a format number (1 byte), a type (1 byte), the term, and the fields of that type. Most
- * numbers are varints, which store seven bits in each byte. Clock readings are 8-byte floats in milliseconds, such as
- * `clusterTime`, from the clock that each leader continues from the previous one. Log entries have the same encoding as
- * in the log (core/codec/entry.ts). core/raft/message.ts explains every field, and docs/internals/wire-format.md
- * describes the format.
+ * numbers are varints, which store seven bits in each byte. Times are 8-byte floats in milliseconds. (`clusterTime` is
+ * the time on the cluster's own clock, which each leader takes over from the previous one.) Log entries have the same
+ * encoding as in the log (core/codec/entry.ts). core/raft/message.ts explains every field, and
+ * docs/internals/wire-format.md describes the format.
  *
  * A malformed message must not crash a node (H96 in docs/internals/hazards.md). So reading checks what can be checked
  * from the bytes alone: lengths, ranges, that times are finite, and that entries are consecutive. The Raft code can
@@ -190,8 +190,8 @@ function writeInstallSnapshot(writer: Writer, message: InstallSnapshot): void {
  * Decodes one message, which must take up the rest of the input. The data of entries and of snapshot chunks is not
  * copied, but returned as views of the input. Throws `MalformedError`.
  *
- * @param known the term starts that this sender has sent last. If a leader's message omits its term starts and belongs
- * to the same term as `known`, the result gets `known`.
+ * @param known the last list of term starts that this sender has sent. If a leader's message omits its list, `known` is
+ *   filled in, provided that it ends with the message's term.
  */
 export function readMessage(reader: Reader, known?: readonly TermStart[]): Message {
   const at = reader.offset

@@ -27,8 +27,8 @@ import type { Closing } from './framed-socket.ts'
 export const SMALL_BYTES = 16 * 1024
 
 /**
- * The callbacks into the transport (tcp.ts). The inherited `otherRuns` serves the handshake. It tells whether a process
- * from another start of the same node is connected too.
+ * The callbacks into the transport (tcp.ts). The handshake calls the inherited `otherRuns` to learn whether another
+ * process with the peer's node id is already connected.
  */
 export interface PeerOwner extends Pick<DialledConnectionOwner, 'otherRuns'> {
   /** A connection on either lane has completed its handshake. */

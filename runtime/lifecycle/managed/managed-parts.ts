@@ -34,7 +34,7 @@ interface OpeningNode {
   readonly rules: CallRules
   /** The node's durable record of its name, its cluster, and how that cluster was founded. */
   readonly identity: IdentityStore
-  /** Deletes the data that the node has set aside from a cluster that has ended. */
+  /** Deletes the old data that the node set aside when its previous cluster ended. */
   readonly deleteFormerData: () => Promise<void> | undefined
   /** Returns the replicated log. Throws `NOT_READY` while the log does not exist yet. */
   readonly log: () => ManagedLog
@@ -52,16 +52,17 @@ interface OpeningPeers {
 }
 
 export interface Watches {
-  /** Only if a plugin manages the members. */
+  /** Defined only if a plugin manages the members. */
   readonly removalWatch?: RemovalWatch | undefined
-  /** Only if a plugin manages the members, and DNS lists them. */
+  /** Defined only if a plugin manages the members, and the node finds other nodes through DNS. */
   readonly otherClusters?: OtherClusterWatch | undefined
 }
 
 export interface ManagedParts {
   /**
-   * Defined if a plugin manages the members. Also defined if the cluster was founded to restore a backup, and the
-   * plugin is off now, because that restore may still be outstanding.
+   * Defined in two cases:
+   * - A plugin manages the members.
+   * - No plugin does so now, but the cluster was founded to restore a backup. That restore may still be outstanding.
    */
   readonly firstState: FirstState | undefined
   /** The second step: creates the watches. Creates none unless a plugin manages the members. */
@@ -73,8 +74,8 @@ export interface ManagedParts {
   /**
    * Makes the last backup. Resolves with the error if the last voting member could not save the state.
    *
-   * @param spentMs how long `close()` has taken so far. The backup gets the rest of the time for closing, but at least
-   *   `pluginTimeoutMs`.
+   * @param spentMs how long `close()` has taken so far. The backup may use what is left of the time limit for closing,
+   *   and always gets at least `pluginTimeoutMs`.
    */
   saveLast(spentMs: number): Promise<Error | undefined>
 }
@@ -82,7 +83,8 @@ export interface ManagedParts {
 export function managedPartsOf(node: OpeningNode): ManagedParts {
   const { config, identity, log, rules } = node
   const isManaged = config.membershipPlugin !== undefined
-  // The time for closing: for calls to finish, for the node's vote to move to another member, and for a plugin's work.
+  // The time limit for closing is the sum of three waits: for calls to finish, for another member to take over this
+  // node's vote, and for a plugin to do its work.
   const closeMs = config.shutdownMs + leaveMsOf(config) + config.pluginTimeoutMs
   const firstState =
     isManaged || awaitsState(identity.founding)

@@ -3,16 +3,16 @@
  * nodes. So while all members of a cluster are stopped, nodes with empty disks may find nobody, and create a new
  * cluster. If the old members then came back and elected a leader, two clusters would accept writes.
  *
- * A node that starts with the data of a cluster is called "returning". It asks each address that DNS lists who is
- * there. A member of another cluster refuses the question, because the cluster ids differ. The returning node
- * "abstains" (takes part in no election) until it has asked, and for as long as it finds such a member. A node listens
- * before it asks, so if two listed nodes start together, at least one finds the other.
+ * A node that starts with the data of a cluster is called "returning". It asks the node at each address in DNS to
+ * describe itself. A member of another cluster refuses to answer, because the cluster ids differ. The returning node
+ * "abstains" (takes part in no election) until it has asked, and for as long as it finds such a member. Each node opens
+ * its port before it asks, so if two listed nodes start together, at least one finds the other.
  *
- * The node stops being a returning node in two cases. After that, it only reports other clusters.
- * - It learns of a leader of its own cluster. It can follow a leader even while it abstains.
- * - It finds a "survivor", a connected member that has known a leader since that member's own start. No cluster can
- *   have been created while DNS listed the survivor. So the other cluster is the stray one, and must not keep this
- *   cluster from regaining its majority.
+ * In two cases the node stops counting as returning. It then still reports other clusters, but no longer abstains.
+ * - It learns of a leader of its own cluster. (Abstaining does not keep it from following a leader.)
+ * - It is connected to a "survivor": a member of its own cluster that has known a leader and has kept running since.
+ *   DNS has listed the survivor all that time, so empty nodes had no reason to create a cluster. The other cluster is
+ *   therefore the one that should not exist, and must not keep this cluster from electing a leader.
  */
 import { OTHER_CLUSTER } from '../../../engine/helpers/address.ts'
 import { wasRefusedAs } from '../../../engine/raft-driver/peers/refusal.ts'
@@ -27,7 +27,7 @@ import {
 
 /** How long to wait for an answer. Also the longest time that the first round of questions delays an election. */
 const ANSWER_MS = 1000
-/** The most addresses that a message names. */
+/** The maximum number of addresses that a log message lists. */
 const MAX_NAMED = 3
 
 export interface OtherClusterWatchParts {
@@ -51,7 +51,7 @@ export class OtherClusterWatch implements OtherClusters {
   readonly #parts: OtherClusterWatchParts
   /** Addresses at which a member of another cluster has answered. */
   readonly #found = new Set<string>()
-  /** The node has started on the data of a cluster, and has known neither a leader nor a survivor since. */
+  /** True from a start with the data of a cluster until the node finds a leader or a survivor. */
   #isReturning: boolean
   #hasKnownLeader = false
   #hasLooked = false
@@ -106,8 +106,8 @@ export class OtherClusterWatch implements OtherClusters {
     }
     this.#wake = wake
     this.#timer = clock.after(ANSWER_MS, looked)
-    // Ask the listed addresses twice: after the first answer of DNS, which may be truncated, and after the whole list,
-    // which may arrive too late for the timer. Ignore a failure of DNS, because the discovery reports it.
+    // Look up and ask the addresses twice, in parallel. The ordinary DNS answer may be truncated, and the whole list
+    // may arrive only after the timer has fired. Ignore a failure of DNS here, because the node's discovery reports it.
     const looks = [false, true].map(async (whole) => {
       await lookUp({ whole }).catch(() => undefined)
       await this.askListed()
@@ -164,8 +164,9 @@ export class OtherClusterWatch implements OtherClusters {
       await this.#who(address)
       return false
     } catch (error) {
-      // An address counts if it refuses this cluster's id. After any other failure, an address that was found earlier
-      // still counts until DNS drops it, because its node may only be cut off.
+      // If the node there has refused this cluster's id, it belongs to another cluster. Any other failure proves
+      // nothing, because that node may only be cut off. So keep the earlier finding for as long as DNS lists the
+      // address.
       return wasRefusedAs(error, 'otherClusterId') || (this.#found.has(address) && listed().includes(address))
     }
   }
