@@ -12,6 +12,8 @@ import { addPluginVerb, verbsOfPlugins } from '../../../runtime/cli/plugin-verbs
 import { createProgram } from '../../../runtime/cli/program.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { CORE_FLAGS, CORE_VERBS } from '../../../engine/plugin-host/definition-checks.ts'
+import { commands } from '../../support/cli/command.ts'
+import { temporary } from '../../support/node.ts'
 
 interface Verb {
   readonly name: string
@@ -70,10 +72,10 @@ test('every help page fits into 80 columns, and every verb has a sentence', asyn
   const { command: program } = createProgram()
   for (const verb of await verbsOfPlugins(new Cli({}), 'built in'))
     addPluginVerb(program, verb, async () => {})
-  const commands = [program]
+  const pages = [program]
   let said = ''
-  for (const command of commands) {
-    commands.push(...command.commands)
+  for (const command of pages) {
+    pages.push(...command.commands)
     command.configureOutput({ writeOut: (text) => (said += text) }).outputHelp()
     assert.match(command.createHelp().subcommandDescription(command), /^[A-Z].*\.$/s, command.name())
   }
@@ -82,6 +84,21 @@ test('every help page fits into 80 columns, and every verb has a sentence', asyn
     [],
   )
   assert.doesNotMatch(said, /Verbs: /, 'a built-in family has a summary')
+})
+
+test('a verb of a plugin has its own help, even if its second word is a built-in verb', async (t) => {
+  const run = commands(t, await temporary(t))
+  for (const line of ['backup list --help', 'help audit export', 'cache get -h']) {
+    const { code, stdout } = await run(line.split(' '))
+    assert.equal(code, 0, line)
+    assert.match(stdout, /^Usage: concord (?:backup list|audit export|cache get) /, line)
+  }
+})
+
+test('the word help after a verb is an argument', async (t) => {
+  const run = commands(t, await temporary(t))
+  for (const word of ['get', 'other'])
+    assert.match((await run(['lock', 'help', '--', 'echo', word])).stderr, /^CANNOT_CONNECT: /, word)
 })
 
 test('after an unknown outcome the advice has only options that the verb has', () => {
