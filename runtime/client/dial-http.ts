@@ -62,11 +62,13 @@ export function httpEndpoint(url: URL, options: HttpDialOptions): Endpoint {
 }
 
 /**
- * Turns a final error into a retryable one. This is for a URL at which a node has answered before. The URL is then
- * known to be right, and a proxy may answer anything, even 404, while its node is away.
+ * Turns a final error into a retryable one, for a URL at which a node has answered before. Such a URL is known to be
+ * right, and a proxy may answer anything, even 404, while its node is away. If the URL now leads to another cluster,
+ * the client notices that later, from the first message that the node sends.
  *
- * The node's refusal of the token stays final. `STOPPED` is also left as it is, because the client already treats it as
- * temporary. If the URL now leads to another cluster, the client notices that later, from the node's first message.
+ * Two kinds of final error are left unchanged:
+ * - `UNAUTHORIZED` and `FORBIDDEN`, with which the node itself has refused the token.
+ * - `STOPPED`, which the client already treats as temporary.
  */
 function asOutage(endpoint: URL, error: ConcordError): ConcordError {
   const { code, message, retryable, details } = error
@@ -86,8 +88,8 @@ function upgrade(
   const { promise, resolve, reject } = Promise.withResolvers<Socket>()
   const isTls = endpoint.protocol === 'https:'
   const url = new URL(CONNECT_PATH, endpoint)
-  // Give the node a slightly shorter timeout than this request has. If the node cannot accept the client in time, its
-  // answer, which says what it is waiting for, then arrives before the timer below fires.
+  // Give the node a slightly shorter timeout than the timer below. If the node cannot accept the client in time, the
+  // user then sees the error of the node, which says what it is waiting for.
   url.searchParams.set('timeout_ms', String(Math.floor(nodesShareOf(timeoutMs))))
   const request = (isTls ? requestHttps : requestHttp)(url, {
     agent: false,
@@ -140,8 +142,8 @@ async function refusalOf(endpoint: URL, response: IncomingMessage): Promise<Conc
   const { statusCode = 0 } = response
   if (problem === undefined || statusCode === 400 || statusCode === 404) return noNode(endpoint, statusCode)
   const { detail, retryable, details } = problem
-  // A node answers 426 if the request has reached it without the upgrade. The code in that problem document exists
-  // only in the HTTP API, so report `CANNOT_CONNECT` instead.
+  // A node answers 426 if the request has reached it without the `Upgrade` header. The error code of that answer,
+  // `UPGRADE_REQUIRED`, exists only in the HTTP API, so report `CANNOT_CONNECT` instead.
   const code = statusCode === 426 ? 'CANNOT_CONNECT' : problem['code']
   const message = `${endpoint.origin}: ${String(detail)}`
   return errorOf(

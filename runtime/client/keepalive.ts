@@ -15,8 +15,8 @@
 import type { Clock, Timer } from '../../engine/ports.ts'
 
 /**
- * How long the node has to answer a ping. By default, the nodes of a cluster wait less than this for a silent leader.
- * So if the node was the leader, it has normally been replaced by then.
+ * How long the node has to answer a ping. By default, a cluster gives up on a silent leader sooner than this. So if the
+ * silent node was the leader, there is normally a new leader by the time the client gives up.
  */
 export const SILENCE_MS = 3000
 /**
@@ -38,8 +38,8 @@ const QUIET_MS = 5000
 /** How often to check for silence and for suspension while a request without a deadline is open. */
 const TICK_MS = 1000
 /**
- * If such a check runs at least this late by the wall clock, the machine or the process was suspended. Its connections
- * may have died meanwhile.
+ * If the periodic check runs at least this late by the wall clock, the machine or the process was suspended. Its
+ * connections may have died meanwhile.
  */
 const SUSPENDED_MS = 5000
 
@@ -87,11 +87,12 @@ export class Keepalive {
     if (this.#heardAtMs <= sentAtMs) this.#question()
   }
 
-  /** Called when a request without a deadline is sent. The periodic check runs until each has had its `endEndless`. */
+  /** Called when a request without a deadline is sent. The first such request starts the periodic check. */
   beginEndless(): void {
     if (this.#endless++ === 0) this.#tickLater(this.#owner.clock.monotonicMs())
   }
 
+  /** Called when a request without a deadline has ended. The last such request stops the periodic check. */
   endEndless(): void {
     if (--this.#endless === 0) this.#owner.clock.cancel(this.#tick)
   }

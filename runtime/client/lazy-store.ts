@@ -7,11 +7,13 @@
  * example, a `get` with a timeout of 5 s that has waited for 2 s is made with a timeout of 3 s. Later calls are
  * forwarded directly.
  *
- * Plugins add two kinds of functions to a store. An "operation" runs on the node, so it waits like any other call. A
- * "method" runs in the caller's process, and reaches the node through calls of the store. A method that is called
- * before the first connection is an "early method". It starts without waiting for the hello, and only its own calls of
- * the store wait. The code of an early method may have to be loaded first. Later calls then queue behind the method, so
- * that they do not overtake it.
+ * Plugins add two kinds of functions to a store:
+ * - An "operation" runs on the node, so it waits for the hello like any other call.
+ * - A "method" runs in the caller's process, and reaches the node through calls of the store.
+ *
+ * A method that is called before the first connection is an "early method". It starts without waiting for the hello,
+ * and only its own calls of the store wait. But it cannot start until its code is loaded. Calls that the application
+ * makes during the loading are queued, so that they do not overtake the method.
  */
 import type { Store, StoreDefaults } from '../../engine/api/store.ts'
 import type { CallOptions, Entries, EntriesOptions } from '../../core/api/types.ts'
@@ -41,7 +43,7 @@ export interface LazyParts {
   readonly timeoutMs: number
   /** The plugins whose code this process has, and what is needed to run their methods. */
   readonly plugins: RemoteMethodsParts
-  /** Builds the `RemoteStore` from the first hello. Returns it with the object that runs the methods called on it. */
+  /** Builds the `RemoteStore` from the first hello, together with the runner for that store's plugin methods. */
   readonly assemble: (hello: NodeHello) => { readonly store: RemoteStore; readonly methods: MethodRunner }
 }
 
@@ -50,7 +52,7 @@ class Startup {
   readonly client: EndpointClient
   /** The operations of plugins that the client knows without a hello, by name. */
   readonly operations: ReadonlyMap<string, PluginMethod>
-  /** Runs the early methods. One that has started here stays here, even after the client has connected. */
+  /** Runs the early methods. A method that it has started stays with this runner even after the client connects. */
   readonly earlyMethods: MethodRunner
   /** The hello of the first connection. Undefined until then. */
   hello: NodeHello | undefined
@@ -66,8 +68,8 @@ class Startup {
     this.earlyMethods = methodsBeforeHello(this.operations, parts.plugins)
     parts.client.keepDialling((hello) => {
       this.hello = hello
-      // Build the `RemoteStore` at once, because that also adds the operations that only the node knows to the store.
-      // If building fails, the next call tries again and reports the error.
+      // The hello may list plugin operations that the client did not know. Building the `RemoteStore` makes them
+      // callable, so build it at once. If that fails, the next call tries again and reports the error.
       unlessThrown(() => this.root(hello))
     })
   }
@@ -93,10 +95,11 @@ class Startup {
   }
 
   /**
-   * Ends the methods first and the client afterwards, because a method may need the node to clean up, for example to
-   * release a lock.
+   * Ends the plugin methods first and the client afterwards, because a method may need the node to clean up, for
+   * example to release a lock.
    */
   async close(): Promise<void> {
+    // First let the queued calls start, which are waiting for the code of an early method to load.
     const started = this.earlyMethods.started()
     if (started !== undefined) await started
     this.isClosing = true
@@ -121,13 +124,14 @@ class Startup {
 class LazyClientStore extends StoreMethods {
   readonly #startup: Startup
   /**
-   * The timeout and the signal from `with`, which limit a call's wait. The `RemoteStore` applies the other defaults.
+   * The timeout and signal given to `db.with()`. They limit how long a call is held back. Any other defaults are
+   * applied later, by the `RemoteStore`.
    */
   readonly #defaults: StoreDefaults
   readonly #derive: (hello: NodeHello) => RemoteStore
-  /** Takes the calls that wait for the first connection. */
+  /** Holds calls back until the first connection, and then makes them on the `RemoteStore`. */
   readonly #later: DeferredStore
-  /** Takes the calls that queue behind an early method whose code is loading. Each is then made on this store again. */
+  /** Holds calls back while an early method's code is loading, and then makes them on this store again. */
   readonly #afterMethods: DeferredStore
   #remote: RemoteStore | undefined
   /** The results of `#forMethod`, by the name of the method. */
@@ -163,8 +167,10 @@ class LazyClientStore extends StoreMethods {
   }
 
   /**
-   * The `RemoteStore`, if calls can be forwarded to it now. Undefined before the hello, and also if `derive` throws.
-   * The call then goes through `#later`, which runs `derive` again and rejects with its error.
+   * The `RemoteStore`, if calls can be forwarded to it now. It is undefined in two cases, and calls then go to
+   * `#later`:
+   * - The hello has not arrived. `#later` waits for it.
+   * - `derive` throws. `#later` runs `derive` again, and rejects the call with its error.
    */
   get #direct(): RemoteStore | undefined {
     const { hello } = this.#startup
@@ -177,8 +183,9 @@ class LazyClientStore extends StoreMethods {
   }
 
   override readonly with = (given: StoreDefaults): Store => {
-    // The helper `limitsOf` learns a store's timeout and signal by passing the callback `report` to `with`. It makes no
-    // call on the resulting store, so it cannot overtake an early method, and need not heed `#mustWait`.
+    // `report` is set if the caller is `limitsOf`, which uses `with` only to ask for this store's timeout and signal.
+    // `limitsOf` makes no calls that could overtake an early method, so it may use the `RemoteStore` even while other
+    // calls must wait.
     const report = (given as LimitsRequest | undefined)?.[REPORT_LIMITS]
     const direct = this.#mustWait && report === undefined ? undefined : this.#direct
     if (direct !== undefined) return direct.with(given)
@@ -189,8 +196,8 @@ class LazyClientStore extends StoreMethods {
       isProvisional: this.#defaults.timeoutMs === undefined,
     })
     const changed = copyOptions(given)
-    // A guard is a condition on a store's writes. `{ guard: NO_GUARD }` is an internal request to remove the guards. It
-    // is not a valid option, so skip the check, and leave the request to the `RemoteStore`.
+    // `{ guard: NO_GUARD }` is an internal request to remove a store's guards (the conditions on its writes). It would
+    // fail the check of the options, so check an empty object instead. The `RemoteStore` still gets the request.
     const checked = (changed?.guard as unknown) === NO_GUARD ? {} : changed
     const { timeoutMs, signal } = this.#startup.check(this.#defaults, checked, OPTIONS.with).options
     return new LazyClientStore(this.#startup, { timeoutMs, signal }, (hello) =>
@@ -219,8 +226,10 @@ class LazyClientStore extends StoreMethods {
   /** Calls a method of a plugin. Returns undefined if no method of that name is known. */
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
     const { earlyMethods, isClosing } = this.#startup
-    // Even with a connection, use `earlyMethods` in two cases. The call may have to queue behind an early method. Or it
-    // may come from an early method that `close` is waiting for. (`owners` maps each known method to its plugin.)
+    // Even with a connection, `earlyMethods` runs the method in two cases:
+    // - An early method has not started yet, and this call must queue behind it.
+    // - `close` is waiting for an early method, and this call may come from that method.
+    // `owners` maps the name of each method that `earlyMethods` knows to its plugin.
     const isEarly = (this.#mustWait || (isClosing && earlyMethods.isBusy)) && name in earlyMethods.owners
     const direct = isEarly ? undefined : this.#direct
     if (direct !== undefined) return direct[INVOKE_METHOD](name, given)
@@ -244,7 +253,10 @@ class LazyClientStore extends StoreMethods {
     return stores.get(name)!
   }
 
-  /** Calls an operation of a plugin. Despite its name, `method` describes that operation. */
+  /**
+   * Calls an operation of a plugin. The parameter `method` describes the operation: its plugin, and whether it returns
+   * a stream. It is not a "method" in the sense of this file.
+   */
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
     const known = this.#startup.operations.get(name) ?? method
     if (this.#mustWait && !known.isStream) return this.#afterMethods.invokePlugin(name, known, given)

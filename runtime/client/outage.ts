@@ -7,9 +7,10 @@
  * `disconnectReason`. For example, if a watch loses its node for 10 s, the reader gets a report with a `disconnectedMs`
  * of about 2000 after 2 s. The first record after the outage has `disconnectedMs: 0`.
  *
- * A reader can ask for heartbeats, which are records that arrive every `heartbeatMs` even if nothing changes. That
- * reader gets a report in place of each heartbeat. Other readers get at most one report for each outage, and none if it
- * ends within 2 s.
+ * How many reports a reader gets depends on whether it has asked for heartbeats, which are records that arrive every
+ * `heartbeatMs` even if nothing changes:
+ * - With heartbeats, it gets a report in place of each heartbeat.
+ * - Without them, it gets one report when an outage has lasted for 2 s, and no further one until the outage ends.
  */
 import { withDeadline } from '../../core/base/time.ts'
 import type { Clock } from '../../engine/ports.ts'
@@ -59,8 +60,8 @@ export class Outage {
     for (;;) {
       // During an outage, wake up for the next report. Otherwise wake up when the silence would begin an outage.
       const dueMs = this.#sinceMs === undefined ? silentAtMs : this.#reportAtMs
-      // Just wait if nothing will fall due, or if no report can be made. A report needs an earlier record to take its
-      // position from, and a reader that expects records without changes.
+      // Just wait if nothing will fall due, or if no report can be made. A report can be made only if the stream has
+      // had a record already, whose position the report repeats, and if the reader expects records without changes.
       if (dueMs === Infinity || !this.#position.hasEmptyRecord) return await work
       const leftMs = Math.max(0, dueMs - clock.monotonicMs())
       const result = await withDeadline(clock, leftMs, work, (): typeof DUE => DUE, { keepAlive: false })
@@ -87,8 +88,9 @@ export class Outage {
   }
 
   /**
-   * Ends the outage, if there is one, because a record has arrived from a node. Returns the record for the reader, or
-   * undefined if there is none. If the outage was reported, the reader gets a record with `disconnectedMs: 0`.
+   * Called when a record has arrived from a node. Ends the outage, if there is one, and returns what the reader gets:
+   * - If the outage was reported: `record`, or else an empty record, with `disconnectedMs: 0` added.
+   * - Otherwise: `record` unchanged.
    *
    * @param record undefined if the record that has arrived holds nothing new for the reader.
    */

@@ -42,7 +42,7 @@ const CODE = 0x000f
 const NO_SUCH_NAME = 3
 /** In a name, a length byte of this value or more begins a pointer instead of a label. See `nameAt`. */
 const POINTER = 0xc0
-/** The most labels and pointers that are read for one name. In a damaged message, the pointers may form a loop. */
+/** Limits how many labels and pointers are read for one name, because the pointers in a damaged message may loop. */
 const MAX_STEPS = 256
 
 /** Encodes each value as two bytes. */
@@ -130,8 +130,10 @@ function valueAt(message: Buffer, at: number, type: number): string {
 
 /**
  * Reads the name that begins at `start`. To save space, a name may end with a pointer of 2 bytes, whose lower 14 bits
- * say where in the message the rest of the name is. `end` is where the field after the name begins. If the name has
- * pointers, that is just after the first of them.
+ * say where in the message the rest of the name is.
+ *
+ * The returned `end` is where the field after the name begins: after the zero byte, or after the first pointer if the
+ * name has one.
  */
 function nameAt(message: Buffer, start: number): { readonly name: string; readonly end: number } {
   const labels: string[] = []

@@ -59,7 +59,7 @@ export class SystemResolver implements DnsResolver {
   readonly #busy = new Set<Resolver>()
 
   /**
-   * @param servers default: those of the system.
+   * @param servers the addresses of the DNS servers. By default, the system's DNS servers are used.
    * @throws `INVALID_OPTION` - a server is not an address.
    */
   constructor(

@@ -29,14 +29,15 @@ export interface MulticastOptions {
   readonly incarnation: string
   /** The address at which peers reach this node. */
   readonly address: string
-  /** Default 239.255.41.0, from the block for private use. */
+  /** The multicast address. Default 239.255.41.0, which is in the range reserved for private use. */
   readonly group?: string | undefined
-  /** UDP. Default 4100. */
+  /** The UDP port. Default 4100. */
   readonly port?: number | undefined
   /** The address of the interface to use; default: the system chooses. */
   readonly interface?: string | undefined
-  /** The shortest and the longest pause between announcements, before randomization. Defaults 1000 and 15,000. */
+  /** The shortest pause between announcements, before randomization. Default 1000. */
   readonly minIntervalMs?: number | undefined
+  /** The longest pause between announcements, before randomization. Default 15,000. */
   readonly maxIntervalMs?: number | undefined
   /** A node that has sent nothing for this long is removed. Default 60,000. */
   readonly forgetMs?: number | undefined
@@ -98,8 +99,9 @@ class MulticastDiscovery implements Discovery {
   #isClosed = false
   #intervalMs: number
   #timer: Timer
-  /** The current second, and the number of datagrams in it. */
+  /** The second of the monotonic clock in which the last datagram arrived. */
   #second = -1
+  /** How many datagrams have arrived in that second. */
   #datagrams = 0
 
   constructor(

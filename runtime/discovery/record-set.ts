@@ -19,13 +19,13 @@ const MISS_CHANCE = 1e-9
 /** Docker's DNS server gives a TTL of 600 seconds in every answer, although it has no cache. */
 const DOCKER_TTL_MS = ttlMsOf(600)
 /**
- * How long a cache is assumed to keep an answer if the TTLs do not show it. The manual requires DNS to list a new node
- * within this time.
+ * How long a cache is assumed to keep an answer if the TTLs give no estimate. The manual tells users that their DNS
+ * must list a new node within this time.
  */
 const USUAL_CACHE_MS = 30_000
 /**
- * The upper limit of `maxAgeMs`, which keeps callers from waiting too long for caches to expire. A longer TTL is taken
- * to belong to addresses that do not change.
+ * The upper limit of `maxAgeMs`. Callers wait for caches to expire, and this keeps them from waiting too long. If
+ * records have a longer TTL, their addresses are assumed not to change.
  */
 const MAX_CACHE_MS = ttlMsOf(300)
 
@@ -48,8 +48,9 @@ export class RecordSet {
   readonly #parts: RecordSetParts
   /** The addresses from the last answer, or those that `complete` has merged. Undefined before the first answer. */
   addresses: readonly string[] | undefined
-  /** The shortest and the longest TTL in all answers so far. */
+  /** The shortest TTL in all answers so far. */
   #leastTtlMs = Infinity
+  /** The longest TTL in all answers so far. Undefined until an answer has had a TTL. */
   #mostTtlMs: number | undefined
   #asking: Promise<Listing> | undefined
 
@@ -64,11 +65,12 @@ export class RecordSet {
    */
   get maxAgeMs(): number {
     const most = this.#mostTtlMs
+    // No TTL is known. Assume the usual cache if the last answer had addresses, and otherwise no cache.
     if (most === undefined) return this.addresses?.length ? USUAL_CACHE_MS : 0
     const countsDown = this.#leastTtlMs < most
     if (countsDown) return Math.min(most, MAX_CACHE_MS)
-    // The TTL has been the same in all answers. That does not prove that there is no cache, because some caches do not
-    // count down. Only Docker's TTL is taken to mean that there is none.
+    // The TTL has been the same in all answers. If it is Docker's TTL, assume that there is no cache. For any other
+    // TTL, assume a cache that does not count down.
     return most === DOCKER_TTL_MS ? ttlMsOf(0) : Math.min(most, USUAL_CACHE_MS)
   }
 
@@ -94,8 +96,8 @@ export class RecordSet {
       if (next.problem !== undefined) return next
       const known = all.length
       this.addresses = all = sorted([...all, ...next.addresses])
-      // `share` is the probability that this answer would include one further address. A new address restarts the
-      // count.
+      // Suppose that one address is still unknown. `share` is the probability that an answer of this size includes it.
+      // Whenever a new address appears, the calculation starts again, because there may be yet another.
       const share = Math.max(1, next.addresses.length) / (known + 1)
       missChance = all.length > known ? 1 : missChance * (1 - share)
     }

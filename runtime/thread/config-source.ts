@@ -38,7 +38,7 @@ import { requestPassword } from './password-requests.ts'
 export type ConfigSource = ObjectSource | FileSource
 
 interface ObjectSource {
-  /** The config object, serialized with `node:v8`. Sent as it is, any `Buffer` in it would arrive as a `Uint8Array`. */
+  /** The config object, serialized with `node:v8`. Without that, a `Buffer` in it would arrive as a `Uint8Array`. */
   readonly object: Uint8Array
   /** The directory against which relative paths in the config are resolved. */
   readonly baseDir: string
@@ -108,9 +108,11 @@ export async function configFrom(source: ConfigSource, builtins: BuiltinPlugins)
 }
 
 /**
- * Returns what the two threads must agree on. `digestsOf` hashes the sections of the config, but leaves out what may
- * differ between processes, such as `log`. The data directory and the option `shared` are left out too, but must not
- * differ between the threads. So those two are added as plain text.
+ * Returns the parts of the config that must be equal on both threads.
+ *
+ * `digestsOf` hashes the sections of the config. It is meant for comparing processes, so it omits settings that may
+ * differ between them, such as `log`. The two threads must agree on two of the omitted settings, the data directory and
+ * `shared`, so these are added here as plain text.
  */
 const comparable = (config: ResolvedConfig): ConfigDigests => ({
   ...digestsOf(config),

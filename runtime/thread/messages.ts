@@ -38,9 +38,9 @@ export type ToThread =
   | { readonly kind: 'close' }
 
 /**
- * The events of the node that are passed on unchanged, in the message `event`. `restart` has a message of its own,
- * because its error must be encoded. `stopped` is not sent, because the application's thread derives it from the
- * message `nodeClosed`, or from the end of the thread.
+ * The events of the node that are passed on unchanged, in the message `event`. Two events are handled differently:
+ * - `restart` has a message of its own, because its error must be encoded.
+ * - `stopped` is not sent. The application's thread emits it when the message `nodeClosed` arrives or the worker ends.
  */
 export type ForwardedEvent = Exclude<keyof ConcordEvents, 'restart' | 'stopped'>
 
@@ -68,7 +68,7 @@ export type FromThread =
 /** How a node has ended: a `Closed` whose errors are encoded. */
 interface SentClosed {
   readonly reason: Closed['reason']
-  /** Set if the closing node could not hand its vote in the cluster to another member. Says why. */
+  /** Set if the closing node could not make another member a voter of the cluster in its place. Says why. */
   readonly keptVote: Closed['keptVote']
   /** Set if the final backup of a closing node was not stored. */
   readonly unsaved: SentError | undefined

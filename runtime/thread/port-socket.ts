@@ -29,7 +29,7 @@ class PortSocket extends Duplex {
   #sentBytes = 0
   /** Received, and not yet confirmed. */
   #receivedBytes = 0
-  /** The callback of the write that has reached `WINDOW_BYTES`. The stream writes nothing more until it is called. */
+  /** Set while writing is paused: the callback of the last write. The stream writes nothing more until it is called. */
   #resumeWriting: (() => void) | undefined
 
   constructor(port: MessagePort) {

@@ -34,12 +34,14 @@ import { socketOver } from './port-socket.ts'
 const RETRY_MS = 20
 
 /**
- * A client that connects as a "standby", which is the kind of client for a node that the application runs itself. That
- * has two benefits. A standby may send the request `ready`, which waits until the node is ready. And a node that stops
- * tells a standby which requests it has started, so the errors of the other calls can say that they were not applied.
+ * The client for the node on the worker. It connects as a "standby", which is the kind of client for a node that the
+ * application runs itself. That has two benefits:
+ * - A standby may send the request `ready`, which waits until the node is ready.
+ * - When the node stops, it tells a standby which requests it has started. The client can then report all other open
+ *   requests as not applied.
  *
- * A standby normally expects a successor when its node ends, and lets calls wait for that successor (`awaitsTakeover`).
- * This client does so only if the node can start again.
+ * When its node ends, a standby normally expects another node to take over, and lets calls wait for this successor
+ * (`awaitsTakeover`). Here the only possible successor is the restarted node, so calls wait only if it can restart.
  */
 class ThreadClient extends EndpointClient {
   hasSuccessor = (): boolean => false
@@ -50,7 +52,7 @@ class ThreadClient extends EndpointClient {
 }
 
 export class ThreadAccess implements JoinableAccess {
-  /** The config option that error messages name as the reason why the node cannot be used directly. */
+  /** If the application tries to use the node directly, the error names this config option as the obstacle. */
   readonly option = 'thread'
   /** Always undefined, because no node on the application's thread can take direct calls. */
   readonly node = undefined
@@ -100,8 +102,8 @@ export class ThreadAccess implements JoinableAccess {
   }
 
   /**
-   * Would register a listener for the moment when this process begins to run a node, but has nothing to report. That
-   * moment comes before `open` returns, so before anyone can listen. A restarted node keeps the same `owned` object.
+   * Never calls the listener. The listener is meant for the moment when this process begins to run a node, and here
+   * that happens before `open` returns. A restart does not count, because the node keeps the same `owned` object.
    */
   onOwner(): () => void {
     return () => undefined

@@ -27,7 +27,7 @@ import { type ConfigSource, sourceOf } from './config-source.ts'
 import { NodeThread } from './node-thread.ts'
 
 export class ThreadParticipant implements JoinableAccess {
-  /** The config option that error messages name as the reason why the node cannot be used directly. */
+  /** If the application tries to use the node directly, the error names this config option as the obstacle. */
   readonly option = 'thread'
   /** Always undefined, because no node on the application's thread can take direct calls. */
   readonly node = undefined

@@ -17,13 +17,16 @@ import type { TransportContext } from './options.ts'
 import type { Secured } from './security.ts'
 import type { PeerSession } from './session.ts'
 
-/** The most addresses for which a connection is kept at one time. */
+/** Connections are kept to at most this many addresses at a time. */
 const MAX_PEERS = 256
 
 /**
- * The callbacks into the transport (tcp.ts). `up` and `down` report that a connection has completed its handshake or
- * has ended, and `failed` reports a failed attempt to connect. `otherRuns` tells the handshake whether a process from
- * another start of the same node is connected too.
+ * The callbacks into the transport (tcp.ts):
+ * - `up`: a connection has completed its handshake.
+ * - `down`: such a connection has ended.
+ * - `failed`: an attempt to connect has failed.
+ * - `otherRuns`: the handshake asks whether the other node is connected already from another start of its process. If
+ *   so, that node has restarted, or two processes claim to be that node.
  */
 export interface UnidentifiedPeersOwner extends Pick<DialledConnectionOwner, 'otherRuns' | 'up' | 'down'> {
   failed(address: string, failure: DialFailure): void
