@@ -221,7 +221,8 @@ function* scanValues<T>(
 ): Generator<{ key: string; value: T }, void, undefined> {
   checkRunning(sliceRun)
   // Turn a number into a key. Compared with strings it has no consistent order, so nodes could begin at different keys.
-  const range = typeof options.after === 'number' ? { ...options, after: String(options.after) } : options
+  const after: unknown = options.after
+  const range = typeof after === 'number' ? { ...options, after: `${after}` } : options
   for (const { key, value } of scan(space, range, clusterTime)) {
     yield { key, value: openStored(value) as T }
     checkRunning(sliceRun)
