@@ -3,8 +3,8 @@
  *
  * A plugin may add functions, called taps, to the `write` and `read` hooks. For example, its `write` tap encrypts a
  * value, and its `read` tap decrypts the value again. The replicated state machine runs no taps, and sees only the
- * stored form. So indexes, increments and the replicated code of plugins are right only if the taps leave unchanged
- * what they work on.
+ * stored form. So an index, an increment or the replicated code of a plugin gives wrong results if a tap changes the
+ * data that it uses. An index on `email`, for example, is useless if a tap encrypts that field.
  *
  * `tryRead` and `tryWrite` run taps on a copy of a value, with `isDryRun` set in the request. Nothing is stored. The
  * code that uses them compares the outcome with the original, and can refuse a call with `refusedFor`.
@@ -27,13 +27,13 @@ export interface TrialRead {
   /** What the last tap returns. */
   readonly value: unknown
   /**
-   * The plugin that has changed the value, or undefined if the final value is the same as the stored one. If several
-   * have, it is the first whose change was not undone by a later tap.
+   * The first plugin whose change to the value was not undone by a later tap. Undefined if the final value is the same
+   * as the stored one.
    */
   readonly transformer: string | undefined
   /** The plugins whose taps have looked at who is calling. They may return something else to another caller. */
   readonly callerDependent: readonly string[]
-  /** The plugins whose taps have thrown. Such a tap is skipped: the next tap gets the value that it was given. */
+  /** The plugins whose taps have thrown. The trial skips such a tap, and goes on with the next. */
   readonly failed: readonly string[]
 }
 

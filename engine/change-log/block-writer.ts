@@ -23,8 +23,8 @@ const RECENT_BYTES = 8 * 1024 * 1024
  */
 const WAITING_BYTES = 128 * 1024 * 1024
 /**
- * The last part of `WAITING_BYTES`, which is saved for later changes. A change normally also records the value that it
- * replaces. Once no more than this much room is left, large replaced values are left out. See `roomBytes`.
+ * A reserve at the end of `WAITING_BYTES`. A recorded change normally includes the key's previous value. When only this
+ * reserve is left, large previous values are omitted, so that later changes still fit. See `roomBytes`.
  */
 const HEADROOM_BYTES = 8 * 1024 * 1024
 
@@ -143,8 +143,8 @@ export class BlockWriter {
   }
 
   /**
-   * Keeps a block that is in the store in memory as well, for readers that are about to reach it. Then releases the
-   * blocks that have been kept longest, until the rest fit into `RECENT_BYTES`. Without readers it releases them all.
+   * Caches a stored block in memory, for readers that are about to reach it. Then evicts the oldest cached blocks until
+   * the cache fits into `RECENT_BYTES`. If the change log has no readers, it evicts all blocks, including this one.
    */
   keep(block: Block): void {
     const isRead = this.#owner.isRead()

@@ -10,7 +10,7 @@
  * loaded again when a reader needs them (`hold`). The `Block` object remains, and describes the range.
  *
  * Readers ask for batches by their position in the block, counted from 0. A batch is decoded when the first reader asks
- * for it, and is kept for the other readers until `pass` or `forget` drops it.
+ * for it, and is cached for the other readers. `pass` empties this cache but keeps the bytes, and `forget` drops both.
  */
 import { bisect } from '../helpers/bisect.ts'
 import type { Writer } from '../../core/codec/bytes.ts'
@@ -24,9 +24,11 @@ const MIN_USED_SHARE = 0.5
 export class Block implements ChangeBlock {
   readonly after: number
   revision: number
-  /** `index` and `term` identify the block's last Raft entry. `clusterTime` is the time of that entry, in ms. */
+  /** The position of the block's last entry in the Raft log. */
   index: number
+  /** The Raft term (election number) of that entry. */
   term: number
+  /** The time of that entry, in ms. */
   clusterTime: number
   sizeBytes = 0
   /** The buffer whose first `sizeBytes` bytes are the block. Undefined while the bytes are not in memory. */
@@ -36,13 +38,13 @@ export class Block implements ChangeBlock {
   /** The decoded batches that are being kept. */
   #batches: RecordedBatch[] = []
   /** The position of `#batches[0]` in the block. `pass` has dropped the batches before it. */
-  #firstPlace = 0
+  #firstPosition = 0
   /** The revision of the last batch that `pass` has dropped. */
-  #passed = 0
+  #droppedRevision = 0
   /** Set once a reader or a decoded batch may refer to the buffer. The buffer must then not be reused. */
   #isShared = false
   /** The size of the block when `#decode` last ran. If the block has grown since, the decoder must be told. */
-  #seen = 0
+  #sizeAtLastDecode = 0
 
   constructor({ after, revision, index, term, clusterTime }: Omit<ChangeBlock, 'sizeBytes'>) {
     this.after = after
@@ -115,17 +117,17 @@ export class Block implements ChangeBlock {
    * batch. The block must be in memory, and `holds(batchIndex)` must be true.
    */
   at(batchIndex: number): RecordedBatch | undefined {
-    while (batchIndex >= this.#firstPlace + this.#batches.length) {
+    while (batchIndex >= this.#firstPosition + this.#batches.length) {
       const batch = this.#decode()
       if (batch === undefined) return undefined
       this.#batches.push(batch)
     }
-    return this.#batches[batchIndex - this.#firstPlace]
+    return this.#batches[batchIndex - this.#firstPosition]
   }
 
   /** Whether `at` can be asked for this position. False if `pass` has dropped the batch. */
   holds(batchIndex: number): boolean {
-    return batchIndex >= this.#firstPlace
+    return batchIndex >= this.#firstPosition
   }
 
   /**
@@ -135,26 +137,27 @@ export class Block implements ChangeBlock {
   pass(): void {
     const last = this.#batches.at(-1)
     if (last === undefined) return
-    this.#passed = last.revision
-    this.#firstPlace += this.#batches.length
+    this.#droppedRevision = last.revision
+    this.#firstPosition += this.#batches.length
     this.#batches = []
   }
 
   /**
-   * Returns the position of the first decoded batch after this revision. If there is none, returns the position of the
-   * next batch to be decoded. Returns undefined if `pass` has dropped a batch after this revision.
+   * Returns the position at which a reader that has seen `revision` continues. That is the first decoded batch with a
+   * higher revision, or else the next batch to be decoded. Returns undefined if `pass` has dropped a batch that the
+   * reader needs.
    */
   indexAfter(revision: number): number | undefined {
-    if (revision < this.#passed) return undefined
-    return this.#firstPlace + indexAfter(this.#batches, revision)
+    if (revision < this.#droppedRevision) return undefined
+    return this.#firstPosition + indexAfter(this.#batches, revision)
   }
 
   #decode(): RecordedBatch | undefined {
     this.#isShared = true
     const bytes = this.#bytes!
     if (this.#reader === undefined) this.#reader = new RecordedReader(bytes, this.sizeBytes)
-    else if (this.#seen < this.sizeBytes) this.#reader.extend(bytes, this.sizeBytes)
-    this.#seen = this.sizeBytes
+    else if (this.#sizeAtLastDecode < this.sizeBytes) this.#reader.extend(bytes, this.sizeBytes)
+    this.#sizeAtLastDecode = this.sizeBytes
     return this.#reader.next()
   }
 
@@ -167,9 +170,9 @@ export class Block implements ChangeBlock {
     this.#bytes = undefined
     this.#reader = undefined
     this.#batches = []
-    this.#firstPlace = 0
-    this.#passed = 0
-    this.#seen = 0
+    this.#firstPosition = 0
+    this.#droppedRevision = 0
+    this.#sizeAtLastDecode = 0
     return free
   }
 }

@@ -2,17 +2,18 @@
  * Decides after a restart which saved blocks of the change log can still be trusted.
  *
  * The change log is the history of changes to keys, which watches read. Each write has a rising number, its revision. A
- * block holds the changes after the revision `after`, up to and including `revision`. The node's data is recovered
- * separately, from a snapshot and the Raft log of the commands ("entries") that follow it. The blocks may not match
- * that data. For example, they may come from a Raft log that has since been lost.
+ * block holds the changes of a range of revisions: with `after` 100 and `revision` 150, it covers 101 to 150. The
+ * node's data is recovered separately, from a snapshot and the Raft log of the commands ("entries") that follow it. The
+ * blocks may not match that data. For example, they may come from a Raft log that has since been lost.
  *
  * So each block records the `index` (position) and `term` (election number) of its last entry. In Raft, these two
  * numbers identify an entry and all entries before it. If the newest block ends at the snapshot or at a later entry of
  * the recovered log, it describes this node's data. So do the blocks that lead up to it.
  *
  * A "chain" is a sequence of blocks in which each begins where the previous one ends. Recovery keeps the newest chain
- * and at most one older chain. For example, of blocks with the revisions 1-50, 101-200, 301-400 and 401-450, it drops
- * the first. The gap 201-300 remains, and the node can later fetch those changes from elsewhere.
+ * and at most one older chain. For example, blocks with the revisions 1-50, 101-200, 301-400 and 401-450 form three
+ * chains. Recovery drops 1-50, and keeps 101-200 and 301-450. The node can later fetch the missing changes 201-300 from
+ * elsewhere.
  */
 import { ConcordError } from '../../core/errors.ts'
 import type { Machine } from '../../core/machine/index.ts'
@@ -57,13 +58,14 @@ export async function recoverBlocks(
   }
   const ordered = found.toSorted((a, b) => a.revision - b.revision || a.index - b.index)
   const last = ordered.at(-1)
-  // The newest block must end at the snapshot or at a later entry. The node replays only the entries after the
-  // snapshot, even if the log still has earlier ones. So it could not continue a block that ends before the snapshot.
+  // Drop all blocks unless the newest one ends at the snapshot or later. The node replays only the entries after the
+  // snapshot. So if the blocks end at entry 400 and the snapshot is at 500, the changes of the entries 401 to 500 are
+  // never recorded, even if the Raft log still has those entries.
   if (last === undefined || last.index < snapshot.index || termOf(last.index) === undefined) {
     if (found.length > 0) await store.cut(found[0]!)
     return undefined
   }
-  // Where a block does not begin at the end of the previous one, check whether the gap is real.
+  // A gap before a block may not be real, if the block begins with the restore of a backup. Correct such blocks first.
   for (const [at, block] of ordered.entries())
     if (block.after !== (ordered[at - 1]?.revision ?? 0)) ordered[at] = await withRestore(store, block)
   const chain = chainTo(ordered)
@@ -74,9 +76,9 @@ export async function recoverBlocks(
 }
 
 /**
- * Returns the block with its true `after`, in case the block begins with the restore of a backup. Such a block is
- * stored as if it began after the restore, so that a gap seems to precede it (restores.ts says why). The true `after`
- * is in a record at the start of the block's bytes.
+ * Returns the block with its true `after`, which it reads from the start of the block's bytes. Only a block that begins
+ * with the restore of a backup needs this. For example, a block with `after` 100 and a restore at revision 101 is
+ * stored with `after` 101, so that revision 101 seems to be missing. restores.ts says why.
  */
 async function withRestore(store: ChangeStore, block: ChangeBlock): Promise<ChangeBlock> {
   try {
@@ -94,7 +96,7 @@ function chainTo(ordered: readonly ChangeBlock[]): ChangeBlock[] {
   for (const block of ordered.slice(0, -1).reverse()) {
     const { after } = chain.at(-1)!
     if (block.revision < after) break
-    // Skip a block that ends after the start of the chain, and so overlaps it. That block was dropped before the
+    // A block with `revision > after` overlaps the chain, and is skipped. It is a leftover: it was dropped before the
     // restart, but the store still had its bytes. Its changes have since been recorded or fetched again.
     if (block.revision === after) chain.push(block)
   }

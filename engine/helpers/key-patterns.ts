@@ -15,13 +15,13 @@ import { isMissing } from './optional-package.ts'
 /** Limits of the text that selects keys. */
 export const SELECTOR_LIMITS = Object.freeze({
   /**
-   * The most characters in a prefix, a glob or similar text. It is twice the length of the longest key, which leaves
+   * The maximum length of a prefix, a glob or similar text. It is twice the length of the longest key, which leaves
    * room for the stars of a glob.
    */
   length: 2048,
-  /** The most characters in a regular expression. Compiling a longer one takes too long. */
+  /** The maximum length of a regular expression. Compiling a longer one takes too long. */
   regexLength: 500,
-  /** The most instructions that a regular expression may compile to. For example, `^.{1,255}$` compiles to 513. */
+  /** The maximum number of instructions in a compiled regular expression. For example, `^.{1,255}$` compiles to 513. */
   regexSteps: 600,
 })
 
@@ -120,7 +120,7 @@ export async function compileRegex(
 }
 
 async function loadRe2js(user: string): Promise<typeof Re2js> {
-  // The import has its own `try`, by which bundlers recognize that the package may be missing.
+  // Keep the import directly inside a `try`. That tells bundlers that the package may be missing.
   try {
     return await import('re2js')
   } catch (error) {

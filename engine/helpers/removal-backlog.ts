@@ -35,15 +35,18 @@ export interface RemovalTarget {
   onEmpty?(): void
 }
 
-/** The most keys and tags in one call of `apply`. */
+/** The maximum numbers of keys and tags in one call of `apply`. */
 export const BATCH = { keys: 1024, tags: 256 } as const
-/** A batch is full once its keys or tags have this total length, in UTF-16 code units. The last may overshoot. */
+/**
+ * A batch is full once its keys or tags have this total length, in UTF-16 code units. Its last item may take it over
+ * this limit.
+ */
 const BATCH_LENGTH = 2 ** 17
 /** The limits of a backlog. If it exceeds one, the whole cache is cleared instead. */
 export const BACKLOG = { keys: 65_536, tags: 10_000, bytes: 2 ** 24 } as const
 /**
- * The most cancels that are kept. A store has fewer `set` calls than this in progress. So beyond this number, the `set`
- * of the oldest cancel has ended, and it is enough to delete its key.
+ * The maximum number of pending cancels. Beyond it, the oldest cancel becomes a plain deletion of its key. That is
+ * safe, because a store has fewer `set` calls than this in progress, so the oldest cancel's `set` has ended.
  */
 const MAX_CANCELS = 4096
 const CANCELS_AT_ONCE = 256
@@ -59,11 +62,12 @@ export class RemovalBacklog {
   readonly #clock: Clock
   readonly #target: RemovalTarget
   /**
-   * The pending keys and tags, each with the number of the first round that can settle it. Suppose that round 3 has
-   * sent a key, and the key is added again before the answer arrives. The key then gets the number 4. It stays pending
-   * when round 3 succeeds, because its value may have been written after that round's deletion.
+   * Maps each pending key to the number of the first round whose success takes it out of the backlog. Suppose that
+   * round 3 has sent a key, and the key is added again before the answer arrives. The key then gets the number 4. It
+   * stays pending when round 3 succeeds, because its value may have been written after that round's deletion.
    */
   readonly #keys = new Map<string, number>()
+  /** Like `#keys`, for the pending tags. */
   readonly #tags = new Map<string, number>()
   /** Like the numbers in `#keys`, for a pending clear. Undefined if no clear is pending. */
   #clearRound: number | undefined
@@ -110,9 +114,9 @@ export class RemovalBacklog {
   }
 
   /**
-   * Starts a round, unless one is running or scheduled. The promise settles with the next round to begin, which sends
-   * all that has been added so far. It rejects if that round fails, even if the removals will be retried. The caller
-   * may ignore the promise without causing an unhandled rejection.
+   * Starts a round, unless one is running or scheduled. The next round to begin sends all that has been added so far,
+   * and the promise resolves when that round succeeds. It rejects if that round fails, even if the removals will be
+   * retried. The caller may ignore the promise without causing an unhandled rejection.
    */
   flush(): Promise<void> {
     if (this.#next === undefined) {
@@ -133,7 +137,7 @@ export class RemovalBacklog {
     }
   }
 
-  /** Drops all pending keys and tags. A round number puts a clear in their place, and undefined leaves no clear. */
+  /** Drops all pending keys and tags. If `clearRound` is given, a pending clear of the whole cache replaces them. */
   #reset(clearRound: number | undefined): void {
     this.#clearRound = clearRound
     this.#keys.clear()

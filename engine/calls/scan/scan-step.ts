@@ -1,9 +1,9 @@
 /**
  * Produces the pages of a scan (key-scan.ts), without blocking the event loop or using much memory.
  *
- * Each call of `take` is one step. It reads records from a view, which shows the store as it was when the scan began.
- * It skips the keys that have expired or that the caller may not see, and passes the other records to the plugin's
- * function `pick`. The results of `pick` form the page.
+ * Each call of `take` is one step. It reads records (keys with their values) from a view, which shows the store as it
+ * was when the scan began. It skips the keys that have expired or that the caller may not see, and passes the other
+ * records to the plugin's function `pick`. The results of `pick` form the page.
  *
  * A step ends when its time slice of a few milliseconds is over, or when the page is full. It also ends at a record
  * that does not fit into the read budget, which is the node's limit on the memory of results. The scan then waits for
@@ -21,8 +21,12 @@ import type { Key } from '../../../core/api/types.ts'
 
 /** The most keys that are requested from the view in one go. */
 const READ_KEYS = 256
-/** To save time, the clock is read only after this many records, or after `CLOCK_BYTES` of decoded values. */
+/**
+ * A step reads the clock to see whether its time is over. That is costly, so it does so only once per this many
+ * records.
+ */
 const CLOCK_RECORDS = 4
+/** The clock is read sooner if this many bytes of values have been decoded since the last reading. */
 const CLOCK_BYTES = 16 * 1024
 /** The clock is also read after a key of this length, on which a regular expression may take milliseconds. */
 const CLOCK_KEY_LENGTH = 256
@@ -112,8 +116,9 @@ export class ScanStep<T> implements RecordSink {
         else if (view.read(Math.min(READ_KEYS, this.#left), this) === undefined) this.isLast = true
       }
     } catch (error) {
-      // `SNAPSHOT_TOO_OLD` names a key after which to resume. The view's own position may be a key that the caller must
-      // not see. This page is lost too, so name the last visible key of the earlier steps.
+      // A `SNAPSHOT_TOO_OLD` error tells the caller after which key to resume. Give it `cursor`, the last visible key
+      // of the earlier steps. The view's own position would be wrong: it may be a key that the caller must not see, and
+      // resuming there would skip this step's page, which is lost.
       throw withCursor(error, cursor)
     } finally {
       this.#record.end()
@@ -138,7 +143,10 @@ export class ScanStep<T> implements RecordSink {
     this.#visit()
   }
 
-  /** Takes a saved copy of a record: an old version that the view has kept, or `#deferred`. */
+  /**
+   * Takes a copy of a record. Either the view saved the copy when the key was changed, or the previous step saved it in
+   * `#deferred`.
+   */
   kept(record: RawRecord): void {
     this.#record.asKept(record)
     this.#visit()

@@ -42,7 +42,10 @@ import { copyWrites } from './copied-values.ts'
 import { accessOf, prepareWrite } from './write.ts'
 import { INVOKE } from '../internal.ts'
 
-/** The most open runs on a node. A run takes a few hundred bytes, unless it has the copy of the state machine. */
+/**
+ * The limit on unfinished dry runs per node. Each takes a few hundred bytes, plus the copy of the state machine if it
+ * holds one.
+ */
 const MAX_RUNS = 10_000
 /** A run without a further batch is forgotten after this time. */
 const IDLE_MS = 30_000
@@ -65,7 +68,8 @@ export class DryRun {
 
   /**
    * Rejects with the error that the writes in `success` would get: for permissions, hooks, sizes, the memory quota,
-   * unique indexes and the rules of plugins. The keys in `compare` need the permission `read`, and are not compared.
+   * unique indexes and the rules of plugins. For the keys in `compare`, it checks only the permission `read`, and not
+   * the revisions.
    */
   async check(request: Pick<TxnRequest, 'compare' | 'success'>): Promise<void> {
     const { id, hasSkippedRules } = (await this.#store[INVOKE](dryRun, request, this.#id)) as Checked
@@ -73,7 +77,9 @@ export class DryRun {
     this.hasSkippedRules ||= hasSkippedRules
   }
 
-  /** Releases the node's copy of its state, which otherwise happens after 30 s. Never rejects. */
+  /**
+   * Ends the dry run, so that the node frees its copy of the state machine now instead of after 30 s. Never rejects.
+   */
   async end(): Promise<void> {
     if (this.#id !== undefined) await this.check({ success: [] }).catch(() => undefined)
   }
@@ -175,7 +181,8 @@ function newRun(open: number, actor: string | undefined): OpenRun {
 }
 
 /**
- * Adds the command's memory to the run's total, and throws if that exceeds the quota. A command that adds none passes.
+ * Adds the memory that the command would use to the run's total, and throws if the total exceeds the quota. A command
+ * that needs no additional memory always passes.
  */
 function checkMemory(log: ReplicatedLog, run: OpenRun, command: Command): void {
   const growth = growthBy(log.machine, command)

@@ -8,8 +8,8 @@
  *
  * But a retry may be refused before it gets that far: by a quota, by a limit that was lowered, or by a plugin. For
  * example, a put fills the memory quota, and its answer is lost. The retry is refused by the quota, and the caller
- * would conclude that nothing was written. A retry may also have another fingerprint, if a plugin that rewrites values
- * was turned on or off in between.
+ * would conclude that nothing was written. A retry can also be mistaken for a different call: its fingerprint changes
+ * if a plugin that rewrites values was turned on or off in between.
  *
  * So a refused call with a request id reads the table of requests before it reports its error. This file has the shared
  * parts of that look-up. retried-write.ts uses them for ordinary writes.
@@ -34,7 +34,7 @@ const FINAL: ReadonlySet<ErrorCode> = new Set([
   'STOPPED',
 ])
 
-/** Whether an earlier attempt may have taken effect although this one was refused with `error`. */
+/** Whether to look for the result of an earlier attempt after this attempt has failed with `error`. */
 export const mayHideFirstResult = (error: unknown): boolean =>
   ConcordError.is(error) && error.outcome === 'not-applied' && !FINAL.has(error.code)
 
@@ -60,14 +60,16 @@ export async function recordedResult(
   fingerprints: readonly (string | undefined)[],
 ): Promise<CommandResult | undefined> {
   await readPointOf(log, call, 'leader')
-  // The table is searched by space, actor and request id. The fingerprint (`call`) is compared afterwards.
+  // `findRequest` ignores the field `call`, which holds a fingerprint, so leave it empty. The fingerprints are compared
+  // below.
   const header = { space: USERS, actor: await authorize(), requestId: call.requestId, call: '' }
   const known = findRequest(log.machine, header)
   return known !== undefined && fingerprints.includes(known.call) ? known.result : undefined
 }
 
 /**
- * Runs a write with a condition on the value, unless an earlier attempt with its request id has taken effect.
+ * Runs `attempt`, a `putIf` or `deleteIf` with a condition on the value. If an earlier attempt with the same request id
+ * has taken effect, reports that attempt's success instead.
  *
  * The earlier attempt may still be under way at the first look-up. It may then change the value, and so make this
  * attempt's condition fail. That is why the table is read again after a failure.
@@ -86,20 +88,23 @@ export async function unlessApplied(
 }
 
 /**
- * The request id of a call of a plugin's operation. When the operation asks for the result of an earlier attempt,
- * `fingerprint` is set to a hash of the operation's name and input. From then on, the operation's write is recorded
- * with this fingerprint, so that a retry can find it without building the same write.
+ * Identifies one call of a plugin's operation, so that a retry of the call can find the write of the first attempt.
  */
 export interface OperationRequest {
   readonly requestId: string
+  /**
+   * A hash of the operation's name and input. It is set when the operation asks for the result of an earlier attempt.
+   * The operation's write is then recorded with this fingerprint, so a retry can find the result without building the
+   * same write again.
+   */
   fingerprint: string | undefined
 }
 
 const REQUEST = Symbol('operationRequest')
 
 /**
- * Attaches `request` to the default call options of the store through which an operation writes. `operationFingerprint`
- * finds it there.
+ * Returns the call options `defaults` with `request` attached. An operation writes through a store with these defaults,
+ * so each of its writes carries `request` to `operationFingerprint`.
  */
 export const forRequest = <O extends object>(defaults: O, request: OperationRequest | undefined): O =>
   request === undefined ? defaults : { ...defaults, [REQUEST]: request }

@@ -36,14 +36,17 @@ export interface RequestedWrite<R> {
   readonly map: MapResult<R> | undefined
 }
 
-/** Calls `attempt`. If that is refused, resolves with the result of an earlier attempt, if one has taken effect. */
+/**
+ * Calls `attempt`. If the write is refused but an earlier attempt has taken effect, resolves with the earlier result.
+ */
 export function orFirstResult<R>(
   backend: Backend,
   requested: RequestedWrite<R>,
   given: Call,
   attempt: (call: Call) => Promise<R>,
 ): Promise<R> {
-  // If the write is made for a plugin's operation that has a fingerprint, use that fingerprint.
+  // A plugin's operation (a method that it adds to the store) may be making this write. If the operation has its own
+  // fingerprint, that one takes precedence.
   const fingerprint = operationFingerprint(given)
   const call = fingerprint === undefined ? given : { ...given, fingerprint }
   // The fingerprints are computed from the encoded writes. Encode objects now, because the caller may change them
@@ -81,8 +84,8 @@ async function firstResult<R>(
   }
   const recorded = await recordedResult(log, call, authorize, fingerprints).catch(() => undefined)
   if (recorded === undefined) throw refusal
-  // After the history has been compacted, no caller may get the values that were replaced before that point. If the
-  // recorded result contains such a value, the caller gets the refusal `COMPACTED` instead.
+  // Compacting the history of changes makes old values unavailable, and a retry must not bring them back. So if the
+  // recorded result contains such a value, the caller gets the error `COMPACTED` instead.
   const result = unlessCompacted(log.machine, recorded)
   if ('refused' in result) throw refusedAs(result.refused, result.details)
   try {
@@ -96,7 +99,7 @@ async function firstResult<R>(
 /**
  * Encodes the writes as the caller gave them: without a header, hooks or compression. Values may have the largest size
  * that the format allows, because this cluster's limit may have been lowered since the first attempt. Returns undefined
- * if the writes cannot be encoded even so, which means that no cluster could have applied them.
+ * if the writes still cannot be encoded, which means that no cluster could have applied them.
  */
 function plainCommand<R>(
   { admission }: Backend,

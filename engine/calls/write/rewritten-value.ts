@@ -1,6 +1,6 @@
 /**
- * Works out which value to write in order to store an existing value again without losing data. A plugin's operation
- * asks for this through `call.beforeWriteHooks`, for example to undo a change.
+ * Works out what to write in order to store an existing value again without losing data, for example to undo a change.
+ * A plugin asks for this through `call.beforeWriteHooks`.
  *
  * Plugins can transform values with hook functions, called taps. A `write` tap runs before a value is stored, and a
  * `read` tap runs before a caller gets it. That leaves two obvious candidates, and each can be wrong:
@@ -25,7 +25,7 @@ import { type StoredRecord, refusedFor, tapsWrite, tryRead, tryWrite } from '../
  * Returns the value to give to the `write` taps. It passes the stored value through the `read` taps, plugin by plugin.
  * It leaves out the plugins that have no `write` tap, because nothing would undo their changes.
  *
- * @param seen the value after all `read` taps.
+ * @param seen the value as the caller reads it, after all `read` taps.
  * @throws `UNSUPPORTED` - a plugin masks the value for this caller, and cannot be left out.
  */
 export async function valueToRewrite(
@@ -36,7 +36,7 @@ export async function valueToRewrite(
 ): Promise<unknown> {
   const { key } = record
   let { value } = record
-  /** The plugins that were left out, each with whether its `read` taps have looked at who is calling. */
+  /** Maps each plugin that was left out to whether its `read` taps have looked at who is calling. */
   const leftOut = new Map<string, boolean>()
   for (const plugin of new Set(hooks.read.tapsOf(key).map((tap) => tap.plugin))) {
     const taps = { tapsOf: () => hooks.read.tapsOf(key).filter((tap) => tap.plugin === plugin) }
@@ -45,10 +45,10 @@ export async function valueToRewrite(
     const isByCaller = read.callerDependent.length > 0
     // Case 1: the plugin's `read` taps leave the value unchanged.
     if (read.transformer === undefined) {
-      // That is safe unless they have looked at the caller. Then they may decrypt only for other callers, and `value`
-      // may still be encrypted. A trial write shows this: encrypting it again makes it larger, and reading does not
-      // undo that.
+      // Taps that ignore the caller treat everyone alike, so the value is safe to write.
       if (!isByCaller) continue
+      // These taps may decrypt only for other callers, so `value` may still be encrypted. Test that with a trial write.
+      // A second encryption would make the value larger, and reading it back would not give `value`.
       const once = await tryWrite(hooks, [plugin], { key, value }, request)
       if (sizeOf(once) <= sizeOf(value) || deepEqualValues(readOf(once).value, value)) continue
       // The value has grown, but the tap may only have added a field, such as a time. Write once more to tell the two
@@ -65,28 +65,29 @@ export async function valueToRewrite(
     // Case 3: the plugin changes the value, and has a `write` tap. Take its result.
     value = read.value
     if (!isByCaller) continue
-    // The plugin has looked at the caller, so it may have masked the value. Test that by writing a slightly different
-    // value and reading it back. Encryption stores it in another form, and reads it back exactly. A mask fails one of
-    // these tests: the value is stored unchanged, or does not read back as it was written.
+    // The plugin has looked at the caller, so it may have masked the value. To tell masking from decryption, write a
+    // slightly different value (`probe`) and read it back. Refuse the call in two cases:
+    // - `probe` is stored unchanged, so the plugin does not encrypt it.
+    // - `probe` does not read back as it was written, so the plugin hides a part of it.
     const probe = altered(value)
     const stored = await tryWrite(hooks, [plugin], { key, value: probe }, request)
     if (deepEqualValues(stored, probe) || !deepEqualValues(readOf(stored).value, probe))
       throw masked(plugin, key)
   }
   if (leftOut.size === 0) return seen
-  // Leaving a plugin out is wrong if its `read` tap undoes the `write` tap of another plugin. So try `value` with the
-  // taps of all plugins. It is right if it is stored unchanged, or if it reads back as what the caller sees now.
+  // Leaving a plugin out is wrong if its `read` tap undoes the `write` tap of another plugin. So make a trial write of
+  // `value` with the taps of all plugins. `value` is safe if they store it unchanged, or if it reads back as `seen`.
   const stored = await tryWrite(hooks, valuePlugins(hooks), { key, value }, request)
   if (deepEqualValues(stored, value)) return value
   const again = tryRead(hooks.read, { ...record, value: stored }, request, deepEqualValues)
   if (deepEqualValues(again.value, seen)) return value
-  // `value` has failed both tests, so the taps that were left out are needed. Use `seen`, which has passed through
-  // them, unless one of them has looked at the caller and so may have masked it.
+  // `value` has failed both tests, so the taps that were left out are needed. `seen` has passed through those taps, so
+  // use it instead. But refuse if one of them has looked at the caller, because `seen` may then be masked.
   for (const [plugin, isByCaller] of leftOut) if (isByCaller) throw masked(plugin, key)
   return seen
 }
 
-/** In bytes; Infinity for a value that cannot be stored. */
+/** Returns the encoded size in bytes, or Infinity for a value that cannot be stored. */
 function sizeOf(value: unknown): number {
   const writer = new Writer()
   try {

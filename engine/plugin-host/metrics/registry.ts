@@ -7,8 +7,9 @@
  *
  * Recording should cost next to nothing on a node without an exporter. But plugins are set up one after another, and
  * the exporter may come last. So the registry goes through three stages:
- * 1. During setup, it records all values. It also saves up the calls for the listeners, which may not exist yet.
- * 2. `seal` ends setup, and delivers the saved calls. If no plugin has subscribed, recording is turned off.
+ * 1. During setup, it records all values. It also queues them for the listeners, which may not exist yet.
+ * 2. `seal` ends setup, and passes the queued values to the listeners. If no plugin has subscribed, recording is turned
+ *    off.
  * 3. After `ready`, gauges that are declared with a `collect` function can be read too. Such a gauge stores nothing.
  *    Its function reports the current values each time that an exporter reads the gauge.
  */
@@ -35,7 +36,10 @@ type Collect = (set: Recorder) => unknown
 type Update = (series: Series, value: number) => void
 
 const MAX_METRICS_PER_PLUGIN = 100
-/** The most values that are saved for the listeners during setup. Further values still count in their series. */
+/**
+ * The maximum number of values that are queued for the listeners during setup. Further values are added to their
+ * series, but the listeners are not told.
+ */
 const MAX_EARLY_RECORDS = 10_000
 
 const setValue: Update = (series, value) => void (series.value = value)
@@ -166,8 +170,9 @@ export class MetricRegistry {
         series = table.all
         return returned
       }
-      // Call `run` once, with the function `set` as its argument. `guarded` reports it if `collect` throws, is slow or
-      // returns a promise. After a throw, `series` is still empty. NaN tells `guarded` to read the clock itself.
+      // `guarded` wraps `run`, and reports it if `collect` throws, is slow or returns a promise. After a throw,
+      // `series` is still empty. The wrapper calls `run` once for each item of a list, here only the function `set`.
+      // Its second argument is a start time, where NaN means now.
       guarded(
         owner.name,
         hookOf(descriptor),
@@ -205,7 +210,8 @@ export class MetricRegistry {
   }
 
   /**
-   * Counts a value in its bucket of a histogram, and adds it to the sum. The last count is for values above all bounds.
+   * Counts a value in its bucket of a histogram, and adds it to the sum. `series.counts` has one extra item at its end,
+   * for values above the highest bound.
    */
   #observe(metric: DeclaredMetric, series: Series, value: number): void {
     const { buckets } = metric
@@ -215,7 +221,7 @@ export class MetricRegistry {
     this.#count(metric, series, value)
   }
 
-  /** Adds to a counter or to a histogram's sum, and tells the listeners. During setup it saves that call for later. */
+  /** Adds to a counter or to a histogram's sum, and tells the listeners. During setup, queues the value for them. */
   #count(metric: DeclaredMetric, series: Series, value: number): void {
     series.value += value
     const early = this.#earlyRecords

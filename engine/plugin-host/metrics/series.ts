@@ -19,7 +19,8 @@ export interface Series extends MetricSeries {
 const MAX_LABEL_LENGTH = 256
 /**
  * Joins the label values of a series into its key in the table. `labelText` escapes this character, so no stored value
- * contains it. A raw value that contains it makes a key with too many separators, which matches no series.
+ * contains it. That makes it safe for `get` to look up unescaped values: one that contains this character yields a key
+ * with too many separators, which cannot match the wrong series.
  */
 const SEPARATOR = '\0'
 /**

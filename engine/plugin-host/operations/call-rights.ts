@@ -4,14 +4,16 @@
  * caller's token can be revoked while the call waits or runs. So `authorize` checks a call before it starts, and a
  * `CallRights` repeats the check at later points.
  *
- * An operation's field `access` either gives the permissions that it needs, or is one of two words. `'public'` needs no
- * token. `'store'` needs no permission up front, but each read and write through `call.store` is checked. With either
- * word, the operation "declares no permissions", and there is no check at the start to repeat.
+ * An operation's field `access` normally gives the permissions that it needs. With two special values, the operation
+ * "declares no permissions", so there is no check at the start to repeat:
+ * - `'public'`: the caller needs no token.
+ * - `'store'`: each read and write that `run` makes through `call.store` is checked on its own.
  *
  * The checks themselves are made by `store.admission`, which asks plugins such as `auth`. They decide by this node's
  * copy of the data, which may lag behind the cluster. A passed check yields an `Admitted`, which remembers the request.
- * `admission.reauthorize` checks that request again. `admission.recheck` does so only if the stored key on which the
- * decision was based has changed since.
+ * There are two ways to check that request again:
+ * - `admission.reauthorize` always asks the plugins again.
+ * - `admission.recheck` asks them only if the key that decided the check, such as the stored token, has changed.
  */
 import type { Access } from '../../../core/api/hook-events.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -26,9 +28,11 @@ import type { OperationTurn } from './operation-turn.ts'
 /**
  * Checks a call's permissions before it starts. Throws or rejects if the caller is refused.
  *
- * The check begins at once, even if the call has to wait for its caller's earlier calls. Waiting calls can then share
- * the read that brings this node up to date. But an earlier call may be about to grant the missing permission. So a
- * call that is refused with `FORBIDDEN` waits for the earlier calls, and is then checked again.
+ * A call may have to wait for its caller's earlier calls, but its check begins at once. That way, several waiting calls
+ * can share one read that brings this node up to date.
+ *
+ * The check may then come too early, because one of the earlier calls may grant the missing permission. So after
+ * `FORBIDDEN`, the call waits for the earlier calls and is checked again.
  *
  * @param turn the call's place in its caller's queue. Undefined if the call does not wait for earlier calls.
  */
@@ -41,9 +45,11 @@ export function authorize(
 ): Admitted | Promise<Admitted> {
   const { name, operation } = one
   const { log, admission } = store
-  // An operation with `isStoreOnly` changes nothing except through the store, which can still refuse each write when it
-  // is applied. So an approval by this node's data is enough to start. Any other operation may do things that cannot be
-  // refused later, so `admitLinearizably` confirms the approval on up-to-date data.
+  // This node's data may not yet show that a token was revoked.
+  // - With `isStoreOnly`, that is harmless. The operation changes nothing except through the store, which can still
+  //   refuse each write when it is applied.
+  // - Any other operation may do things that cannot be refused later. So `admitLinearizably` brings this node up to
+  //   date, and confirms the approval.
   const admitting =
     operation.isStoreOnly === true
       ? admission.admitOrRefresh(log, name, access, call)
@@ -53,9 +59,9 @@ export function authorize(
     if (!ConcordError.is(error) || error.code !== 'FORBIDDEN') throw error
     await turn.waitToStart()
     await turn.waitToWrite()
-    // First check by this node's data alone, which is up to date by now. This throws if the call is still refused.
-    // `authorize` would ask the leader before it refuses, and the caller's later writes wait meanwhile. A burst of
-    // refused calls would then hold up those writes for one round trip each.
+    // This node's data is up to date by now, so let `reauthorize` throw at once if the call is still refused.
+    // `authorize` would refuse it too, but only after a round trip to the leader. The caller's later writes wait for
+    // this call, so each refused call in a burst would delay them by one round trip.
     admission.reauthorize({ ...call, operation: name, access })
     return authorize(one, store, access, call)
   })
@@ -66,14 +72,14 @@ export class CallRights {
   readonly #operation: Registered
   readonly #store: CalledStore
   readonly #call: Call
-  /** Repeats the checks that are added to it on a timer, and ends the call's stream if the caller is refused. */
+  /** Repeats on a timer each permission check that is added to it. Ends the call's stream if the caller is refused. */
   readonly #monitoring: Monitoring | undefined
   /** The check that the call passed at its start. Undefined if the operation declares no permissions. */
   #admitted: Admitted | undefined
   /** The check of the first `call.scan` (a read of a range of keys), if the operation declares no permissions. */
   #firstScan: Admitted | undefined
-  /** Whether `recheck` has run before. For a stream, that normally means that the first record has been reached. */
-  #hasRecords = false
+  /** Lets `recheck` try only once to identify the caller, normally before the first item of a stream. */
+  #hasRechecked = false
   /** Whether `#monitorCaller` has added the caller's token to `#monitoring`. */
   #isIdentified = false
 
@@ -95,14 +101,14 @@ export class CallRights {
   }
 
   /**
-   * Checks the caller again, after a wait for earlier calls and before each record of a stream. Throws if
-   * permissions have changed, and the caller is refused now.
+   * Throws if the caller has lost its permissions. It is called after a wait for earlier calls, and before each item of
+   * a stream.
    */
   recheck(): void {
     if (this.#admitted !== undefined) this.#admitted = this.#store.admission.recheck(this.#admitted)
-    // Try once more to identify the caller. When the stream began, this node may not have known a new token yet.
-    else if (!this.#hasRecords) this.#monitorCaller()
-    this.#hasRecords = true
+    // The constructor may have failed to identify the caller, if a new token had not reached this node. Try once more.
+    else if (!this.#hasRechecked) this.#monitorCaller()
+    this.#hasRechecked = true
   }
 
   /**
@@ -124,17 +130,19 @@ export class CallRights {
   admitWrite(): Admitted | Promise<Admitted> | undefined {
     const { name, operation } = this.#operation
     if (this.#admitted !== undefined) return this.#store.admission.reauthorize(this.#admitted.request)
-    // The operation declares no permissions. With `'store'`, the write still needs a valid token. The caller may also
-    // have passed a guard, a key that must exist for the write to apply. The outcome reveals whether that key exists,
-    // so the caller needs permission to read it, even in a public operation.
+    // The operation declares no permissions, but the write may still need a check:
+    // - With `'store'`, the caller needs a valid token.
+    // - The caller may have passed a `guard`, a key that must exist for the write to apply. The outcome reveals whether
+    //   that key exists, so the caller needs permission to read it, even with `'public'`.
     const access = withGuardAccess([], this.#call.guard)
     if (operation.access === 'public' && access.length === 0) return undefined
     return this.#store.admission.admitOrRefresh(this.#store.log, name, access, this.#call)
   }
 
   /**
-   * Called when a `call.scan` has passed its check. If the operation declares no permissions, the check of its first
-   * scan is the one to repeat from now on, because a new call would have to pass that check first.
+   * Called when a `call.scan` has passed its check. An operation that declares no permissions has no check from its
+   * start, so the check of its first scan is repeated instead. A new call of the operation would have to pass that same
+   * check.
    */
   onScan(admitted: Admitted): void {
     if (this.#admitted !== undefined || this.#firstScan !== undefined) return

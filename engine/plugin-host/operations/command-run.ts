@@ -6,10 +6,12 @@
  * - an HTTP route with a handler of its own (`reportedRoute`);
  * - a method of the plugin's service, which is the object that its `setup` returned (`runAsOperation`).
  *
- * Each follows the same steps. The start of the call is reported, which yields a `BegunCall`. That is undefined if the
- * call is not being reported. The work then runs inside `begun.run`, so that it belongs to the call's trace. Finally
- * `begun.ended` reports the error or the outcome, such as the revision (the sequence number) of a write. A command can
- * also return a stream of records, and its call then lasts until the stream ends.
+ * Each follows the same steps:
+ * 1. The start of the call is reported. This yields `begun`, a `BegunCall`, or undefined if the call is not being
+ *    reported.
+ * 2. The work runs inside `begun.run`, so that it belongs to the call's trace.
+ * 3. `begun.ended` reports the error or the outcome, such as the revision (the sequence number) of a write. If a
+ *    command returns a stream, this step waits until the stream ends.
  */
 import { invalidArgument } from '../../../core/base/arguments.ts'
 import { closable } from '../../helpers/close-source.ts'
@@ -26,9 +28,10 @@ import type { CommandCall, PluginCommand } from '../verbs/plugin-command.ts'
 import type { Route } from '../routes/routes.ts'
 
 /**
- * Describes a call for its report. The command `backup restore` is reported as the operation `backup.restore`. If the
- * plugin declares that operation, it supplies the `effect` (what a call may change) and the `target` (the arguments
- * that say what a call is about). Otherwise the widest effect, `cluster`, is assumed.
+ * Describes a call for its report. The command `backup restore` is reported as the operation `backup.restore`. The
+ * report also has two fields from the plugin's declaration of that operation, if there is one:
+ * - `effect` says what the call may change. It defaults to the widest effect, `cluster`.
+ * - `target` says what the call acts on, such as the id of a token. It is taken from the call's arguments.
  */
 export function operationCalledBy(
   { operations }: Pick<AnyDefinition, 'operations'>,
@@ -86,8 +89,9 @@ export async function runAsOperation<R>(
   const operation = definition.operations?.[name]
   const input = Object(call.given ?? call.input) as Readonly<Record<string, unknown>>
   const called = operationCalledBy(definition, { name }, { actor: call.actor, arguments: input })
-  // An operation with `isAdminChange` changes data such as tokens or indexes. `toAdmit` lets the plugins that authorize
-  // calls see this call and refuse it. For example, the audit log can refuse changes while it is failing.
+  // An operation with `isAdminChange` changes data such as tokens or indexes. For such a call, `toAdmit` asks that the
+  // plugins' `authorize` hooks run, so that they can refuse it. For example, the audit log can refuse changes while it
+  // is failing.
   const toAdmit = operation?.isAdminChange && { isDryRun: input['dryRun'] === true }
   const begun = begin({ ...called, toAdmit })
   const result = await runReported(begun, () => {
@@ -102,8 +106,8 @@ export async function runAsOperation<R>(
 function checkGiven(name: string, operation: Pick<Operation, 'input' | 'strict'>, given: unknown): void {
   if (!isNonArrayObject(given)) throw invalidArgument(name, given, 'an object')
   checkInput(name, remoteFields(operation.input), given)
-  // A `strict` operation refuses fields whose value is undefined, except those in `tolerated`. If the operation is not
-  // strict, `tolerated` is undefined, and no field is checked.
+  // Only a `strict` operation refuses fields whose value is undefined. `tolerated` lists the fields that are exempt,
+  // and is itself undefined if the operation is not strict.
   const tolerated = toleratedFields(operation)
   for (const field in given) if (tolerated?.includes(field) === false) checkDefined(name, field, given[field])
 }
@@ -157,7 +161,7 @@ export async function runCommand(
     return result
   }
   // `closable` makes sure that `return()` closes a Node.js stream, even one that has not been read yet.
-  const records = begun === undefined ? closable(result) : ofCall(closable(result), begun)
+  const records = begun === undefined ? closable(result) : inCallContext(closable(result), begun)
   // A command with `progress` streams the progress of one action, and then its result. That stream is not cut off when
   // the caller loses its permissions, because the caller must learn the outcome. For example, restoring a backup may
   // remove the caller's own token.
@@ -168,8 +172,9 @@ export async function runCommand(
 /**
  * Wraps a command's stream, so that the end of the call is reported once, when the stream ends, fails or is closed.
  *
- * The iterator is written by hand, because a generator handles `return()` badly. Before the first `next()`, it would
- * run none of its code. During a `next()`, it would first wait for a record that may never come.
+ * The iterator is written by hand, because a generator handles `return()` badly in two cases:
+ * - Before the first `next()`, the generator would run none of its code, and so report nothing.
+ * - During a `next()`, the generator would first wait for a record that may never come.
  */
 function streamOf(
   plugin: string,
@@ -199,11 +204,13 @@ function streamOf(
     try {
       const result = await ask((records ??= stream[Symbol.asyncIterator]()))
       if (result.done !== true) last = result.value
-      // Reports the call as aborted if the client closed the stream unread, or got progress but no result.
+      // The stream is over. That counts as an abort if the client closed it before the first read, or before the final
+      // result of a command with `progress`.
       else await end(isClosed && (!isStarted || lacksResult()) ? aborted() : undefined)
       return result
     } catch (error) {
-      // If the command threw the reason of the caller's abort, report an abort, unless that is a `ConcordError`.
+      // A command that is aborted may throw `signal.reason`, which can be any value. Report that as an `AbortError`. A
+      // `ConcordError` is always reported as it is.
       await end(signal.aborted && error === signal.reason && !ConcordError.is(error) ? aborted() : error)
       throw commandFailed(plugin, command.name, error)
     }
@@ -228,7 +235,7 @@ function streamOf(
  * Wraps a stream so that producing its records belongs to the call's trace. The body of a generator would otherwise run
  * in the async context of whoever asks for the next record.
  */
-const ofCall = (stream: AsyncIterable<unknown>, { run }: BegunCall): AsyncIterable<unknown> => ({
+const inCallContext = (stream: AsyncIterable<unknown>, { run }: BegunCall): AsyncIterable<unknown> => ({
   [Symbol.asyncIterator]() {
     const records = stream[Symbol.asyncIterator]()
     return {

@@ -75,8 +75,9 @@ export const KEYWORDS: Readonly<Record<Field['type'], readonly string[]>> = {
 export const isOperationName = (name: string): boolean => NAME.test(name)
 
 /**
- * Lists a plugin's operations, and whether each returns a promise or a stream. While the plugin is turned off, the
- * store needs this list to make calls of these operations fail in the form that the caller expects.
+ * Lists a plugin's operations, and whether each returns a promise or a stream. The store needs this list while the
+ * plugin is turned off. A call then fails in the form that its caller expects: as a rejected promise, or as a failing
+ * stream.
  */
 export const operationNames = ({ operations = {} }: Pick<AnyDefinition, 'operations'>): OperationNames =>
   Object.fromEntries(
@@ -116,8 +117,8 @@ export function checkOperations(plugin: string, operations: unknown): void {
     for (const [field, test] of Object.entries({ isRefusal, isRenewed }))
       if (test !== undefined && typeof test !== 'function')
         throw invalid(plugin, `${at}.${field}`, test, 'a function of the result')
-    // `order`, `passes` and `touches` (the keys that a call uses) say how a call is ordered among its caller's other
-    // calls. If `order` is a function, its result depends on the input, and cannot be checked here.
+    // `order`, `passes` and `touches` say how a call is ordered among its caller's other calls (operation-order.ts). If
+    // `order` is a function, its result is checked later, for each call.
     if (typeof order !== 'function') checkOrder(plugin, name, order, touches)
     if (touches !== undefined && typeof touches !== 'function')
       throw invalid(plugin, `${at}.touches`, touches, 'a function of the input')
@@ -196,14 +197,14 @@ function checkRoute(plugin: string, at: string, route: Record<string, unknown>, 
     query = [],
   } = route as { readonly [name: string]: unknown; readonly query?: string[] }
   for (const name of query) {
-    if (!Object.hasOwn(input, name) || !isWord(input[name]!))
+    if (!Object.hasOwn(input, name) || !fitsIntoUrl(input[name]!))
       throw invalid(plugin, `${at}.query`, name, `${FIELDS_OF_INPUT}, words and numbers`)
   }
   if (typeof path !== 'string') throw invalid(plugin, `${at}.path`, path, 'a path, such as "/tickets/:id"')
   const inPath = [...path.matchAll(/:(\w+)/g)].map(([, field]) => field!)
   for (const name of inPath) {
     const field = Object.hasOwn(input, name) ? input[name] : undefined
-    if (field === undefined || !isRequired(field) || !isWord(field))
+    if (field === undefined || !isRequired(field) || !fitsIntoUrl(field))
       throw invalid(
         plugin,
         `${at}.path`,
@@ -213,7 +214,7 @@ function checkRoute(plugin: string, at: string, route: Record<string, unknown>, 
   }
   if (method !== 'GET' && method !== 'DELETE') return
   for (const [name, field] of Object.entries(input)) {
-    if (!isWord(field))
+    if (!fitsIntoUrl(field))
       throw invalid(plugin, `${at}.method`, method, `one with a body, for the field ${name}`)
   }
 }
@@ -222,7 +223,7 @@ function checkRoute(plugin: string, at: string, route: Record<string, unknown>, 
  * Whether the field fits into a URL. An array does not. A field of the type `value`, which can hold anything, fits only
  * if its schema says that it is a string.
  */
-const isWord = (field: Field): boolean =>
+const fitsIntoUrl = (field: Field): boolean =>
   field.type === 'value' ? field.schema?.['type'] === 'string' : field.type !== 'array'
 
 function checkAccess(plugin: string, at: string, access: unknown): void {
@@ -288,8 +289,8 @@ type Placed = string | { readonly name?: unknown; readonly required?: unknown }
 
 /**
  * Checks the operation's subcommand. The fields in `verb.arguments`, by default the required fields, are positional
- * arguments. The other fields become flags, such as `--dry-run` for `dryRun`. An operation without `verb` gets a
- * subcommand too, so it is checked unless it has `verb: false`.
+ * arguments. The other fields become flags, such as `--dry-run` for `dryRun`. An operation that omits `verb` gets a
+ * default subcommand, which is checked too. Only `verb: false` means no subcommand.
  */
 function checkVerb(plugin: string, at: string, operation: string, verb: unknown, input: Fields): void {
   if (verb === false) return

@@ -27,7 +27,7 @@ import { addPluginMethod, ownNames, storeOperations } from '../../calls/store-me
  *   object as an operation's input, so no input field may have the name of an option.
  * @param service returns what the `setup` of a plugin has returned.
  * @param stateFor returns the object through which a call reads and writes the plugin's own keys for its caller.
- * @param guard reports an error in one of an operation's auxiliary functions, if that error must not fail the call.
+ * @param guard reports errors that a plugin's code throws during a call, but that must not fail the call.
  * @throws `PLUGIN_INVALID` - a name is taken.
  */
 export function operationsOf(
@@ -127,8 +127,10 @@ export function knownOperations(ofPlugins: ReadonlyMap<string, Registered>): rea
 }
 
 /**
- * Returns the HTTP routes of a plugin's operations. By default it leaves out the operations with `isFallback`, which
- * give way if another plugin uses the same name or route. With `areFallbacks`, it returns the routes of only those.
+ * Returns the HTTP routes of a plugin's operations. A fallback is an operation with `isFallback`, which gives way if
+ * another plugin uses the same name or route.
+ *
+ * `areFallbacks` selects the routes: true returns only those of fallbacks, and false all others.
  */
 export const routesOf = (
   operations: ReadonlyMap<string, Registered>,
