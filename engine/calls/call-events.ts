@@ -4,13 +4,15 @@
  * A call emits `call.started` and `call.finished`, even if it is refused. Most of the store's own calls also have a
  * specific event, such as `api.put`, and a stream has `call.opened`. No event contains a stored value.
  *
- * The code that runs a call creates a `CallRecord`, and fills it in as the call proceeds. It then uses `CallEvents` in
- * one of two ways. Calls such as `put` use `start`, `end` and `flush` (see reported-call.ts), so that the many writes
- * of one log entry can be reported together. Streams and the operations of plugins use `begin`, which wraps those
- * three.
+ * The code that runs a call creates a `CallRecord`, the data of `call.finished`, and fills it in as the call proceeds.
+ * It then uses `CallEvents` in one of two ways:
  *
- * Reporting must cost almost nothing when nobody listens. So the store first asks `isWanted` and `startSpan`, which
- * takes four checks, and creates no record if there is neither a listener nor a tracer.
+ * - Calls such as `put` use `start`, `end` and `flush` (see reported-call.ts). `flush` is a separate step, so that the
+ *   many writes of one log entry can be reported together.
+ * - Streams and the operations of plugins use `begin`, which takes care of all three steps.
+ *
+ * Reporting must cost almost nothing when nobody listens. So the store first calls `isWanted` and `startSpan`, which
+ * are cheap, and creates no record if there is neither a listener nor a tracer.
  */
 import { AbortError, ConcordError, type ErrorCode, type Outcome } from '../../core/errors.ts'
 import type { Caller, Write } from '../../core/api/hook-events.ts'
@@ -110,7 +112,11 @@ export interface BegunCall {
   readonly run: <R>(work: () => R) => R
   /** For a stream: its first record is available. */
   readonly opened: () => void
-  /** @param how the revision of a write, or the number of records that were read from a stream. */
+  /**
+   * Reports the end of the call.
+   *
+   * @param how its error or result. A write adds its `revision`, and a stream the number of `records` that were read.
+   */
   readonly ended: (
     how: Partial<Pick<Finished, 'revision' | 'records'>> & {
       readonly error?: unknown
@@ -118,8 +124,8 @@ export interface BegunCall {
     },
   ) => void
   /**
-   * Delays the result of a subcommand, an HTTP route or a service's method that may write. The result waits for the
-   * functions that plugins have registered with `Context.holdAnswers`.
+   * Delays the result until the functions that plugins have registered with `Context.holdAnswers` have finished. It is
+   * for a subcommand, an HTTP route or a service's method that may write.
    */
   readonly hold?: HoldAnswer | undefined
 }
@@ -134,7 +140,7 @@ export class CallEvents {
   readonly opened: CoreEvent<TelemetryEvents['call.opened']>
   /** The specific events that `own` has looked up so far. */
   readonly #own = new Map<ApiEvent, CoreEvent<object>>()
-  /** The specific events of the calls that have a fast path. They are fields, so that these calls need no lookup. */
+  /** `api.put` and the next two events have their own fields, so that the fast paths of their calls need no lookup. */
   readonly put: CoreEvent<object>
   readonly get: CoreEvent<object>
   readonly getEntry: CoreEvent<object>
@@ -237,8 +243,8 @@ export class CallEvents {
 }
 
 /**
- * Appends the `id` in a call's result to `target`, the text by which events name what the call has acted on. The events
- * then also name a thing that the call has created.
+ * Appends the `id` in a call's result to `target`, the text that says what the call has acted on. For example, the
+ * events of a call that creates a token can then name the new token.
  */
 function withCreatedId(target: string, done: unknown): string {
   const { id } = Object(done) as { readonly id?: unknown }
@@ -265,9 +271,10 @@ interface Done {
 }
 
 /**
- * Finds the revision that a write has created in its result. Returns undefined if the write changed nothing, such as a
- * `delete` of an absent key, because the revision in its result is then that of another write. A batch or a transaction
- * has a list of results. Its changes share one revision, so the first result that changed something is enough.
+ * Returns the revision that a write has created, given the write's result. Undefined if the write changed nothing, such
+ * as a `delete` of an absent key, whose result carries the revision of some other write.
+ *
+ * A batch or a transaction has a list of results. All its changes share one revision, so the first change is enough.
  */
 export function revisionIn(result: unknown): number | undefined {
   const all = Array.isArray(result)

@@ -13,9 +13,9 @@
  *
  * - Before the call begins, the node waits until its state is confirmed to be current (`log.readPoint`), and
  *   authorizes the call again.
- * - The token may still be revoked after that. So the calls that go through `operate`, and `cluster.retire`, carry
- *   `rights`, the revision of that key. If the leader or the state machine finds that the key has changed before the
- *   call has had any effect, the call is authorized again.
+ * - The token may still be revoked after that. So the calls that use `operate`, and `cluster.retire`, send along the
+ *   revision of the key (`rights`). The leader or the state machine refuses a call whose `rights` are out of date. If
+ *   the call has had no effect yet, `withCurrentRights` authorizes it again and retries.
  */
 import { type Call, NO_DETAILS, OPTIONS, throwIfAborted, withGrace } from './call-options.ts'
 import type { Status } from '../../core/api/status.ts'
@@ -69,9 +69,8 @@ const ofMember = (name: string, kind: 'remove' | 'promote' | 'demote'): StoreOpe
   })
 
 /**
- * Returns the status. If the caller may read only some keys, it counts only those, and hides the hash of the state. It
- * is a copy, because parts of the original belong to the node and its plugins, and the caller must not be able to
- * change them.
+ * Returns a copy of the status, so that the caller cannot change objects that belong to the node or its plugins. For a
+ * caller that may read only some keys, the counts cover only those keys, and the hash of the state is hidden.
  */
 function statusFor({ log, status }: Backend, { request: { visiblePrefixes } }: Admitted): Status {
   if (visiblePrefixes === undefined) return copyArgument(status({ mayReadAllKeys: true }))
@@ -200,9 +199,9 @@ export const clusterOperations: readonly StoreOperation[] = [
 ]
 
 /**
- * Runs `attempt`, and repeats it whenever it fails without effect because the caller's rights have changed since the
- * authorization. The leader or the state machine detects that. Before each repeat, the node catches up with the leader
- * and authorizes the call again. If the caller has lost the permission, this function rejects with that refusal.
+ * Runs `attempt`, and retries it after a `RIGHTS_CHANGED` that had no effect. That error means that the stored key on
+ * which the authorization relied has changed. So before each retry, the node catches up with the leader and authorizes
+ * the call again. Rejects if the caller has lost the permission.
  */
 async function withCurrentRights<R>(
   { log, admission }: Backend,

@@ -67,7 +67,8 @@ export function answerBytes(users: Keyspace, keys: readonly Key[]): number {
  * from the state at the time of the call, because a view keeps the old values of keys that change between the steps.
  *
  * @param resume called before each step but the first.
- * @throws `SNAPSHOT_TOO_OLD` - these old values exceed `MAX_ANSWER_BYTES`. Keys that are not in `keys` can count too.
+ * @throws `SNAPSHOT_TOO_OLD` - the old values that the view keeps exceed `MAX_ANSWER_BYTES`. The view may also keep old
+ *   values of keys that are not in `keys`.
  */
 export async function readInSteps<R>(
   { log, clock }: Backend,
@@ -95,8 +96,8 @@ export async function readInSteps<R>(
     slot: (slot: number) => take(recordAt(users, slot)),
     kept: (record: Parameters<typeof recordOf>[0]) => take(recordOf(record)),
   }
-  // Give the view its own memory budget for saved records. When views exceed a budget that they share, the oldest is
-  // dropped. With the shared budget, this short read could therefore make a long-running iterator fail.
+  // Give the view its own memory budget for saved records. When the node's shared budget runs out, the oldest view is
+  // dropped, so sharing it would let this short read make a long-running iterator fail.
   const view = openView(log.machine, { budget: createBudget(MAX_ANSWER_BYTES) })
   const slice = new TimeSlice(clock, STEP_MS)
   try {

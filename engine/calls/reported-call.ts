@@ -77,8 +77,8 @@ export class ReportedCall implements Observer {
   }
 
   done(result: unknown): void {
-    // Take the revision from the result, unless the result is the application's own value, whose field `revision` could
-    // mean anything. A transaction function returns such a value too, and records its revision itself.
+    // Take the revision from the result, unless the result is a value of the application, in which a field `revision`
+    // could mean anything. That includes the result of a transaction function, whose revision is recorded elsewhere.
     const isOfUser = this.#operation.result === 'value' || this.#operation.result === 'values'
     if (!isOfUser) this.record.revision = revisionIn(result)
     this.next?.done(result)

@@ -1,10 +1,12 @@
 /**
  * Converts the results of the state machine, which applies the log's commands to the keys, into what a caller gets.
  *
- * The two differ in three ways. The machine has records with a time of expiry, while the caller gets entries with the
- * seconds that are left. The machine's values may still be encoded, so the functions here take the decoded value or a
- * callback that decodes it. And some calls, such as `putIf`, run as a transaction, whose result has to be translated
- * back.
+ * The two differ in three ways:
+ *
+ * - The machine gives the time at which a key expires, while the caller gets the seconds that are left.
+ * - The machine's values may still be encoded. So the functions here take the decoded value, or a callback to decode
+ *   it.
+ * - Some calls, such as `putIf`, run as a transaction, whose result has to be translated back.
  *
  * "Cluster time" is the clock, in milliseconds, by which the cluster expires keys.
  */

@@ -6,9 +6,9 @@
  * `concord start` is "dedicated": its only job is to run the node. So if another process is the owner, it waits for its
  * turn. And when its own node ends, it ends too, instead of going on as a client.
  *
- * There is one exception. With some configs, a node that fails for certain reasons (`restartReasons`) is replaced by a
- * new node. For example, a node that was removed from its cluster may start again to rejoin it. `acrossRestarts` makes
- * such a series of nodes look like one node.
+ * The process stays only if its node is restarted. With some configs, a node that fails for certain reasons
+ * (`restartReasons`) is replaced by a new node. For example, a node that was removed from its cluster may start again
+ * to rejoin it. `acrossRestarts` makes such a series of nodes look like one node.
  */
 import type { Closed } from '../../core/api/status.ts'
 import { CONTROL } from '../../engine/calls/internal.ts'
@@ -78,7 +78,7 @@ function acrossRestarts(participant: Participant, first: OpenNode, config: Resol
   return {
     closed: closed.promise,
     close: async () => {
-      // Withdraw first, so that the participant does not open another node when this one closes.
+      // First stop the participant from taking over, or it would open another node when this one closes.
       participant.withdraw()
       await current.close()
       const why = await current.closed

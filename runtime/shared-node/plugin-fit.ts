@@ -53,11 +53,11 @@ export function settingsOf({ definitions, plugins }: ResolvedConfig): Record<str
 }
 
 /**
- * Guesses for which plugins the node has other settings than this process. A current node compares the settings itself
- * and sends the answer as `unserved`, so no guess is needed and the list is empty.
+ * Returns the plugins whose settings on the node may differ from those of this process. The list is empty for a node of
+ * this version, which compares the settings itself and reports the differences in `unserved`.
  *
- * COMPAT(wire, e996b295): a node of an earlier version sends no `unserved`. The guess is then every plugin that has
- * settings, and whose config section has another digest on the node. This guess may name too many plugins, because not
+ * COMPAT(wire, e996b295): a node of an earlier version sends no `unserved`, so this function has to guess. It returns
+ * each plugin that has settings and is configured differently on the node. That may be too many plugins, because not
  * every option affects the settings.
  */
 export const doubtedPlugins = (
@@ -95,8 +95,9 @@ export function unfitForData(
 }
 
 /**
- * Returns an error if the store has access tokens, and the config turns the plugin that checks them neither on nor off.
- * A node with that config would refuse all calls, so this process must not take over.
+ * Returns an error if the store has access tokens, and the config does not mention the plugin that checks them. A node
+ * with that config would refuse all calls, so this process must not take over. Turning the plugin off explicitly is
+ * allowed.
  *
  * COMPAT(wire, e996b295): a node of an earlier version does not send `hasTokens`. Its store is assumed to have tokens
  * if the node runs that plugin.

@@ -36,9 +36,10 @@ function readsOf(socketOf: () => Socket): { readonly onread?: OnReadOpts } {
     const socket = socketOf()
     const chunk = Buffer.allocUnsafe(bytes)
     buffer.copy(chunk, 0, 0, bytes)
-    // If the stream is not flowing, or still holds earlier chunks, queue this chunk behind them. `push` returns false
-    // when the stream is full, which stops the reading. Otherwise skip the stream's queue, and emit the chunk directly.
+    // If the stream is not flowing, or still holds earlier chunks, queue this chunk. `push` returns false when the
+    // queue is full, which stops the reading.
     if (socket.readableFlowing !== true || socket.readableLength > 0) return socket.push(chunk)
+    // Nothing is queued, so the chunk can bypass the queue.
     socket.emit('data', chunk)
     return true
   }

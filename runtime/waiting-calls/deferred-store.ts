@@ -25,8 +25,8 @@ export interface Deferral {
   /** The default options of the store on which the calls are made. */
   readonly defaults: StoreDefaults
   /**
-   * Whether `check` knows the node's default timeout. A client that has not connected yet does not know it. A call that
-   * sets no timeout is then passed on without one, and so gets the node's whole default after its wait.
+   * Whether `check` knows the node's default timeout. False for a client that has not connected yet. In that case, the
+   * wait is not deducted from the timeout of a call that relies on the default.
    */
   readonly knowsTimeout: boolean
   /**
@@ -49,7 +49,7 @@ export class DeferredStore {
     this.#deferral = deferral
   }
 
-  /** Defers one of the store's own calls, such as `put`. `given` has its `arity` parameters, and then its options. */
+  /** Defers a built-in call, such as `put`. `given` holds `operation.arity` arguments, followed by the options. */
   async invoke(operation: StoreOperation, given: readonly unknown[]): Promise<unknown> {
     const { check, wait, store, knowsTimeout } = this.#deferral
     const params = given.slice(0, operation.arity).map(copyArgument)
@@ -143,8 +143,8 @@ export class DeferredStore {
 }
 
 /**
- * Returns an iterator that passes on the entries of the iterator that `open` returns, and its `revision`. `open` is
- * called only on the first `next`, which is also when a node's own `entries` begins to read.
+ * Wraps the iterator that `open` returns, and passes on its entries and its `revision`. `open` is called only on the
+ * first `next`, because `db.entries()` on a node does not begin to read before then either.
  *
  * @param rethrow gets each error, and may throw another in its place.
  */
@@ -169,7 +169,7 @@ export function relayedEntries<T>(
   })
 }
 
-/** Adapts the real stream as the source of the outer one, which reads the revision from the field `viewRevision`. */
+/** Makes the real stream a source for the outer stream, which expects `revision` under the name `viewRevision`. */
 function sourceOf(records: OperationStream): AsyncIterable<unknown> {
   const iterator = {
     next: () => records.next(),

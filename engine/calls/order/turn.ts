@@ -8,9 +8,11 @@
  * to the log. The write is "applied" later, and only then do reads see it.
  *
  * A call can also leave the queue before it is done, so that unrelated calls can pass. From then on, only the calls
- * that "overlap" it wait for it. Two calls overlap if one writes a key that the other reads or writes. To arrange this,
- * the earlier call registers a "hold" on its keys, and the later call registers a "wait", which is free once the
- * overlapping holds are released. Holds and waits both have the type `Claim`.
+ * that "overlap" it wait for it. Two calls overlap if one writes a key that the other reads or writes. Two kinds of
+ * `Claim` arrange this:
+ *
+ * - The earlier call registers a "hold" on its keys.
+ * - The later call registers a "wait". The wait becomes "free" when all holds that overlap it are released.
  *
  * Time is counted in ticks of 50 ms, which pass only while some call is waiting.
  */
@@ -28,8 +30,8 @@ export interface TurnRules {
    */
   readonly hasTimeLimit: boolean
   /**
-   * The plugin's operation declares neither its keys nor how it is to be ordered, so its calls run one at a time. If a
-   * backlog of them has delayed a call for a second, they are allowed to run side by side (see `isUnordered`).
+   * The plugin's operation declares neither its keys nor how it is to be ordered, so its calls run one at a time. They
+   * may run side by side once their backlog has delayed some call for a second (see `isUnordered`).
    */
   readonly isUndeclared?: true
   /** The call runs together with the call before it, if that is of the same operation. */
@@ -47,8 +49,8 @@ export class Turn implements Linked<Turn> {
   later: Turn | undefined
   readonly rules: TurnRules
   /**
-   * The keys that the call reads or writes. If undefined, the call overlaps every other call. No call could then pass
-   * it, so it never becomes `finishing` or `aside`.
+   * The keys that the call reads or writes. Undefined means any key, so that the call overlaps every other call. Such a
+   * call never becomes `finishing` or `aside`, because that would let no other call pass.
    */
   readonly touches: Touches
   /** The name of the plugin's operation. Undefined for other calls, such as a `put`. */
@@ -75,15 +77,15 @@ export class Turn implements Linked<Turn> {
   /** Whether the turn has reached the front of the queue. Never reset. */
   hasBeenFirst = false
   /**
-   * Whether the turn is near enough to the front that a call which reads first may start. Without this limit, all calls
-   * of a burst would read at once. Never reset. Invariant: if it is true for a queued turn, it is true for all turns
-   * before that one.
+   * Whether the turn is near enough to the front to start early, if it has `rules.readsFirst`. This keeps the calls of
+   * a large burst from all reading at once. Never reset. Invariant: if it is true for a queued turn, it is true for all
+   * turns before that one.
    */
   isNearFront = false
   /**
-   * Whether a call with `rules.isUndeclared` was part of a long backlog, and so no longer runs alone. It does not wait
-   * for earlier writes to be applied, and later calls wait only for its start. Invariant: if set, `unappliedWait` is
-   * free.
+   * Whether the call no longer has to run alone. This happens to a call with `rules.isUndeclared` that is part of a
+   * long backlog. The call then does not wait for earlier writes to be applied, and later calls wait only for its
+   * start. Invariant: if set, `unappliedWait` is free.
    */
   isUnordered = false
   /** The number of ticks for which the call has run. Counted only if `rules.hasTimeLimit`. */
@@ -94,16 +96,16 @@ export class Turn implements Linked<Turn> {
    */
   asksSinceTick: number | undefined
   /**
-   * The promise and the deadline of a call that is blocked until `may(waitsTo)` is true. A call has at most one at a
-   * time. After a timeout it stays here until the turn is resumed or ends.
+   * Set while the call is blocked, until `may(waitsTo)` is true. It holds the promise that the call awaits, and the
+   * deadline. A timeout rejects the promise, but this field stays set until the turn is resumed or ends.
    */
   waiting: TimedWait | undefined
   /** What the blocked call wants to do. Meaningless while `waiting` is undefined. */
   waitsTo: Step = 'start'
   /**
-   * The hold that makes later overlapping calls that read first wait until this call has ended, so that they see its
-   * writes. It lasts as long as the turn. Dry runs have none, nor have transaction functions and writes with a
-   * condition on the value.
+   * Lets later calls see this call's writes: an overlapping call with `rules.readsFirst` waits for this hold, which is
+   * released when the turn ends. Undefined for a dry run, a transaction function, and a write with a condition on the
+   * value.
    */
   unappliedHold: Claim | undefined
   /**
@@ -137,7 +139,7 @@ export class Turn implements Linked<Turn> {
     if (step === 'write') return earlier === undefined || rules.isGrouped === true
     // A grouped call starts as soon as the call before it has, if both are of the same operation.
     if (rules.isGrouped && earlier?.hasStarted === true && earlier.operation === this.operation) return true
-    // A call that reads first need not wait for the front, only for the earlier writes that overlap it.
+    // A call that reads first may start near the front, once the earlier writes that overlap it are applied.
     if (rules.readsFirst && !this.isUnordered) return this.isNearFront && isFree(this.unappliedWait)
     // Any other call must reach the front, and then wait for the overlapping calls that left the queue unfinished.
     return this.hasBeenFirst && isFree(this.finishingWait) && isFree(this.asideWait)

@@ -33,7 +33,9 @@ import type { Entry, Key, Revision } from '../../../core/api/types.ts'
 /** Memory of an entry in addition to its key and value. */
 const ENTRY_BYTES = 200
 
-/** The record that `pick` gets: one object for all of them, valid until `pick` returns. */
+/**
+ * The record that `pick` gets. The same object is reused for every record, so it is valid only until `pick` returns.
+ */
 export class CurrentRecord implements ScannedRecord {
   /** Runs the read hooks of plugins, which may transform a value before the caller sees it. */
   readonly #admission: Admission
@@ -55,8 +57,8 @@ export class CurrentRecord implements ScannedRecord {
   #pageBytes = 0
   key: Key = ''
   /**
-   * The bytes of values that were read since the last `takeOpenedBytes`. After many bytes, the scan checks sooner
-   * whether its time for this page is up.
+   * The bytes of values that were read since the last `takeOpenedBytes`. Large values take long to read, so the scan
+   * checks its time limit sooner when this number is high.
    */
   openedBytes = 0
 
@@ -73,8 +75,8 @@ export class CurrentRecord implements ScannedRecord {
   }
 
   /**
-   * Ends a page, and drops the last decoded value. No budget counts that value, and many paused scans could each hold
-   * one.
+   * Ends a page, and drops the last decoded value. Otherwise each paused scan would keep a value in memory that no
+   * budget counts.
    */
   end(): void {
     this.#space = undefined
@@ -132,8 +134,8 @@ export class CurrentRecord implements ScannedRecord {
   }
 
   /**
-   * Returns the value for an entry, and counts its memory. If the caller is in another process (`isEncoded`), the
-   * stored bytes are passed on without decoding them. That is impossible if a read hook has to see the value.
+   * Returns the value for an entry, and counts its memory. A caller in another process (`isEncoded`) needs the value
+   * encoded anyway, so it gets the stored bytes. The value is still decoded if a read hook has to see it.
    */
   #keep(): unknown {
     const memory = this.#memory

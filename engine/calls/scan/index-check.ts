@@ -6,10 +6,10 @@
  * of 'Oslo' in an index on `city` would then miss keys. So a scan may use an index only if the taps leave the indexed
  * fields as they are stored. Such an index is called sound.
  *
- * New writes have their own check (write/transformed-writes.ts), but that is not enough. A value may also come from a
- * restore, from a node that did not know the index yet, or from the time before a plugin was turned on. So an
- * `IndexCheck` runs the taps on the values under the index's prefix, in short steps. It checks each value once, and
- * again after the value has changed.
+ * New writes have their own check (write/transformed-writes.ts), but some values bypass it. They come from a restore,
+ * from a node that did not know the index yet, or from the time before a plugin was turned on. So an `IndexCheck` runs
+ * the taps on all values under the index's prefix, in short steps. It checks each value once, and again after the value
+ * has changed.
  *
  * A tap may treat callers differently, for example by masking a field for some of them. Once a tap has looked at who is
  * calling, the check holds only for that caller, and other callers get their own checks.
@@ -40,17 +40,20 @@ import { tryRead } from '../transforms.ts'
 const STEP_KEYS = 256
 const STEP_BYTES = 256 * 1024
 /**
- * The most keys that may wait to be checked after a write. Beyond that, the check forgets its list to save memory, and
- * walks over all keys again. It then recognizes the changed keys by their revisions.
+ * An upper bound on the changed keys that wait to be checked. Beyond it, the check drops its list to save memory, and
+ * walks over all keys again. The walk recognizes the changed keys by their revisions.
  */
 const MAX_CHANGED = 16_384
-/** The most checks, for different callers, that are kept for one index. */
+/** An upper bound on the checks that are kept for one index. Different callers may each need their own. */
 const MAX_CHECKS = 32
 
 /**
- * The result of a step. `sound` means that all values have passed, and `pending` that more steps are needed. An object
- * names the plugin that changes an indexed field. `isByCaller` says that this plugin has looked at the caller, and so
- * may change the field only for some callers.
+ * The result of a step:
+ *
+ * - `sound`: all values have passed.
+ * - `pending`: more steps are needed.
+ * - An object: `plugin` changes an indexed field. If `isByCaller` is true, the plugin has looked at the caller, and so
+ *   may change the field only for some callers.
  */
 type Verdict = 'sound' | 'pending' | { readonly plugin: string; readonly isByCaller: boolean }
 
@@ -123,9 +126,9 @@ export class IndexCheck {
 }
 
 /**
- * Returns after how many steps to give up on a check. That is enough to check each key twice, plus `MAX_CHANGED` keys.
- * A check takes longer if writes arrive faster than it works, or if the checks of other callers keep evicting it. It is
- * then cheaper for a scan to read all keys without the index.
+ * Returns the number of steps after which a scan should give up on the check, and read all keys without the index. The
+ * steps suffice to check each key twice, plus `MAX_CHANGED` keys. A check needs more if writes arrive faster than it
+ * works, or if the checks of other callers keep evicting it.
  */
 export const maxCheckSteps = ({ users }: Machine, { prefix }: IndexDefinition): number =>
   (2 * countKeys(users, prefix) + MAX_CHANGED) / STEP_KEYS
@@ -136,7 +139,10 @@ export const maxCheckSteps = ({ users }: Machine, { prefix }: IndexDefinition): 
  */
 const checksByIndex = new WeakMap<FieldIndex, IndexCheck[]>()
 
-/** Returns a check of the index that holds for this caller, and creates one if needed. The index tells it of writes. */
+/**
+ * Returns a check of the index that holds for this caller, and creates one if needed. From then on, the index calls the
+ * check's `written` for each write.
+ */
 export function indexCheckOf(index: FieldIndex, request: CallRequest): IndexCheck {
   let checks = checksByIndex.get(index)
   if (checks === undefined) {
@@ -153,9 +159,9 @@ export function indexCheckOf(index: FieldIndex, request: CallRequest): IndexChec
 }
 
 /**
- * Describes a caller as text, so that callers can be compared. The text has what a tap may know of the caller,
- * including the call options that plugins define. The token is a secret that must not be kept, so `credential` stands
- * for it.
+ * Describes a caller as text, so that callers can be compared. The text covers what a tap may know of the caller,
+ * including the call options that plugins define. It leaves out the token, which is a secret and must not be kept.
+ * `credential` identifies the token instead.
  */
 function callerOf({ actor, caller, credential, operation, options }: CallRequest): string {
   const ofPlugins = Object.entries(options).filter(([name]) => name !== 'token' && !OPTIONS.entries.has(name))

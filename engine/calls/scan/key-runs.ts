@@ -14,7 +14,7 @@ import { compareKeys } from '../../../core/codec/index.ts'
 import type { FieldIndex } from '../../../core/machine/index.ts'
 import type { Key } from '../../../core/api/types.ts'
 
-/** The most entries in one run. */
+/** The maximum number of entries in one run. */
 const RUN_KEYS = 4096
 
 interface Run {
@@ -61,8 +61,8 @@ export class KeyRuns {
     for (let from = 0; from < entries.length; from += RUN_KEYS) {
       const run = entries.slice(from, from + RUN_KEYS)
       const indexKey = index.indexKeyOf(run[0]!)
-      // If the first and the last entry have the same index key, so have all between them, and the run is in key order
-      // already. Keep its entries whole, so that only the keys that are really read have to be cut out.
+      // If the first and the last entry have the same index key, the whole run does, and so is already in key order.
+      // Store the entries as they are. `next` then extracts a key only when the scan gets that far.
       if (run.at(-1)!.startsWith(indexKey)) all.#add(run, indexKey.length)
       else {
         if (hasSorted) await pause()

@@ -64,7 +64,9 @@ export class KeyScan<T> implements Scan<T> {
   #mayUseIndex = true
   revision: Revision | undefined
   clusterTime: number | undefined
-  /** For a scan with `index` or `last`: whether it has found `all` keys in question, or there are `more`. */
+  /**
+   * For a scan with `range.index` or `range.last`: `all` if it covers every matching key, `more` if it leaves some out.
+   */
   found: Scan<T>['found']
 
   /** @param check validates and returns the call. Its errors are thrown by `opened`, or by the first page. */
@@ -94,7 +96,7 @@ export class KeyScan<T> implements Scan<T> {
     return { call, clusterTime }
   }
 
-  /** Whether the caller may still see this key. Throws if it has lost all access. Counts as a use of the scan. */
+  /** Whether the caller may still see this key. Throws if it has lost all access. Also resets the scan's idle time. */
   sees(key: Key): boolean {
     if (this.#admitted === undefined) return false
     this.#idle?.used()
@@ -120,9 +122,9 @@ export class KeyScan<T> implements Scan<T> {
     const { view, step } = begun
     try {
       for (;;) {
-        // Wait for room in the read budget only if the last step stopped at a record that did not fit. So a small
-        // result never waits. If it did, it could wait forever: the budget may be held by another stream, whose reader
-        // needs this result to go on.
+        // Wait for room in the read budget only if the last step stopped at a record that did not fit. A small result
+        // must not wait, because that could deadlock: another stream may hold the budget while its reader waits for
+        // this result.
         const { needsBudget } = step
         const room = needsBudget ? memory?.wait(PAGE_BYTES) : undefined
         if (room !== undefined) await room
@@ -133,7 +135,8 @@ export class KeyScan<T> implements Scan<T> {
         if (page.length > 0) this.#pageBytes = (memory?.bytes ?? 0) - before
         // Close the view before the last page is yielded, so that a slow or absent reader does not keep it open.
         if (step.isLast) view.close()
-        // A client in another process may take any time over a page, so its pauses do not show that it has left.
+        // A client in another process fetches results in pages, and seems idle while it works through one. So mark its
+        // view as read in pages, and start no idle timer.
         const seemsIdleInUse = (memory as ReadMemory | undefined)?.isReadInPages === true
         if (seemsIdleInUse) view.markReadInPages()
         else if (releaseIdle === true && !step.isLast) this.#idle ??= new IdleRelease(clock, view, log)
@@ -155,9 +158,8 @@ export class KeyScan<T> implements Scan<T> {
   /**
    * Chooses the keys to read, and opens the view. Returns undefined if the limit allows no results.
    *
-   * This is a separate method so that its variables, such as the index, are not kept by the generator. A slow reader
-   * keeps the generator alive. Its variables would then keep parts of the node's old state in memory after a restore
-   * has replaced that state.
+   * This is a separate method so that the generator does not hold its variables, such as the index. A slow reader keeps
+   * the generator alive, and the index would then stay in memory even after a restore has replaced the node's state.
    */
   async #begin(
     clusterTime: number,
@@ -173,7 +175,7 @@ export class KeyScan<T> implements Scan<T> {
       await pause()
       index = this.#index()
     }
-    // Nothing is awaited until the view is open, so the keys cannot change after the index was up to date.
+    // Do not await between here and `openView`. The index and the view must show the same state.
     const found = index && this.#lookUp(index)
     this.revision = log.machine.revision
     this.clusterTime = clusterTime
@@ -191,8 +193,11 @@ export class KeyScan<T> implements Scan<T> {
 
   /**
    * Checks that the plugins' `read` hooks leave the indexed fields as they are stored, for this caller. Otherwise the
-   * index could miss keys (index-check.ts). Returns true if the check has passed. Returns false if the time slice is
-   * used up, or if the index must not be used. In the second case, it also clears `#mayUseIndex`.
+   * index could miss keys (index-check.ts). There are three outcomes:
+   *
+   * - The check has passed: returns true.
+   * - The time slice is used up: returns false, and should be called again after a pause.
+   * - The index must not be used: returns false, and clears `#mayUseIndex`.
    */
   #checkIndex(index: FieldIndex, slice: TimeSlice): boolean {
     const { log, admission } = this.#parts

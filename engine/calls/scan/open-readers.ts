@@ -30,9 +30,9 @@ const IDLE_MS = 60_000
 /**
  * Drops the idle readers of an old state, after a restore or a snapshot from the leader has replaced that state.
  *
- * There is one exception. A client in another process gets its records in pages, and seems idle while it works through
- * a page. Such a reader has a `pagedView`. It is dropped only if its old state does not fit into the memory quota
- * beside the current state.
+ * A client in another process is treated more leniently. It gets its records in pages, and seems idle while it works
+ * through a page. Its reader, which has a `pagedView`, may stay as long as the old and the current state together fit
+ * into the memory quota.
  */
 export class OpenReaders {
   readonly #clock: Clock
