@@ -48,13 +48,15 @@ export function optionsSchema(json: JsonSchema): OptionsSchema<never, never> | O
  * Makes a plugin: checks the definition and freezes it. Call it without type arguments.
  *
  * @throws `PLUGIN_INVALID` - the definition is invalid. For example, it has an unknown field, a bad name or version, or
- *   an `apiVersion` that this copy of Concord does not support. Names the field, what was found, what was expected.
+ *   an `apiVersion` that this copy of Concord does not support. The message names the field, and says what was found
+ *   and what was expected.
  */
 export function definePlugin<
   const N extends string,
   Written extends object = NoOptions,
   Full = Written,
-  // TypeScript checks `operations` once before it has inferred what `setup` returns, and uses this default for that.
+  // `S` is the service that `setup` returns. TypeScript checks `operations` once before it has inferred `S`, and uses
+  // this default in that check.
   // oxlint-disable-next-line typescript/no-explicit-any
   S = any,
   Command = never,

@@ -32,8 +32,8 @@ const pathIn = (dir: string): string => join(dir, PSEUDONYM_KEY)
  */
 const CACHED_TEXTS = 16_384
 /**
- * How many texts bypass the cache after it has filled up with more misses than hits. With many different texts in
- * random order, the cache would only cost time.
+ * If the cache fills up with more misses than hits, this many texts then bypass it. With many different texts in random
+ * order, the cache would only cost time.
  */
 const UNCACHED_TEXTS = 16 * CACHED_TEXTS
 /** Maximum length of a cached text, in characters. */
@@ -59,9 +59,9 @@ export class Pseudonyms {
   /**
    * Returns the pseudonym of a text, which is the first half of the SHA-256 hash of the key followed by the text.
    *
-   * A full hash of this kind would allow a length extension attack, in which the hash of a longer text is computed
-   * without the key. That attack needs the half that is left out. So this is as secure as HMAC here, at a third of its
-   * cost.
+   * This is as secure as HMAC here, at a third of its cost. Hashing a key followed by a text normally allows a length
+   * extension attack, which computes the hash of a longer text without the key. But that attack needs the whole hash,
+   * and a pseudonym reveals only half of it.
    */
   of(text: string): string {
     if (this.#uncached > 0) {

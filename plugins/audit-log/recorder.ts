@@ -4,13 +4,14 @@
  * which passes it to the writer, and the writer formats and stores the entries, normally on another thread.
  *
  * Writes, refused calls and downloads of backups get an entry. All other calls are reads, and are sampled: with
- * `reads: 0.25`, every fourth one is logged. Messages that are published on a channel have their own option.
+ * `reads: 0.25`, every fourth one is logged. Publishing on a channel is logged only with the option `messages`, or if
+ * it fails.
  *
  * If the writer cannot keep up and the queue is full, new entries are dropped and counted. Once there is room again, an
  * entry `audit.lost` records their number.
  *
- * The node reports most calls to the recorder some time after they have ended. To keep the entries in order, the
- * recorder asks for those outstanding reports (`catchUp`) before it adds an entry of another sort.
+ * The node reports most calls to the recorder some time after they have ended. An entry that is not about a call, such
+ * as a change of members, could overtake them. So the recorder first asks for the outstanding reports (`catchUp`).
  */
 import { channelOfKey } from '../../engine/helpers/message-keys.ts'
 import type { Clock, TelemetryEvents, Timer } from '../../engine/plugin.ts'
@@ -23,7 +24,7 @@ export type Finished = TelemetryEvents['call.finished']
 
 /** Maximum time an entry waits for its batch to fill, in milliseconds. */
 const GATHER_MS = 20
-/** How much too low a measured difference between the wall clock and the monotonic clock can be, in milliseconds. */
+/** The error that `#wallMsAt` tolerates in its measurement of `#aheadMs`, in milliseconds. */
 const JITTER_MS = 10
 /** Maximum number of entries in a batch. */
 const MAX_ENTRIES = 4096
@@ -79,11 +80,9 @@ export class Recorder {
   readonly #batch = new BatchBuilder(MAX_ENTRIES)
   /** Estimated memory of the entries in the batch, without their keys. */
   #bytes = 0
-  /**
-   * When the last call ended, by the monotonic and the wall clock. Many calls end at the same moment, and share one
-   * reading of the wall clock.
-   */
+  /** When the last call ended, by the monotonic clock. */
   #endedMs = NaN
+  /** `#endedMs` converted to the wall clock. It is cached because many calls end at the same moment. */
   #endedAtMs = 0
   /** The wall clock minus the monotonic clock. It changes when the wall clock is set. */
   #aheadMs = NaN
@@ -135,12 +134,13 @@ export class Recorder {
   }
 
   /**
-   * Keeps a published message from being logged twice. Returns the call to log, or undefined for none.
+   * Keeps a published message from being logged twice. Returns the call to log, or undefined for none. Calls that have
+   * nothing to do with publishing are returned unchanged.
    *
-   * Publishing is reported as two calls: the outer one, such as `pubsub.publish`, and the write to the store that it
-   * makes, whose `within` names the outer call. A failure is logged as the outer call. A success is logged only with
-   * the option `messages`. Its entry is made from the write, with the operation `publish` and the channel as its key.
-   * Calls that have nothing to do with publishing are returned unchanged.
+   * Publishing is reported as two calls:
+   * - The outer call, such as `pubsub.publish`. It is logged only if it fails.
+   * - The write to the store, whose `within` names the outer call. It is logged only if it succeeds and the option
+   *   `messages` is set. Its entry has the operation `publish`, and the channel as its key.
    */
   #unlessMessage(call: Finished): Finished | undefined {
     const { operation, within = '', code, keys } = call
@@ -210,9 +210,11 @@ export class Recorder {
   #wallMsAt(monotonicMs: number): number {
     const { clock } = this.#options
     const aheadMs = clock.wallMs() - clock.monotonicMs()
-    // Keep the highest difference seen. Most measurements are slightly too low, because the wall clock has only whole
-    // milliseconds. But accept a drop of `JITTER_MS` or more, which means that the clock was set back. The negation
-    // also accepts the first measurement, when `#aheadMs` is NaN.
+    // Most measurements are slightly too low, because the wall clock has only whole milliseconds. So `#aheadMs` is
+    // replaced in only three cases:
+    // - The new measurement is higher.
+    // - It is lower by `JITTER_MS` or more, which means that the wall clock was set back.
+    // - It is the first one. `#aheadMs` is then NaN, which fails both comparisons.
     if (!(aheadMs <= this.#aheadMs && aheadMs > this.#aheadMs - JITTER_MS)) this.#aheadMs = aheadMs
     return Math.floor(this.#aheadMs + monotonicMs)
   }

@@ -52,8 +52,8 @@ interface Scope extends Pick<CheckOptions, 'prefix' | 'spaces'> {
   /** Plugins whose data may be dropped, such as a cache. The estimate of the result leaves their data out. */
   readonly transient: readonly string[]
   /**
-   * Uploads the backup to all members ("stages" it), and knows how many bytes that has taken. Absent if nothing is
-   * staged, as in a dry run. That number is then estimated here.
+   * The object that uploads ("stages") the backup to all members. `storedBytes` is the compressed size of the upload so
+   * far. A dry run has no stager, so `withinQuota` then estimates that size.
    */
   readonly stager?: Pick<Stager, 'storedBytes'> | undefined
 }
@@ -66,7 +66,8 @@ const SLICE_MS = 5
  *
  * @param state the bytes of the backup.
  * @param log its `machine` is this node's copy of the store's current data.
- * @param kinds describes the keys that plugins keep among the application's keys. These have reserves too.
+ * @param kinds identifies the records that plugins store among the application's keys, instead of in a space. A plugin
+ *   has a reserve for these records too.
  * @param isFirst the backup becomes the first data of a new cluster. It may then exceed the configured memory quota,
  *   as long as the members' memory and disks can hold it.
  * @throws `MEMORY_FULL` - as soon as the records so far do not fit. `CORRUPTED` - the backup's end is missing.
@@ -82,13 +83,16 @@ export async function* withinQuota(
   const { machine } = log
   addUse(replaced, useOfSpaces(machine, Object.keys(scope.spaces ?? {})))
   const { memory } = log.status()
-  // `before` is all current data, and `lasting` is the part that is not transient. `after` is the estimate of the
-  // result, to which `size.add` adds the backup's records.
+  // The check works with these sizes:
+  // - `before`: all current data.
+  // - `lasting`: the current data without the spaces of transient plugins, such as a cache.
+  // - `after`: the result. It starts as `lasting` minus the replaced data, and grows with each `size.add`.
   const before = memoryUse(machine)
   const transient = useOfSpaces(machine, scope.transient)
   const lasting = addUse({ ...before }, transient, -1)
   const after = addUse({ ...lasting }, replaced, -1)
-  // A member restores into a copy of its data. The copy includes the transient spaces, unless all keys are restored.
+  // A member restores into a copy of its data. `copied` is the transient data in that copy. A restore of all keys
+  // copies no transient data, and any other restore copies all of it.
   const copied = scope.prefix === '' ? noUse() : transient
   const size = new RestoredSize(machine, scope, kinds, after, isFirst)
   const kept = keptSpaces(machine, scope)
@@ -104,7 +108,8 @@ export async function* withinQuota(
     }
     const grows = after.bytes > lasting.bytes || after.heapBytes > lasting.heapBytes
     const limits = (isFirst ? withLimitsOfHost : withReserves)(memory, [...kept, ...size.ofPlugins.values()])
-    // If the data does not grow, only the peak has to fit into memory. The result may then stay above the quota.
+    // The peak must always fit into memory. The result is checked against the quota only if the data grows, so a store
+    // that is already above its quota can still restore a backup of the same size.
     checkFits('this restore', limits, grows ? after : noUse(), peak)
     checkFitsVolume(memory, before.bytes + stagedBytes, Math.max(lasting.bytes, after.bytes))
     yield chunk
@@ -141,7 +146,7 @@ function useOfSpaces(machine: Machine, plugins: readonly string[]): MemoryUse {
   return use
 }
 
-/** The use of each plugin's space that the restore does not replace, except the transient ones. */
+/** Returns the size of each plugin's space that is neither replaced by the restore nor transient. */
 function keptSpaces(machine: Machine, { spaces = {}, transient }: Scope): MemoryUse[] {
   const uses = usesOfPluginSpaces(machine)
   for (const name of [...Object.keys(spaces), ...transient]) uses.delete(pluginSpace(machine, name)?.id ?? -1)
@@ -150,7 +155,7 @@ function keptSpaces(machine: Machine, { spaces = {}, transient }: Scope): Memory
 
 /** Parses the backup's chunks, and adds up the memory of the records that will be restored. */
 class RestoredSize {
-  /** The size of the restored data that belongs to plugins, by the reserve that covers it. */
+  /** The size of the plugins' restored data. There is one sum for each reserve, such as that of a plugin's space. */
   readonly ofPlugins = new Map<Reserve, MemoryUse>()
   readonly #kinds: readonly DeclaredRecords[]
   readonly #use: MemoryUse
@@ -162,7 +167,7 @@ class RestoredSize {
   readonly #addsIndex: (id: string) => boolean
   #parser: StateParser | undefined = new StateParser()
 
-  /** @param use to which the records are added. */
+  /** @param use the running total, which `add` increases in place. */
   constructor(
     machine: Machine,
     { prefix, spaces = {} }: Scope,
@@ -175,8 +180,9 @@ class RestoredSize {
     this.#prefix = prefix
     this.#spaceIds = new Set(Object.values(spaces))
     this.#indexes = countedIndexes(machine)
-    // Only a restore of all keys creates indexes. They are not counted for a new cluster, because they must not prevent
-    // the recovery of a lost cluster. Its nodes can run without an index that they cannot hold.
+    // Only a restore of all keys creates the backup's indexes. For a new cluster (`isFirst`), do not count these
+    // indexes, because their size must not prevent the recovery of a lost cluster. A node that has no room for an index
+    // can run without it.
     this.#addsIndex = (id) => prefix === '' && !isFirst && !machine.indexes.has(id)
   }
 
@@ -188,7 +194,9 @@ class RestoredSize {
     try {
       for (const record of this.#parser?.records(chunk) ?? []) {
         const { space, key, bytes } = record
-        // 'facts' are Concord's own records, such as the definitions of indexes. They come before all keys.
+        // Count the application's keys, and the keys of the restored plugins. From Concord's own records ('facts'),
+        // collect the definitions of new indexes. Facts come first in a backup, so every index is known before the
+        // first key is counted.
         if (space === 'users') this.#addUserKey(record)
         else if (this.#spaceIds.has(space)) this.#add(memoryUseOfRecord(key, bytes), space)
         else if (space === 'facts' && key.startsWith(INDEX) && this.#addsIndex(key.slice(INDEX.length)))

@@ -27,7 +27,7 @@ const PUT_MS = 10_000
 /** How many parts are deleted at the same time. */
 const MAX_DELETED = 64
 
-/** Whether a disk is full. That can pass, because the next snapshot lets the node delete old entries of its log. */
+/** Whether a disk is full. A retry may succeed, because the next snapshot lets the node delete old log entries. */
 const lacksSpace = (error: unknown): boolean => ConcordError.is(error) && error.code === 'STORAGE_FULL'
 
 /** Whether a restore repeats a write after this error. */

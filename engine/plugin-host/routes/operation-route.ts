@@ -4,8 +4,8 @@
  *
  * `operationRoute` derives the method, the path and the JSON Schemas from that declaration. By default, `tickets.list`
  * gets the path `/tickets/list`. If the operation only reads and has only scalar fields, the method is GET and the
- * input comes from the query. Otherwise the method is POST and the input is a JSON body. If a caller sends a field in
- * the wrong one of these two places, the plugin `http` moves it before the handler runs.
+ * input comes from the query. Otherwise the method is POST and the input is a JSON body. If a caller sends a body field
+ * in the query or vice versa, the plugin `http` moves the field to the right place before the handler runs.
  *
  * `handle` serves a request. It gathers the input, calls the operation, and sends the result as JSON. If the operation
  * returns a stream, each record is sent as one line of JSON.
@@ -88,12 +88,15 @@ export function operationRoute(plugin: string, name: string, operation: Operatio
   const inQuery = hasBody ? (route.query ?? []) : rest
   const inBody = rest.filter((field) => !inQuery.includes(field))
   const schema = schemaOf(input)
-  // If no input field is in the query, unknown query parameters are ignored. But an operation that declares `strict`
-  // still refuses them. Otherwise a misspelt `?dryrun=true` would be ignored, and the call could really delete keys.
+  // A route that takes no input field from the query ignores unknown query parameters. The exception is an operation
+  // that declares `strict`, for which `toleratedFields` returns a list. It refuses them, because ignoring a misspelt
+  // `?dryrun=true` could make the call really delete keys.
   const ignoresUnknown = inQuery.length === 0 && toleratedFields(operation) === undefined
-  // Accept a guard in the body if the body has fields, and otherwise in the query, unless the query ignores unknown
-  // parameters. Nodes of earlier versions do not know guards on these routes. In these two places they refuse a guard
-  // as an unknown field. Elsewhere they would ignore it, and write without the condition. COMPAT(wire, 1d2f6fa6)
+  // Decide where a request may carry a guard. Nodes of earlier versions do not know guards on these routes, and must
+  // not ignore one and write without the condition. So accept a guard only where they refuse unknown fields:
+  // - If the body has fields, accept the guard in the body.
+  // - If not, accept it in the query, provided that the query refuses unknown parameters.
+  // COMPAT(wire, 1d2f6fa6)
   const guardInBody = acceptsGuard(operation) && inBody.length > 0 && { guard: GUARD_IN_BODY }
   const guardInQuery = acceptsGuard(operation) &&
     inBody.length === 0 &&
@@ -105,7 +108,7 @@ export function operationRoute(plugin: string, name: string, operation: Operatio
     summary: capitalized(summary),
     examples,
     effect,
-    // 'store' leaves the check of permissions to the operation, which checks them however it is called.
+    // 'store' means that the route checks no permission. The operation does that itself, however it is called.
     permission: access === 'public' ? 'public' : 'store',
     needs: needsOf(access),
     ...(operation.passes && { isUrgent: true }),
@@ -125,8 +128,10 @@ export function operationRoute(plugin: string, name: string, operation: Operatio
 }
 
 /**
- * Returns the permission that the OpenAPI document shows for the route, or 'token' if any valid token will do. Returns
- * undefined unless the operation declares a fixed list with at most one permission, which is not tied to certain keys.
+ * Returns the permission that the OpenAPI document shows for the route. The result depends on the operation's `access`:
+ * - For an empty list, it is 'token', because any valid token will do.
+ * - For a list of one permission that is not tied to a key or prefix, it is that permission.
+ * - For anything else, it is undefined.
  */
 function needsOf(access: Registered['operation']['access']): RoutePermission | undefined {
   if (!Array.isArray(access) || access.length > 1) return undefined
@@ -184,9 +189,9 @@ async function handle(
   call: RouteCall,
 ): Promise<unknown> {
   const { params, query, body, headers } = call
-  // Choose the signal that aborts the call. When the node closes, `resultSignal` gives the call a short time to finish,
-  // because an aborted write would have an unknown outcome. A stream, or an operation so slow that it declares its own
-  // timeout, gets `signal`, which has no such delay.
+  // Choose the signal that aborts the call. Both signals abort when the node closes:
+  // - `resultSignal` first gives the call a short time to finish, because an aborted write has an unknown outcome.
+  // - `signal` has no such delay. It is for long calls: streams, and operations that declare their own timeout.
   const isLong = operation.stream === true || operation.timeoutMs !== undefined
   const signal = isLong ? call.signal : call.resultSignal
   const fromQuery = Object.entries(query).filter(([field]) => inQuery.has(field))
@@ -210,7 +215,7 @@ async function handle(
     throw invalidOption('guard', query['guard'], 'none, because this route cannot check it')
   for (const [field, declared] of Object.entries(operation.input ?? {})) {
     if (found[field] === undefined || (found[field] === null && mayBeNull(declared))) continue
-    // Fields that can hold any stored value use JSON with tags for types such as Date, which `fromJson` decodes.
+    // A field that can hold any value arrives as JSON with tags for types such as Date. `fromJson` decodes the tags.
     const hasValues =
       declared.type === 'value' || (declared.type === 'array' && declared.items.type === 'object')
     given[field] = hasValues ? fromJson(found[field]) : found[field]

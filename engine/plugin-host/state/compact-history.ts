@@ -62,8 +62,9 @@ export async function compactHistory(
     const expected = `a revision up to that of the store, ${newest}`
     throw invalidArgument('revision', revision, expected, { prefix: 'compactHistory' })
   }
-  // Compact no further than the last change to the application's keys. If that change has revision 90 and the store is
-  // at 100, a watch that has seen 90 has missed nothing. Compacting through 100 would make it seem to be behind.
+  // Compact no further than the last change to the application's keys. Suppose that this change has revision 90, and
+  // the store is at 100. A watch that has seen 90 is up to date. But if the history were compacted through 100, the
+  // watch would seem to have missed the revisions 91 to 100.
   const through = Math.min(revision, log.changeLog?.lastChange ?? newest)
   checkVersions(await log.memberStates(deadline))
   // Raising the revision twice does no harm, so an attempt with an unknown outcome is retried too. `RIGHTS_CHANGED`

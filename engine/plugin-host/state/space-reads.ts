@@ -71,9 +71,9 @@ export class SpaceReads {
   }
 
   /**
-   * Reads one key, with its metadata. If the key is due, the read first has it deleted through the log, so that the
-   * expiry is recorded before the caller learns of it. An `eventual` read only hides the key. So does a read while the
-   * log accepts no writes.
+   * Reads one key, with its metadata. If the key is due, the read first deletes it through the log, so that the expiry
+   * is recorded before the caller learns of it. In two cases the key is only hidden, and not deleted: the read is
+   * `eventual`, or the log accepts no writes.
    */
   async entry(key: Key, call: Call): Promise<Entry | undefined> {
     const { clusterTime } = await readPointOf(this.#log(), call)
@@ -96,8 +96,8 @@ export class SpaceReads {
    * between. So it is not a snapshot: later steps can see writes that were made during the scan.
    */
   async *scan<T>(options: ScanOptions, call: Call): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
-    // Skip the read point if the call demands no freshness. Even an `eventual` read point would wait while a new
-    // cluster is waiting for its initial data.
+    // Skip the read point if the call demands no freshness. Otherwise the scan would block in a new cluster that has
+    // not received its initial data yet, because even an `eventual` read point waits for that data.
     const isLocal = call.consistency === 'eventual' && call.minRevision === 0
     const point = isLocal ? undefined : await readPointOf(this.#log(), call)
     let { after } = options
@@ -146,7 +146,12 @@ export class SpaceReads {
     return toEntry(record, clusterTime, openStored(record.value))
   }
 
-  /** @param readAt the cluster time of the read point, if any. Keys that are due by then or by now are left out. */
+  /**
+   * Yields the keys in a range, with their values, from this node's current state. Leaves out due keys.
+   *
+   * @param readAt the cluster time of the read point. If it is later than this node's own estimate of the cluster time,
+   *   it decides which keys are due.
+   */
   *#scanNow<T>(options: ScanOptions, readAt = 0): Generator<{ key: Key; value: T }, void, undefined> {
     const space = this.keyspace()
     if (space === undefined) return

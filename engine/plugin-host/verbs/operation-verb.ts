@@ -8,8 +8,8 @@
  * NAME`. The field `verb` of the declaration can adjust that, and `verb: false` means that the operation has no verb.
  *
  * The result is an ordinary `PluginCommand`, just like a verb that a plugin writes by hand. Its `run` converts the
- * words of the command line to an input, and calls the operation on the store. The `concord` program therefore need
- * not know that a verb was derived, and can run it even if the program and the node have different versions.
+ * words of the command line to an input, and calls the operation on the store. So the `concord` program needs no
+ * special code for derived verbs, and can run them even against a node of another version.
  */
 import { secondsIn } from '../../../core/base/hints.ts'
 import { parseJsonOrText } from '../../../core/codec/tagged-json.ts'
@@ -104,9 +104,9 @@ function verbOf(plugin: string, name: string, operation: Operation): PluginComma
     },
     run,
     // A verb normally runs on the node. In two cases, `runAtClient` makes it run in the command line instead:
-    // - The operation is `strict`. Plugins set that flag on operations whose input selects records, such as
-    //   `delete-where`. A node of another version ignores flags that its own verb lacks, and a lost `--glob` would make
-    //   `delete-where` delete more. If the command line builds the input, the node refuses the unknown field instead.
+    // - The operation is `strict`, which marks operations whose input selects records. A node's own verb ignores flags
+    //   that its version does not know, so an ignored `--glob` would make `delete-where` delete too much. But if the
+    //   command line builds the input, the node sees an unknown field, and refuses the call.
     // - The operation supports `--wait`. The wait has to continue even if the node at which it began stops.
     ...((operation.strict !== undefined || waitingMethodOf(name)?.plugin === plugin) && { runAtClient: run }),
   }

@@ -40,8 +40,8 @@ export interface VerbDescription extends Pick<
 }
 
 /**
- * A result, or one record of a stream, in `value`. The other fields hold what the verb's functions of the same names
- * have returned for that value.
+ * A verb's result, or one record of its stream, together with its formatted forms. `value` is the result or record
+ * itself. `text`, `progress` and `exitCode` hold what the verb's functions with these names have returned for it.
  */
 export interface FormattedResult {
   readonly value: unknown
@@ -79,8 +79,10 @@ export function describeVerbs(definition: AnyDefinition): VerbDescription[] {
     // function that converts its input or its records.
     //
     // Any other verb needs the code if it is hand-written and has a function that runs in the command line
-    // (`runAtClient` or `runStandalone`). A derived verb may have `runAtClient` too, but can do without it here. There
-    // it guards against flags that the node does not know, and the flags in this description come from the node itself.
+    // (`runAtClient` or `runStandalone`).
+    //
+    // A derived verb's `runAtClient` does not count. It protects against flags that the node does not know, and there
+    // are no such flags here, because this description comes from the node itself.
     const needsCode = watch
       ? isWritten || (convert ?? show) !== undefined
       : isWritten && (command.runAtClient !== undefined || command.runStandalone !== undefined)
@@ -118,8 +120,10 @@ export function formatResult(
     try {
       const progress = isRecord ? command.progress?.(value as never) : undefined
       if (progress !== undefined) return { value, progress }
-      // Only a final result has an exit code. In a stream with progress, that is the record for which `progress`
-      // returns undefined. Other streams have no final result.
+      // Only a final result has an exit code. There are three cases:
+      // - A value that is not from a stream is the final result.
+      // - In a stream with progress, the final result is the record for which `progress` has returned undefined.
+      // - A stream without progress has no final result.
       const isResult = !isRecord || command.progress !== undefined
       const text = format === 'table' && value !== undefined ? command.text?.(value as never) : undefined
       return { value, text, exitCode: isResult ? command.exitCode?.(value) : undefined }

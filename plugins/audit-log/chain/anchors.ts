@@ -24,7 +24,7 @@ export const ANCHORS = 'head/'
 export interface StoredAnchor extends Head {
   /**
    * The incarnation of the node that stored the anchor. That is an id which changes whenever the node starts without
-   * its earlier data. Anchors in the first format lack this field.
+   * its earlier data. The original format of anchors lacks this field.
    */
   readonly incarnation?: string | undefined
 }
@@ -37,7 +37,7 @@ export class Anchors {
   readonly #sync: () => Promise<void>
   readonly #dropPredecessor: (() => Promise<void>) | undefined
   #timer: Timer | undefined
-  /** The head that this run anchored last, with the file and the offset at which its entry ends. */
+  /** The head that this process anchored last, with the file and the offset at which its entry ends. */
   #last: LogEnd | undefined
   #isBroken = false
 
@@ -45,8 +45,8 @@ export class Anchors {
    * @param intervalMs the time between two anchors. With 0, `begin` does nothing.
    * @param end resolves with the current end of the log, once all pending entries are written.
    * @param sync resolves when the written entries are on disk.
-   * @param dropPredecessor is awaited before the stored anchor is read. If this node has replaced a node of the same
-   *   name and begun a new log, it deletes that node's anchor. See succession.ts.
+   * @param dropPredecessor deletes the anchor of a predecessor with the same name, if this node has replaced that
+   *   node and begun a new log (see succession.ts). It is awaited before the stored anchor is read.
    */
   constructor(
     ctx: Context,
@@ -69,7 +69,7 @@ export class Anchors {
     return this.#isBroken
   }
 
-  /** Sequence number of the entry that this run anchored last; undefined if it has not anchored any. */
+  /** Sequence number of the entry that this process anchored last; undefined if it has not anchored any. */
   get lastSeq(): number | undefined {
     return this.#last?.head.seq
   }
@@ -80,7 +80,7 @@ export class Anchors {
     return this.#ctx.space.get<Head>(ANCHORS + this.#ctx.node.id)
   }
 
-  /** Compares the log with the anchor of the previous run, then stores a new anchor at each interval. */
+  /** Compares the log with the anchor from before the node started, then stores a new anchor at each interval. */
   async begin(): Promise<void> {
     if (this.#intervalMs === 0) return
     try {

@@ -1,10 +1,10 @@
 /**
  * Prevents a false alarm of tampering when a node is replaced by a node with the same name and an empty disk.
  *
- * The replicated store holds two records about each node's audit log, under the node's name. The anchor is the sequence
- * number and hash of a recent entry. The key record says from which entry on each signing key was used. A replacement
- * node begins a new log at entry 1. Compared with its predecessor's anchor for, say, entry 500, the new log would seem
- * to have lost entries. So the predecessor's records have to be deleted.
+ * The replicated store holds two records about each node's audit log, under the node's name. The "anchor" is the
+ * sequence number and hash of a recent entry. The "key record" lists the signing keys, each with the first entry that
+ * it signed. A replacement node begins a new log at entry 1. If its predecessor's anchor names entry 500, the new log
+ * would seem to have lost entries. So the predecessor's records have to be deleted.
  *
  * The two nodes are told apart by their incarnation, an id that changes whenever a node starts without its earlier
  * data. A record is deleted only if both of these conditions hold:
@@ -57,8 +57,8 @@ export class Succession {
       space.get<StoredAnchor>(ANCHORS + node.id),
       space.get<readonly KeyUse[]>(KEY_USES + node.id),
     ])
-    // Tells whether a record names another incarnation. A record in the first format names none. It may belong to the
-    // current incarnation, so it is kept.
+    // Tells whether a record names another incarnation. The original format of the records has no such field. Such a
+    // record may belong to the current incarnation, so it is kept.
     const isOfOther = (found: { readonly incarnation?: string | undefined } | undefined): boolean =>
       (found?.incarnation ?? incarnation) !== incarnation
     if (isOfOther(anchor) || isOfOther(uses?.at(-1))) {

@@ -129,7 +129,7 @@ interface Gap {
 export interface VerifyReferences {
   /** The sequence number and hash of the entry that was the newest at some earlier time. */
   readonly anchor?: Head | undefined
-  /** The signing keys that the node has used, oldest first. Each has its id, and the entry from which on it signed. */
+  /** The signing keys that the node has used, oldest first: each key's id, and the first entry that it signed. */
   readonly keyUses?: readonly KeyUse[] | undefined
 }
 
@@ -265,8 +265,8 @@ class ChainCheck {
     this.#classifyUnreadable(seq - this.#head.seq - 1)
     const { seq: last, hash } = this.#head
     if (seq === last + 1) {
-      // The number is right. If `prev` is not, the previous entry was rewritten and given a hash that matches its new
-      // content, so report that entry. Entry 1 has no previous entry, and is reported itself.
+      // The number is right, so compare the hashes. If `prev` of entry 8 is not the hash of entry 7, then entry 7 was
+      // rewritten and given a new hash, so report entry 7. If entry 1 has a wrong `prev`, report entry 1 itself.
       if (prev !== hash && hash !== UNKNOWN) this.#add('altered', last === 0 ? seq : last)
       return
     }
@@ -290,9 +290,9 @@ class ChainCheck {
   }
 
   /**
-   * Reports the waiting unreadable lines. As far as sequence numbers are missing at their position, they count as
-   * altered entries, and the remaining lines count as inserted. For example, of two unreadable lines between the
-   * entries 4 and 6, the first is the altered entry 5, and the second was inserted.
+   * Reports the lines in `#unreadable`. Each line counts as an altered entry while a missing sequence number is left
+   * for it, and the remaining lines count as inserted. For example, of two unreadable lines between the entries 4 and
+   * 6, the first is the altered entry 5, and the second was inserted.
    *
    * @param missing how many sequence numbers are missing at the position of these lines.
    */
@@ -312,9 +312,9 @@ class ChainCheck {
   /** If the line records that the node has removed old files, notes the last entry that those files contained. */
   #noteRemoved(line: string): void {
     const { operation, via, within, metadata } = entryIn(line) ?? {}
-    // An application can write an entry with the same text through `db.audit.log`, and must not be able to hide a
-    // removal that way. The fields `via` and `within` say where a call came from. Only the entries that the log writes
-    // about itself have neither.
+    // Trust only an entry that the log has written about itself. Otherwise an application could cover up a deletion by
+    // writing its own `audit.removed` through `db.audit.log`. An entry for a call always has `via` or `within`, which
+    // say where the call came from, and the log's own entries have neither.
     if (operation !== 'audit.removed' || via !== undefined || within !== undefined) return
     const { through_seq: seq, through_hash: hash } = metadata ?? {}
     if (typeof seq === 'number' && typeof hash === 'string') this.#removed.set(seq, hash)

@@ -42,10 +42,11 @@ const COLUMNS = [
 /** Matches a text that begins like a formula. The last four signs are the full-width forms of the first four. */
 const FORMULA = /^\s*[=+\-@＝＋－＠]/
 /**
- * Matches a semicolon inside a text that is followed by a formula, as in `a;=1+1`. In countries with a decimal comma, a
- * spreadsheet splits rows at semicolons, so the formula would begin a cell of its own. Our quotes around the text do
- * not prevent that split. The spreadsheet respects a quote only at the start of a cell, and it does not take our commas
- * for the ends of cells.
+ * Matches a semicolon that is followed by a formula, as in `a;=1+1`. In countries with a decimal comma, a spreadsheet
+ * splits rows at semicolons instead of commas, so the formula would begin a cell of its own.
+ *
+ * Quoting the text does not help. Such a spreadsheet sees the quote in `put,"a;=1+1"` in the middle of a cell, and it
+ * respects quotes only at the start of a cell.
  */
 const FORMULA_AFTER_SEMICOLON = /;(?=[\s"]*[=+\-@＝＋－＠])/g
 

@@ -14,8 +14,8 @@ import { type FileHandle, open } from 'node:fs/promises'
 const CHUNK_BYTES = 262_144
 const NEWLINE = 10
 /**
- * Limits the memory that one line can take, in bytes. No real entry is this long. Of a longer line, parts are dropped,
- * so what is returned for it is not a valid entry.
+ * Limits the memory that one line can take, in bytes. No real entry is this long. If a line is longer, the reader drops
+ * parts of it, and returns a text that is not a valid entry.
  */
 const MAX_LINE_BYTES = 16 * 1024 * 1024
 
@@ -101,7 +101,7 @@ export async function* linesFromEnd(path: string, to = Infinity): AsyncGenerator
       // Find the first line that is known to begin in `found`. The bytes before it are the end of a line that may begin
       // earlier in the file, so they are kept in `rest`.
       const start = at === 0 ? 0 : found.indexOf(NEWLINE) + 1
-      // The chunk contains no start of a line, so its line starts in an earlier chunk.
+      // No line is known to begin in `found`, so keep all of it until the preceding chunk has been read.
       if (start === 0 && at > 0) rest = found
       else {
         if (start < found.length) yield linesIn(found.subarray(start)).reverse()

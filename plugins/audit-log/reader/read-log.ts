@@ -7,9 +7,8 @@
  * memory.
  *
  * A search turns its filter into a `selection`, which rules out files by their day and picks the matching lines. By
- * default the log shows pseudonyms (hashes made with a secret) in place of keys, so the selection needs that secret. If
- * nothing matched and the missing secret may be the reason, `checkNoMatches` throws, so that the empty result misleads
- * nobody.
+ * default the log shows pseudonyms (hashes made with a secret) in place of keys, so a search for a key needs that
+ * secret. If the secret is missing, an empty result could be wrong, and `checkNoMatches` then throws instead.
  *
  * A search checks its `signal` at each chunk. Closing the generator is not enough, because that takes effect only at
  * the next match, and a search without matches would read the whole log after its caller has gone.
@@ -78,9 +77,13 @@ export async function* oldestFirst(
 }
 
 /**
- * A faster `hasEntry` for an entry whose position is known. `head` is the entry's sequence number and hash, and its
- * line ended at the offset `bytes` in `file`. Usually the line is still there, and nothing else has to be read.
- * Otherwise the whole log is searched. `file` is undefined if the log had no file yet, so nothing can have been lost.
+ * A faster `hasEntry` for an entry whose position is known. Usually its line is still in the same place, and nothing
+ * else has to be read. Otherwise the whole log is searched.
+ *
+ * @param head the entry's sequence number and hash.
+ * @param file the file to which the entry was written. Undefined if the log had no file yet, so that nothing can have
+ *   been lost.
+ * @param bytes the offset in `file` at which the entry's line ended.
  */
 export async function containsEnd(dir: string, { head, file, bytes }: LogEnd): Promise<boolean> {
   if (file === undefined) return true

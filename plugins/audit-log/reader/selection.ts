@@ -16,7 +16,10 @@ import { PSEUDONYM_KEY, isPseudonym, type Pseudonyms } from '../pseudonyms.ts'
 import { jsonOf } from '../text.ts'
 
 const DAY_MS = 86_400_000
-/** The last day whose next day still has a year of four digits. Later dates begin with '+', and do not sort as text. */
+/**
+ * The upper bound for comparing days as text. `selectionOf` adds one day to `to`, and a date after the year 9999 begins
+ * with '+', which sorts before all digits.
+ */
 const LAST_DAY_MS = Date.UTC(9999, 11, 30)
 
 export interface Selection {
@@ -48,10 +51,14 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
   const userHashes = hashesOf(user, pseudonyms)
   const keyHashes = hashesOf(key, pseudonyms)
   /**
-   * Whether an entry names `text`, either among its plain `texts` or among its pseudonyms (`hashes`). A pseudonym
-   * matches if it begins with one of the strings in `wanted`.
+   * Whether an entry names the key or user that the filter asks for.
+   *
+   * @param text the key or user in the filter.
+   * @param wanted the pseudonyms, or beginnings of pseudonyms, that match `text`.
+   * @param texts the entry's fields in plain text.
+   * @param hashes the entry's pseudonyms.
    */
-  const isOf = (text: string, wanted: readonly string[], texts: Texts, hashes: Texts): boolean =>
+  const isNamed = (text: string, wanted: readonly string[], texts: Texts, hashes: Texts): boolean =>
     texts.includes(text) ||
     wanted.some((start) => hashes.some((hash) => typeof hash === 'string' && hash.startsWith(start)))
   /** The field of the filter that could not be compared with an entry's pseudonym, because the secret is missing. */
@@ -65,23 +72,24 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
     // `on_behalf_of` is the person for whom the application acted. Only that person gets a pseudonym.
     const persons = [entry.user, entry.on_behalf_of]
     const isToken = entry.user === `token:${user}`
-    if (user !== undefined && !isToken && !isOf(user, userHashes, persons, [entry.on_behalf_of_hash])) {
+    if (user !== undefined && !isToken && !isNamed(user, userHashes, persons, [entry.on_behalf_of_hash])) {
       if (userHashes.length === 0 && entry.on_behalf_of_hash !== undefined && !user.startsWith('token:'))
         hidden = 'user'
       return false
     }
     const { keys = [], key_hashes: hashes = [] } = entry
-    if (key === undefined || isOf(key, keyHashes, [entry.key, ...keys], [entry.key_hash, ...hashes]))
+    if (key === undefined || isNamed(key, keyHashes, [entry.key, ...keys], [entry.key_hash, ...hashes]))
       return true
     if (keyHashes.length === 0 && (entry.key_hash !== undefined || hashes.length > 0)) hidden = 'key'
     return false
   }
   // If the filter names an operation, a matching line contains this text. Checking that avoids parsing most lines.
   const operationText = operation === undefined ? '' : `"operation":${jsonOf(operation)}`
-  // A file has no entries from after its day, so files before the day of `from` are skipped. A file can have earlier
-  // entries if the clock was set back, presumably by less than a day. So the files of the day after `to` are read too.
-  // Days are compared as text, and '' and '9' stand for "no bound".
+  // Choose the days whose files are read. Days are compared as text, so '' and '9' stand for "no bound".
+  // The first is the day of `from`, because a file has no entries that are later than its own day.
   const firstDay = from > 0 ? dayOf(from) : ''
+  // The last is the day after `to`. If the clock was set back, a file can have entries that are earlier than its own
+  // day. This assumes that the clock was set back by less than a day.
   const lastDay = to < LAST_DAY_MS ? dayOf(to + DAY_MS) : '9'
   return {
     mayHave: ({ day }) => day >= firstDay && day <= lastDay,
@@ -101,8 +109,10 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
 type Texts = readonly (string | undefined)[]
 
 /**
- * Returns the beginnings of the pseudonyms that match `text`, which is the key or the user in a filter. One is the
- * pseudonym of `text`, if the secret is there. Another is `text` itself, if it is a pseudonym or the start of one.
+ * Returns the strings with which a matching pseudonym begins. `text` is the key or the user in a filter. The list has
+ * up to two items:
+ * - The pseudonym of `text`, if the secret is available.
+ * - `text` itself, if it already is a pseudonym or the beginning of one.
  */
 function hashesOf(text: string | undefined, pseudonyms: Pseudonyms | undefined): string[] {
   if (text === undefined) return []
