@@ -108,9 +108,10 @@ export class Draft {
   /** Returns the transaction for all changes that were added, or undefined if there is nothing to write. */
   request(): Pick<TxnRequest, 'compare' | 'success'> | undefined {
     if (this.#writes.size === 0) return undefined
-    // Give `EPOCH` a new random value if permissions are removed, and also if it has never been set. Restoring a backup
-    // can remove permissions too, and so has to change `EPOCH`. It would not if the key were missing both before and
-    // after the restore.
+    // Give `EPOCH` a new random value in two cases:
+    // - Permissions are removed.
+    // - The key does not exist yet. Restoring a backup can remove permissions, so a restore must change `EPOCH` too. If
+    //   the key were missing both from the store and from the backup, a restore would leave it unchanged.
     const newEpoch = this.#removesPermissions || this.#epoch === 0 ? [put(EPOCH, newSecret())] : []
     const seen = Array.from(this.#compared, ([key, revision]) => ({ key, revision }))
     return {

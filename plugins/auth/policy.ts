@@ -64,8 +64,8 @@ export function rulingsOf(
 }
 
 /**
- * Returns the first grant that allows an access, or undefined if none does. An access asks for one permission. It asks
- * for it on one key, on all keys with a prefix, or (with neither) on the cluster itself.
+ * Returns the first grant that allows an access, or undefined if none does. An `Access` asks for one permission on a
+ * `key`, or on all keys with a `prefix`. If it has neither field, it is about the cluster itself.
  */
 export function allowing(
   rulings: readonly Ruling[],

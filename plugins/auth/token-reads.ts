@@ -93,8 +93,8 @@ export async function findToken(source: Source, given: string): Promise<Found | 
 }
 
 /**
- * Whether the secret is the token's current one, or its previous one that is still valid. A text with an outdated
- * secret has the right id, but must not select the token.
+ * Whether the secret is the token's current one, or its previous one that is still valid. Without this check, a token's
+ * outdated text would still find the token, because a rotation keeps the id.
  */
 async function hasSecret(source: Source, { id, secret }: Token, record: TokenRecord): Promise<boolean> {
   const hash = hashOf(secret)
@@ -113,7 +113,7 @@ export async function mustFindToken(draft: Draft, given: string): Promise<Found>
 
 /** Throws an error that explains the mistake if `id` is the name of an existing token. */
 export function checkIsNotName(draft: Draft, id: string): void {
-  // Names have no capital letters, and most ids have some. So this test usually saves reading all tokens.
+  // A valid name has no capital letters, while most ids have some. So this test usually avoids reading all tokens.
   if (!isName(id)) return
   const ids: string[] = []
   draft.tokens().forEach(({ name }, named) => name === id && ids.push(named))

@@ -1,6 +1,5 @@
 /**
- * Records when access tokens were last used, so that operators can find unused ones. These records do not affect
- * permissions.
+ * Records when access tokens were last used, so that operators can find unused ones. This has no effect on permissions.
  *
  * A replicated write for each call would be far too costly. So `note` only remembers a use in memory, and every 15
  * seconds the node writes the uses that it has collected. Each node writes to a key of its own,
@@ -33,10 +32,7 @@ export class TokenUse {
   readonly #retries: Retries
   /** For each token's id, the time of the last use that was put into `#toWrite`. */
   readonly #notedAt = new Map<string, number>()
-  /**
-   * Tokens seen since the last write. Most calls have a token that is already in this set, and need not read the
-   * clock.
-   */
+  /** The ids passed to `note` since the last periodic write. For these, `note` returns without reading the clock. */
   readonly #seen = new Set<string>()
   /** Uses that are not written yet, with their times. */
   readonly #toWrite = new Map<string, number>()
@@ -85,10 +81,12 @@ export class TokenUse {
     const ttl = Math.min(token.ttl ?? Infinity, KEPT_SECONDS)
     const key = `${USED}${id}/${node}`
     const others = [...space.local.scan<number>({ prefix: `${USED}${id}/` })].filter((use) => use.key !== key)
-    // Keep the newest `MAX_NODES - 1` other records. The end of the slice limits the size of the transaction.
+    // Keep the newest `MAX_NODES - 1` records of other nodes, and remove the rest. To keep the transaction small,
+    // remove at most `MAX_NODES + 1` at a time.
     const oldest = others.sort((a, b) => b.value - a.value).slice(MAX_NODES - 1, 2 * MAX_NODES)
     await space.txn({
-      // Write nothing if the token has changed meanwhile. If it was revoked, the record would be left behind.
+      // Write nothing if the token has changed meanwhile. A revocation deletes the token's `used/` keys, so a key
+      // written after it would be left behind.
       compare: [{ key: token.key, revision: token.revision }],
       success: [put(key, atMs, ttl), ...oldest.map((use) => remove(use.key))],
     })

@@ -7,9 +7,9 @@
  * demotes it and promotes a learner in its place.
  *
  * This file is the loop around `nextStep`. The leader checks the members whenever they change, and also on a timer. It
- * carries out one step at a time, and records the result in the log, the metrics and the report. After a failed step it
- * pauses, and then asks `nextStep` again. The pauses grow while steps keep failing. Members other than the leader take
- * no steps, and run no timer.
+ * carries out one step at a time, and records the result in the node's log, in the metrics and in the status that
+ * `report()` returns. After a failed step it pauses, and then asks `nextStep` again. The pauses grow while steps keep
+ * failing. Members other than the leader take no steps, and run no timer.
  */
 import {
   Backoff,
@@ -70,7 +70,7 @@ export class Controller {
   #timer: Timer
   #isRunning = false
   #isStepping = false
-  /** The policy still has a step to take, and the last one did not complete. */
+  /** Whether the last step has failed, and `nextStep` still asks for a step. */
   #isBlocked = false
   #pausedUntilMs = -Infinity
 
@@ -150,8 +150,8 @@ export class Controller {
   }
 
   /**
-   * Returns what the leader knows about the members now, or undefined if this node does not lead. `index` is the log
-   * position of the last membership change. It is undefined while a change is in progress.
+   * Returns what the leader knows about the members now, or undefined if this node does not lead. `index` is the
+   * position of the last membership change in the Raft log. It is undefined while a change is in progress.
    */
   #observe(): { readonly situation: Situation; readonly index: number | undefined } | undefined {
     const view = this.#membership.view()
@@ -159,8 +159,8 @@ export class Controller {
       this.#observer = undefined
       return undefined
     }
-    // The observer takes a gap of more than two check intervals for a stall of this process, and does not hold the
-    // excess time against the members.
+    // A gap of more than two check intervals means that this process was stalled. The observer counts at most two
+    // intervals of such a gap, so that the stall does not make the members look silent.
     this.#observer ??= new Observer(2 * this.#checkMs)
     const situation = this.#observer.observe(view, this.#ctx.clock.monotonicMs())
     return { situation, index: view.isSettled ? view.index : undefined }
@@ -194,8 +194,9 @@ export class Controller {
   }
 
   /**
-   * Carries out a step, records its result, and checks again. `expected` is the `index` from `#observe`. A change of
-   * the members is refused if they have changed since then, because the step may no longer be right.
+   * Carries out a step, records its result, and checks again. `expected` identifies the membership for which the step
+   * was chosen (see `index` in `#observe`). If the membership has changed since then, Concord refuses to promote,
+   * demote or remove anyone, because the step may no longer be right.
    */
   async #take(step: Step, expected: number): Promise<void> {
     const result = await this.#attempt(step, expected).then(() => 'ok', resultOf)

@@ -47,8 +47,9 @@ export const nameOf = (createdMs: number): string =>
  * Returns the file name for a "recent" backup, which the option `afterChangeMs` makes soon after a change. An example
  * is `concord_backup_20260131T030000.000Z.recent-1f0c44d2.backup`. The tag is from a hash of the cluster's id.
  *
- * A recent backup is written without the lock that lets one backup run at a time, and is soon deleted by its name. The
- * tag keeps that name apart from an ordinary backup, or another cluster's backup, of the same millisecond.
+ * The tag prevents a clash with an ordinary backup, or another cluster's backup, of the same millisecond. Such a clash
+ * is possible because a recent backup does not take the lock that lets one backup run at a time. It would do harm
+ * because a recent backup is soon deleted by its name.
  */
 export function recentNameOf(createdMs: number, cluster: string): string {
   const tag = createHash('sha256').update(cluster).digest('hex').slice(0, 8)
@@ -172,8 +173,8 @@ export class Catalogue {
 /**
  * Returns the file of the backup with this name.
  *
- * @throws `INVALID_ARGUMENT` - there is no backup of that name. `NOT_READY` - the file cannot be read now, because it
- *   must first be brought back from an archive.
+ * @throws `INVALID_ARGUMENT` - there is no backup of that name. `NOT_READY` - the file cannot be read now, because the
+ *   storage has archived it and must first make it available again.
  */
 export async function mustFind(place: BackupPlace, name: string): Promise<KeptFile> {
   const files = (await place.list()).filter((file) => isBackupName(file.name))

@@ -1,5 +1,5 @@
 /**
- * Packs audit entries for their way from the node's thread, which serves calls, to the thread that writes the log.
+ * Packs audit entries so that they are cheap to send from the node's own thread to the thread that writes the log.
  * Every object that the node's thread creates or copies costs it time. So a batch does not have one object per entry,
  * but a few large arrays and one long string. `BatchBuilder` packs the entries, and `entriesIn` unpacks them.
  *
@@ -57,7 +57,7 @@ export interface Entry {
   readonly kind: Kind
   /** Milliseconds since 1970. */
   readonly atMs: number
-  /** The store's revision that the call wrote or read, or 0 if there is none. */
+  /** The store's revision (a counter that advances with writes) that the call wrote or read, or 0 if there is none. */
   readonly revision: number
   readonly keys: Keys
   readonly extra: Extra | undefined
@@ -79,7 +79,10 @@ export interface Batch {
   readonly keyText: string
   /** For each entry, where its key ends in `keyText`. An entry with no key there repeats the previous number. */
   readonly keyEnds: Uint32Array
-  /** The lists of keys, by the index of their entry. Also has empty keys, which `keyText` cannot represent. */
+  /**
+   * The lists of keys, by the index of their entry. The key '' is stored here too, because in `keyText` it would look
+   * like no key.
+   */
   readonly otherKeys: ReadonlyMap<number, Keys>
   /** Estimated memory of all keys, in bytes. */
   readonly keyBytes: number
@@ -88,23 +91,24 @@ export interface Batch {
 }
 
 /**
- * Maximum length of a key or target in an entry, in characters. Refused calls may contain longer ones, since no limit
- * has been applied to them.
+ * Maximum length of a key or target in an entry, in characters. A refused call is logged too, and its key may be longer
+ * than the store allows.
  */
 const MAX_LENGTH = 1024
 /** Maximum number of keys in an entry. Further keys are left out. */
 const MAX_KEYS = 1024
-/** Estimated memory of a key in a list until it is written, without its text, in bytes. */
+/** Estimated memory overhead of each key in a list, in bytes. The key's text is counted separately. */
 const LISTED_KEY_BYTES = 64
 
 export const shortened = (text: string): string =>
   text.length <= MAX_LENGTH ? text : `${text.slice(0, MAX_LENGTH)}…`
 
 /**
- * The builder collects the keys of up to this many entries before it reads them. When a call has ended, its key is
- * often no longer in the processor's cache, so the first look at the key waits for memory. In a short loop over many
- * keys, the processor loads several at once. So `add` avoids looking at a key, even with `typeof`. It looks only at the
- * first key of each run (see `#hasOneKey`).
+ * How many entries' keys the builder collects before it reads them in one loop.
+ *
+ * This reduces the cost of CPU cache misses. By the time a call has ended, its key has often left the cache. A tight
+ * loop lets the CPU fetch several keys from memory at once. So `add` avoids touching a key, even with `typeof`, except
+ * for the first key of each `Run`.
  */
 const READ_AT_ONCE = 128
 export class BatchBuilder {
@@ -117,9 +121,10 @@ export class BatchBuilder {
   #runs: Run[] = []
   #last: Run | undefined
   /**
-   * Whether the first entry of the current run has its key as a string. If so, the run's other entries presumably do
-   * too, and reading their keys is put off. Otherwise keys are read immediately, because a list may be long, and
-   * `keyBytes` counts only the keys that have been read.
+   * Whether the first entry of the current `Run` names a single key. The later entries are assumed to be alike.
+   *
+   * - If true, their keys may wait in `#unread`.
+   * - If false, their keys are read at once. They may be long lists, which `keyBytes` would miss while they wait.
    */
   #hasOneKey = false
   #otherKeys = new Map<number, Keys>()

@@ -1,7 +1,7 @@
 /**
  * Keeps two nodes from writing their audit logs to one directory. Each entry contains the hash of the entry before it,
- * and two writers would break that chain. So the guard locks the directory. The writer, which normally runs on another
- * thread, is sent the result (`state`), and refuses to write if it is an error.
+ * and two writers would break that chain. So `DirectoryGuard` locks the directory, and keeps the result in `state`.
+ * That result is sent to the code that writes the log (the "writer"), which refuses to write if locking has failed.
  *
  * The guard also looks at the directory once a second. Without that, an idle node would not notice that someone has
  * deleted the directory, removed a file or truncated the current file.
@@ -28,7 +28,7 @@ export class DirectoryGuard {
   /** The attempt to lock the directory that is in progress, if any. */
   #renewing: Promise<LockResult> | undefined
   #timer: Timer | undefined
-  /** The names in the directory at the last check. */
+  /** The file names in the directory at the last check, joined with '/'. */
   #names = ''
   /** The path of the directory. If `open` has locked it, this is the real path, with symbolic links resolved. */
   path: string
@@ -41,11 +41,13 @@ export class DirectoryGuard {
   }
 
   /**
-   * Tries to lock the directory at the node's start. If that fails or takes longer than `deadlineMs`, the node starts
-   * anyway, and `state` has the reason. The exception is a directory that another node has locked.
+   * Tries to lock the directory when the node starts. The cases are:
    *
-   * The deadline is meant for a disk that does not respond. It does not apply to taking over a lock that was never
-   * released. After a power cut, such a takeover waits five seconds for a sign of life from the former holder.
+   * - Another node holds the lock. This throws.
+   * - Locking fails for another reason, or the disk does not respond within `deadlineMs`. The node starts anyway, and
+   *   `state` has the reason.
+   * - A lock file is left over, and the disk responds. This waits for the result, even beyond `deadlineMs`. After a
+   *   power cut, taking over the lock includes a wait of five seconds for a sign of life from its former holder.
    *
    * @throws `DIRECTORY_LOCKED` - another node writes its log there.
    */
@@ -121,7 +123,8 @@ export class DirectoryGuard {
     const lock = this.#lock
     if (lock === undefined || this.state.id === undefined) return false
     if (!(await lock.isHeld())) {
-      // Record the loss, unless `renew` has replaced the lock during the `await`, or is still at work.
+      // Record that the lock is lost. Skip this if `renew` is running, or has replaced the lock during the `await`: it
+      // sets `state` itself.
       if (lock === this.#lock && this.#renewing === undefined)
         this.state = {
           error: `${this.path} was deleted, moved, or locked by another process`,
@@ -137,8 +140,10 @@ export class DirectoryGuard {
 }
 
 /**
- * Whether the directory already has a lock file, and its disk responds. A frozen file system still answers `stat`, but
- * blocks `mkdir`. So this calls `mkdir` on the existing directory as a probe, and expects it to fail with EEXIST.
+ * Resolves with true if the directory already has a lock file and its disk responds.
+ *
+ * `stat` finds the lock file, but it succeeds even on a frozen file system. So this also calls `mkdir` on the existing
+ * directory. On a frozen file system that call hangs, and on a working one it fails at once with EEXIST.
  */
 const canTakeOver = (dir: string): Promise<boolean> =>
   stat(join(dir, '.concord.pid'))

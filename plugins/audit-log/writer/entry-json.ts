@@ -4,8 +4,8 @@
  *
  *     {"v":1,"seq":7,"prev":"…","timestamp":"…","event_id":"…","operation":"put", … ,"hash":"…"}
  *
- * `EntryJson` produces the middle part, from `timestamp` on, which describes the call. Its field names are those of the
- * Elixir library that Concord descends from.
+ * `EntryJson` produces the middle part, from `timestamp` on, which describes the call. Its field names match those of
+ * the Elixir library that Concord descends from.
  *
  * `LineBuffer` adds the fields around that part: the format's version, a sequence number, the hash of the previous
  * line, and the line's own hash. The hashes link the lines into a chain, so that a changed or removed line can be
@@ -33,8 +33,8 @@ export class EntryJson {
   /** Caches the JSON of each `Kind`, an object with the fields that many entries share, such as operation and user. */
   readonly #kindJson = new WeakMap<Kind, string>()
   /**
-   * The random beginning of all UUIDs that this object creates. Their last group is a counter, because generating a
-   * random UUID for each entry would take as long as the rest of its JSON.
+   * The random prefix that all `event_id` UUIDs of this object share. The last group of each UUID is a counter, because
+   * generating a random UUID for each entry would take as long as building the rest of the entry's JSON.
    */
   readonly #uuidStart = randomUUID().slice(0, -ID_DIGITS)
   /** The current UUID without its last two digits. It changes only once in 256 entries. */
@@ -132,11 +132,11 @@ function timestampOf(ms: number): string {
 
 /** Size at which the collected lines should be written, in bytes. */
 const FULL_BYTES = 256 * 1024
-/** Room for a usual line beyond that size, in bytes. */
+/** Extra room in the buffer, in bytes, so that the line that crosses `FULL_BYTES` usually still fits. */
 const SPARE_BYTES = 16 * 1024
 /** Upper bound for the text that `LineBuffer` adds around the fields of an entry, in bytes. */
 const FRAME_BYTES = 256
-/** Maximum size of a character of a string in UTF-8. */
+/** Upper bound for the UTF-8 bytes that one UTF-16 code unit of a string needs. */
 const CHARACTER_BYTES = 3
 
 /** Collects lines for one write as bytes, which takes less time than joining them as text and encoding the result. */
@@ -165,8 +165,8 @@ export class LineBuffer {
     const seq = before.seq + 1
     const key = digest.keyId === undefined ? '' : `,"key_id":"${digest.keyId}"`
     const covered = `{"v":${VERSION},"seq":${seq},"prev":"${before.hash}"${key},${fields}`
-    // Hash the string, although that encodes it a second time. Hashing its bytes in the buffer would need a `subarray`,
-    // and creating that object takes longer than the encoding.
+    // The text is encoded to UTF-8 twice: for the hash, and for the buffer. Hashing the bytes in the buffer would avoid
+    // that, but needs a `subarray`, which takes longer to create than the second encoding.
     const hash = digest.of(covered)
     this.#length += this.#bytes.write(`${covered},"hash":"${hash}"}\n`, this.#length)
     return { seq, hash }

@@ -48,8 +48,8 @@ function spanOf(file: LogFile): Span | undefined {
 const FORK_BYTES = 1024 * 1024
 
 /**
- * Whether an entry near the end of the file names `hash` as its predecessor. The caller passes the hash that the next
- * file also continues from, so true means that the chain splits in two there.
+ * Whether an entry near the end of `file` has `hash` as its `prev`. The caller passes the `prev` of the next file's
+ * first entry. So true means that two entries have the same predecessor: the chain forks.
  *
  * Earlier versions could write such logs, because they did not lock the directory. If a running node was started a
  * second time, the second process appended entries to the current file. The first process then began a new file, and
@@ -64,15 +64,16 @@ function forksAt(file: LogFile, hash: string): boolean {
 }
 
 /**
- * Returns the files that belong to this log, by name. It goes from the newest file to the oldest, and accepts a file in
- * three cases:
+ * Returns the files that belong to this log, by name. It goes from the newest file to the oldest, and compares each
+ * file with its successor, which is the file that was accepted last. A file is accepted in three cases:
  *
- * - The file's last entry is the one that the accepted files continue from. This is the normal case.
- * - The file ends at a lower sequence number than the accepted files begin with, as when files in between are missing.
- * - The chain splits near the end of the file (see `forksAt`).
+ * - Its last hash is the `prev` of the successor's first entry. This is the normal case.
+ * - It ends before the successor begins. For example, it ends at entry 100, and the successor begins at 201 because a
+ *   file between them was deleted.
+ * - The chain forks near its end (see `forksAt`).
  *
- * In the last two cases, the file's last entry must come from `node`, or from a node that wrote the last entry of an
- * accepted file.
+ * The last two cases also require that a known node wrote the file's last entry. The known nodes are `node` and the
+ * nodes that wrote the last entries of the accepted files.
  *
  * @param files oldest first.
  * @param head the sequence number and hash of the log's newest entry.

@@ -7,9 +7,9 @@
  * knows:
  *
  * - How many bytes of entries are unwritten. The queue itself refuses nothing, so callers check `isFull` first.
- * - Whether the log cannot be written (`failure`). That is so if the writer reports an error, or does not answer within
- *   the deadline. After an error, the writer keeps the entries, and the queue makes it try again about once a second.
- *   The next answer without an error ends the failure.
+ * - Whether writing has failed (`failure`). A failure begins when the writer reports an error or misses the deadline.
+ *   After an error, the writer keeps the entries, and the queue makes it try again about once a second. The next answer
+ *   without an error ends the failure.
  */
 import { type Clock, ConcordError, type Log, LogThrottle, type Timer } from '../../../engine/plugin.ts'
 import type { Batch } from './batch.ts'
@@ -46,7 +46,10 @@ export interface QueueOptions {
   readonly onLost: (count: number) => void
   /** Called when `warning` has changed. */
   readonly onWarning?: () => void
-  /** Returns how much disk space the store uses and needs. It goes with each message, so the writer can leave room. */
+  /**
+   * Returns how much disk space the store uses and needs. The result is sent with each message, so that the writer can
+   * leave that space free.
+   */
   readonly storeUse?: () => StoreUse | undefined
 }
 
@@ -72,7 +75,7 @@ export class LogQueue {
   readonly #writer: RestartingWriter
   /** Messages that the writer has not answered, oldest first. */
   #pending: PendingMessage[] = []
-  /** Size of the entries in those messages. */
+  /** Size of the entries in `#pending`, in bytes. */
   #bytes = 0
   /** Size of the entries that the writer holds after an error, until it has written them. */
   #unwrittenBytes = 0
@@ -142,8 +145,8 @@ export class LogQueue {
    * Sends a request, and resolves with the answer when the request and everything sent before it are done. Rejects if
    * the writer reports an error, or does not answer within the deadline.
    *
-   * A cleanup, prune or sync that has itself succeeded resolves even if the answer has an error. For example, a cleanup
-   * may have removed files although the disk is still too full for the waiting entries.
+   * Every request also makes the writer try to write its waiting entries. If only that part fails, a `cleanup`, `prune`
+   * or `sync` still resolves. For example, a cleanup may remove old files, yet leave the disk too full for the entries.
    */
   request(message: Exclude<Message, { kind: 'entries' }>): Promise<FromWriter> {
     return this.#keepingAlive((resolve, reject) => {
@@ -163,7 +166,9 @@ export class LogQueue {
     })
   }
 
-  /** Resolves when the entries that are in the files are on disk, even if further ones cannot be written. */
+  /**
+   * Makes the writer fsync the log. Resolves when that has succeeded, even if some entries still wait to be written.
+   */
   async sync(): Promise<void> {
     if (this.#isClosed) throw new ConcordError('STOPPED', 'the audit log is closed')
     await this.request({ kind: 'sync' })
@@ -192,8 +197,8 @@ export class LogQueue {
   }
 
   /**
-   * Like `new Promise(start)`, but keeps the process alive until the promise is settled. The writer's thread does not
-   * do so otherwise.
+   * Like `new Promise(start)`, but keeps the process alive until the promise is settled. At other times, the writer's
+   * thread does not prevent the process from exiting.
    */
   async #keepingAlive<T>(
     start: (resolve: (value: T) => void, reject: (error: Error) => void) => void,
@@ -224,8 +229,7 @@ export class LogQueue {
       await this.request({ kind: 'close' })
     } catch {
       this.#options.log.error({ bytes: this.bytes }, 'the last entries of the audit log could not be written')
-      // Stop the thread by force, unless it was sent `close` and has answered everything. In that case it ends by
-      // itself.
+      // A thread that has received `close` and answered every message ends by itself. Stop any other by force.
       if (this.#pending.length > 0 || !this.#isClosed) this.#writer.abandon()
     }
     this.#isClosed = true

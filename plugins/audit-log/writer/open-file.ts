@@ -36,11 +36,12 @@ export class OpenFile {
   readonly #fd: number
   readonly #writeSync: WriteSync
   #bytes: number
-  /** Size of the file at the last successful fsync, and the CRC-32 of the bytes after that. */
+  /** Size of the file at the last successful fsync. */
   #syncedBytes: number
+  /** The CRC-32 of the bytes that were written since the last successful fsync. */
   #unsyncedCrc = 0
   #isInDoubt = false
-  /** Whether a write has failed, and the bytes that it may have left at the end of the file are not cut off yet. */
+  /** Whether the file may still end with a partial line from a failed write. */
   #isTorn = false
 
   private constructor(file: LogFile, fd: number, bytes: number, write: WriteSync) {
@@ -100,8 +101,8 @@ export class OpenFile {
   }
 
   /**
-   * Whether the file is still in its place, and no other process has changed its size. First cuts off what a failed
-   * write has left, because those bytes would look like such a change.
+   * Whether the path still leads to this file, and no other process has changed the file's size. As a side effect, this
+   * truncates the partial line of a failed write, which would otherwise look like a change of size.
    */
   get isOwn(): boolean {
     if (inodeAt(this.file.path) !== fstatSync(this.#fd).ino) return false
@@ -123,9 +124,7 @@ export class OpenFile {
     this.#unsyncedCrc = zlib.crc32(bytes, this.#unsyncedCrc)
   }
 
-  /**
-   * Cuts off what a failed write has left. If this fails too, the check of `isOwn` before the next write retries it.
-   */
+  /** Truncates the partial line of a failed write. If this fails, `isOwn` tries again before the next write. */
   #removeTorn(): void {
     if (!this.#isTorn) return
     truncate(this.file.path, this.#fd, this.#bytes)

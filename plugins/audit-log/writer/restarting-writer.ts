@@ -7,8 +7,9 @@
  * and gives the unconfirmed batches to the new thread.
  *
  * The old thread may have written some of those entries. Suppose that the log ended at entry 100 at the last
- * confirmation, and now ends at 107. The new thread then skips the first 7 entries of the batches, or fewer if some of
- * the 7 may be entries that the log wrote about itself. If in doubt, it writes an entry twice.
+ * confirmation, and now ends at 107. The new thread then skips the first 7 entries of the batches. But the log also
+ * writes entries about itself, such as `audit.start`, which come from no batch. If one of the 7 may be such an entry,
+ * only 6 are skipped. So an entry may be written twice, but is not skipped by mistake.
  *
  * If the new thread also ends before its first confirmation, the batches that it took over are dropped and counted as
  * lost.
@@ -37,7 +38,7 @@ export class RestartingWriter {
   readonly #open: typeof openWriter
   /** The connection to the current thread. Undefined during the pause between two threads. */
   #port: WriterPort | undefined
-  /** Whether the thread has answered its first `check`. Until then, messages wait in `#held`. */
+  /** Whether the thread has answered the message from `#checkNewThread`. Until then, messages wait in `#held`. */
   #isReady = false
   #held: ToWriter[] = []
   /** Ids of the messages that the thread has not answered. */
@@ -50,7 +51,7 @@ export class RestartingWriter {
   #resumption: Resumption | undefined
   /** Sequence number of the newest entry at the last confirmation. */
   #confirmedSeq: number | undefined
-  /** Whether the current thread has confirmed that everything is written. */
+  /** Whether the current thread has sent at least one confirmation. */
   #hasConfirmed = false
   #isAwaited = false
   readonly #backoff = new Backoff(FIRST_PAUSE_MS, MAX_PAUSE_MS)
@@ -124,8 +125,8 @@ export class RestartingWriter {
   }
 
   /**
-   * Sends a new thread its first message, which makes it open the log and write the entry `audit.start`. This is put
-   * off until another message waits, so merely starting a thread writes nothing. That other message may be `close`.
+   * Sends a new thread its first message, a `check`, which makes it open the log and write the entry `audit.start`. It
+   * is sent only when some message (even `close`) waits in `#held`, so that merely starting a thread writes nothing.
    */
   #checkNewThread(): void {
     this.#port!.post({ kind: 'check', id: NO_MESSAGE_ID })
@@ -155,7 +156,7 @@ export class RestartingWriter {
     for (const message of this.#held.splice(0)) this.#send(message)
   }
 
-  /** Schedules the next thread, prepares what it takes over, and answers the open messages with an error. */
+  /** Schedules the next thread, prepares what it takes over, and fails each unanswered message with an error. */
   #onThreadEnd({ message: why }: Error): void {
     if (this.#clock.monotonicMs() - this.#startedMs > MAX_PAUSE_MS) this.#backoff.reset()
     this.#port = undefined
@@ -163,14 +164,15 @@ export class RestartingWriter {
     this.#startedMs = Infinity
     this.#timer = this.#clock.after(this.#backoff.next(), () => this.#begin())
 
-    // If `#resumption` is still set, this thread never confirmed the batches that it took over. They are given up. A
-    // batch has one element in `revisions` for each entry.
+    // If `#resumption` is still set, the ended thread never confirmed the batches that it took over. Drop these
+    // batches, and count their entries as lost. (`revisions` has one element per entry.)
     const lost = this.#resumption?.batches.reduce((sum, { revisions }) => sum + revisions.length, 0) ?? 0
     const unwritten = this.#unwritten
     this.#unwritten = []
-    // Find the most entries about removed files that the thread may have written since its last confirmation. Removing
-    // expired files writes at most one per `cleanup`. Removing by size (`maxBytes` or `prune`) writes one per file, and
-    // only the thread knew how many. With Infinity, the next thread skips nothing.
+    // The thread also logs its own removals of files. Find an upper bound for such entries since the last confirmation:
+    // - Removal by size (`maxBytes` or `prune`) writes one entry per file, and the number of files is unknown here. The
+    //   bound is Infinity, so the next thread skips nothing.
+    // - Removal of expired files writes at most one entry per `cleanup` message.
     const removals =
       this.#start.maxBytes !== undefined || unwritten.some(({ kind }) => kind === 'prune')
         ? Infinity
@@ -184,7 +186,7 @@ export class RestartingWriter {
     if (lost > 0) this.#callbacks.onLost(lost)
     const { head = START, file, bytes = 0 } = this.#last ?? {}
     const error = { message: `the thread that writes the log ended: ${why}`, code: undefined }
-    // The extra answer with `NO_MESSAGE_ID` reports the failure even if no message is open.
+    // The extra answer with `NO_MESSAGE_ID` reports the failure even if no message is unanswered.
     for (const id of [NO_MESSAGE_ID, ...this.#unanswered.splice(0)])
       this.#callbacks.onAnswer({ id, error, head, file, bytes, removed: undefined })
   }

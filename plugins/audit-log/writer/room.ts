@@ -3,18 +3,21 @@
  * space for its snapshots and for its Raft log, which is the list of its recent writes. In this file, "the log" alone
  * means the audit log.
  *
- * The two share a pool, which is the sum of the free space, the audit log's files and the Raft log's files. Counting
- * the Raft log in keeps the pool steady while the Raft log grows and shrinks. The audit log's capacity is the pool
- * minus what the store needs. But it is at least a quarter of the pool, so that a small log still works on a volume
- * that is small or nearly full. For example, with a pool of 1000 MiB, the capacity is 700 MiB if the store needs 300
- * MiB, and 250 MiB if the store needs 900 MiB.
+ * On a shared volume, the log may grow up to a "capacity", which is computed like this:
  *
- * On a volume without the store, the log may take all free space. In both cases, a warning begins at three quarters of
- * the capacity.
+ *     pool     = free space + size of the audit log + size of the Raft log
+ *     capacity = pool - what the store needs, but at least a quarter of the pool
+ *
+ * For example, with a pool of 1000 MiB, the capacity is 700 MiB if the store needs 300 MiB, and 250 MiB if the store
+ * needs 900 MiB. The pool includes the Raft log so that it stays steady while the Raft log grows and shrinks. The
+ * minimum of a quarter lets a small audit log work on a volume that is small or nearly full.
+ *
+ * On a volume without the store, the log may take all free space. On either kind of volume, a warning begins when the
+ * log reaches three quarters of its capacity.
  */
 import { statfsSync, statSync } from 'node:fs'
 
-/** The files of the store on this node. */
+/** How much disk space the store uses and needs on this node. */
 export interface StoreUse {
   readonly dataDir: string
   /** The present size of the Raft log. */
@@ -62,7 +65,7 @@ export class Room {
   store: StoreUse | undefined
 
   /**
-   * @param maxBytes the configured size limit, which the writer keeps by removing old files.
+   * @param maxBytes the configured size limit, which the log's writer enforces by removing old files.
    * @param countBytes returns the size of all files of the log.
    */
   constructor(dir: string, maxBytes: number | undefined, countBytes: () => number) {
@@ -117,8 +120,8 @@ export class Room {
       if (blocks === 0) return // the file system reports no sizes
       const store = this.#storeOnVolume(blocks, bavail)
       this.#isShared = store !== undefined
-      // Convert the free blocks (`bavail`) to bytes. On some systems, `bsize` is not the size of the blocks that are
-      // counted. The store has determined its volume's true size, so derive the block size from that where possible.
+      // Convert the free blocks (`bavail`) to bytes. On some systems, `bsize` is not the unit of `bavail`. So if the
+      // store is on this volume, derive the block size from `volumeBytes`, the true size that the store has determined.
       const available = this.#usedBytes + bavail * (store === undefined ? bsize : store.volumeBytes / blocks)
       this.#capacityBytes = store === undefined ? available : capacityBeside(store, available)
     } catch {} // a volume that cannot be measured may still be writable
@@ -128,8 +131,8 @@ export class Room {
   #storeOnVolume(blocks: number, bavail: number): StoreUse | undefined {
     const { store } = this
     if (store === undefined || statSync(store.dataDir).dev === statSync(this.#dir).dev) return store
-    // Subvolumes and overlays have different device numbers although they share their space. Equal block counts reveal
-    // that.
+    // Subvolumes and overlays have different device numbers although they share their space. So also treat the two as
+    // one volume if their total and free block counts are equal.
     const other = statfsSync(store.dataDir)
     return other.blocks === blocks && other.bavail === bavail ? store : undefined
   }

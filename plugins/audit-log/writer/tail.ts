@@ -19,7 +19,7 @@ const NEWLINE = 10
 export interface Tail {
   /** The sequence number and hash of the newest valid line. If there is none, this is `START`, whose number is 0. */
   readonly head: Head
-  /** That line. */
+  /** The text of the newest valid line, if there is one. */
   readonly line: string | undefined
   /** Size of the file up to its last line end, in bytes. */
   readonly wholeBytes: number
@@ -65,9 +65,13 @@ export function lastBytesOf({ path }: Pick<LogFile, 'path'>, count: number): Buf
 }
 
 /**
- * Whether the writer may cut off the file's partial line and append to the file. It may if the file has a valid entry
- * or is empty. It also may if a crash has interrupted the first entry. The file then has no complete line, and begins
- * like an entry, or with the zeros that a power failure can leave. Any other file belongs to another program.
+ * Whether the writer may cut off the file's partial line and append to the file. That is allowed if:
+ *
+ * - The file has a valid entry, or is empty.
+ * - A crash has interrupted the file's first entry. The file then has no complete line, and begins like an entry or
+ *   with the zeros that a power failure can leave.
+ *
+ * Any other file belongs to another program.
  */
 export function isContinuable(file: LogFile, { head, wholeBytes, tornBytes }: Tail): boolean {
   if (head.seq > 0 || wholeBytes + tornBytes === 0) return true

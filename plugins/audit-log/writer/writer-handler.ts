@@ -45,8 +45,8 @@ export class WriterHandler {
     // Each message says how much disk space the store needs now, so that the log can leave that space free.
     this.#writer.room.store = message.store
     try {
-      // Sync and remove files before `#process` writes the waiting entries. On a full disk, that write throws, but
-      // these requests must still be carried out. `hasSynced` and `removed` then report their success beside the error.
+      // Sync and remove files first, because on a full disk `#process` throws when it writes the waiting entries. The
+      // answer then has that error, but `hasSynced` or `removed` shows that the request itself has succeeded.
       if (message.kind === 'sync') {
         this.#writer.sync()
         hasSynced = true
