@@ -117,7 +117,7 @@ export type Write =
 /** A call that writes, with all its writes. */
 export interface WriteRequest extends CallRequest {
   /**
-   * The writes, in the order of the call. The list is frozen. A `write` hook can return a copy, in which it
+   * The writes, in the order of the call. Do not modify the list. A `write` hook can return a copy, in which it
    * may change only values and times to live.
    */
   readonly writes: readonly Write[]

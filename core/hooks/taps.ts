@@ -110,13 +110,14 @@ type Done = (error?: Error | null | false, result?: WriteRequest) => void
 export function wrapWrite(tap: Tap): (request: WriteRequest, done: Done) => void {
   const fn = tap.fn as (request: WriteRequest) => unknown
   return (request, done) => {
+    const count = request.writes.length
     const fail = (error: unknown): void => done(refusal(tap, error))
     // `done` is called outside the `try`: an error that it throws is not a refusal by the tap.
     const settle = (returned: unknown): void => {
       let rewritten: WriteRequest | undefined
       try {
         rewritten = returned === undefined ? request : rewrite(request, returned)
-        rewritten?.writes.forEach(checkWrite)
+        if (rewritten !== undefined) checkWrites(rewritten.writes, count)
       } catch (error) {
         return fail(error)
       }
@@ -133,6 +134,19 @@ export function wrapWrite(tap: Tap): (request: WriteRequest, done: Done) => void
     }
     if (isAsync) Promise.resolve(returned).then(settle, fail)
     else settle(returned)
+  }
+}
+
+/**
+ * Checks the writes after a tap, which got `count` of them. Throws if the tap has removed one in place. The caller would
+ * be told that this write was applied, and a `put` without its write would give a command that no node can decode.
+ */
+function checkWrites(writes: readonly (Write | undefined)[], count: number): void {
+  for (let at = 0; at < Math.max(count, writes.length); at++) {
+    const write = writes[at]
+    if (write === undefined)
+      throw new Error('it removed a write; keep every write, or throw to refuse the call')
+    checkWrite(write)
   }
 }
 

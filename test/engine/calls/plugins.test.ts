@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { ConcordError, Config, Store } from '../../../runtime/index.ts'
-import { definePlugin } from '../../../engine/plugin.ts'
+import { type Context, definePlugin } from '../../../engine/plugin.ts'
 import { unlookable } from '../plugin-host/host-fixture.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
@@ -36,6 +36,9 @@ const counter = (version = 1) =>
 
 const withPlugin = (definition: object, rest: Config = {}): Config =>
   ({ ...rest, use: [definition], plugins: { counter: true } }) as never
+
+const withSetup = (setup: (ctx: Context) => unknown, rest?: Config): Config =>
+  withPlugin(definePlugin({ name: 'counter', version: '1.0.0', apiVersion: 1, setup }), rest)
 
 interface Counter {
   add(n: number): Promise<{ sum: number; at: number; by: number }>
@@ -357,4 +360,20 @@ test('a write that a hook has made invalid in place is refused, and the store st
   decidedBy = 'rights'
   await put()
   assert.ok((await db.ttl('a'))! > 3000)
+})
+
+test('a hook that removes a write in place refuses the call, and the store stays usable', async (t) => {
+  const ways = [
+    (request: { writes: unknown[] }) => void (request.writes = []),
+    ({ writes }: { writes: unknown[] }) => (writes.pop(), { writes }),
+    ({ writes }: { writes: unknown[] }) => void Reflect.deleteProperty(writes, 0),
+  ]
+  for (const way of ways) {
+    const db = await memoryNode(
+      t,
+      withSetup(({ hooks }) => hooks.write.tap(way as never)),
+    )
+    await assert.rejects(db.put('a', 1), { code: 'PLUGIN_FAILED', message: /removed a write/ })
+    assert.equal(await db.get('a'), undefined)
+  }
 })
