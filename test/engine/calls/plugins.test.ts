@@ -377,3 +377,17 @@ test('a hook that removes a write in place refuses the call, and the store stays
     assert.equal(await db.get('a'), undefined)
   }
 })
+
+test('an actor that is a number is stored as text, and null means no actor', async (t) => {
+  const given: unknown[] = [42, 7n, null]
+  const stored: unknown[] = []
+  const db = await memoryNode(
+    t,
+    withSetup(({ hooks }) => {
+      hooks.authorize.tap((request) => void (request.actor = given[stored.length] as never))
+      hooks.applied.tap(({ changes }) => void stored.push(...changes.map(({ actor }) => actor)))
+    }),
+  )
+  for (const key of ['a', 'b', 'c']) await db.put(key, 1)
+  assert.deepEqual(stored, ['42', '7', undefined])
+})
