@@ -119,5 +119,7 @@ function packed(body: Uint8Array, given: MaybeCompressed): Packed | undefined {
   if (!isCompression(given.algorithm)) {
     throw new Error(`it returned the algorithm ${describe(given.algorithm)}, which no node reads`)
   }
+  // A string has a length too, but its characters would be stored as bytes that cannot be decompressed.
+  if (typeof given.data === 'string') throw new Error('data: found a string, expected a Uint8Array')
   return packCompressed(given.algorithm, body.length, given.data)
 }

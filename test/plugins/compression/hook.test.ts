@@ -113,3 +113,14 @@ test('a faulty tap fails the call and names its plugin', async (t) => {
     assert.equal(await db.get('a'), undefined)
   }
 })
+
+test('a compressor that returns text instead of bytes is reported, and the value stays readable', async (t) => {
+  const db = await tapped(
+    t,
+    each((value) => ({ algorithm: 'zlib', data: deflateSync(value).toString('base64') }) as never),
+  )
+  const text = 'text '.repeat(100)
+  await db.put('a', text)
+  assert.equal(await db.get('a'), text)
+  assert.match(db.failures.join(), /data: found .*, expected a Uint8Array/)
+})
