@@ -20,6 +20,7 @@
  *   keeper restores the saved state as the cluster's "first state". Ordinary reads and writes wait until then.
  */
 import { retry } from '../../helpers/retry.ts'
+import { checkFields, invalidArgument } from '../../../core/base/arguments.ts'
 import { AbortError, ConcordError, refusedAs } from '../../../core/errors.ts'
 import type { Hooks } from '../../../core/hooks/hooks.ts'
 import {
@@ -183,14 +184,14 @@ export class StateOfCluster implements WholeState {
   hash({ leaveOut = [] }: Pick<ReadStateOptions, 'leaveOut'> = {}): string | undefined {
     const { machine } = this.#ports.log()
     if (this.#ports.first?.state.isAwaited === true) return undefined
-    return hashOf(machine, spacesToRead(machine, [...leaveOut, ...this.#transient]).wanted)
+    return hashOf(machine, spacesToRead(machine, this.#transient.concat(leaveOut)).wanted)
   }
 
   async read({ leaveOut = [], limitBytes, signal }: ReadStateOptions = {}): Promise<StateReading> {
     const log = this.#ports.log()
     await log.readPoint('leader', 0, { deadlineMs: log.nowMs() + CONFIRM_MS, signal })
     const { machine } = log
-    const { spaces, wanted } = spacesToRead(machine, [...leaveOut, ...this.#transient])
+    const { spaces, wanted } = spacesToRead(machine, this.#transient.concat(leaveOut))
     const source = snapshotSource(machine, limitBytes ?? DEFAULT_LIMIT_BYTES, wanted)
     const { revision, clusterTime, wallTime } = source
     const plugin = this.#plugin
@@ -273,7 +274,9 @@ export class StateOfCluster implements WholeState {
       options.applyVersion ?? 0,
     )
     await this.#askAllMembers(signal, (deadline) => log.confirmApplyVersion(applyVersion, deadline))
-    if (options.isDryRun === true) return this.#dryRun(state, options, revision)
+    // The store's own calls spell the option `dryRun`. If that spelling were ignored, the keys would really be replaced.
+    if (options.isDryRun || ('dryRun' in options && options.dryRun))
+      return this.#dryRun(state, options, revision)
     const staged = `${STAGED_PREFIX}${nextId()}/`
     const partBytes = partBytesOf(log.machine)
     const stager = new Stager(space, staged, { clock, partBytes, timeoutMs: partTimeoutMs, signal })
@@ -314,6 +317,10 @@ export class StateOfCluster implements WholeState {
   }
 
   async compactHistory(options: CompactHistoryOptions = {}): Promise<CompactedHistory> {
+    if (typeof options !== 'object') throw invalidArgument('compactHistory', options, '{ revision }')
+    // Without `revision` the whole history is deleted, so a misspelled `revision` must not be ignored.
+    if (options.revision === undefined)
+      checkFields(options, ['revision', 'actor', 'token', 'signal'], 'compactHistory')
     const { clock, log, admit } = this.#ports
     const { token } = options
     const admitCaller = (): Promise<Admitted> | undefined =>

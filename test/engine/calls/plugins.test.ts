@@ -391,3 +391,24 @@ test('an actor that is a number is stored as text, and null means no actor', asy
   for (const key of ['a', 'b', 'c']) await db.put(key, 1)
   assert.deepEqual(stored, ['42', '7', undefined])
 })
+
+test('ctx.state obeys or refuses options that would otherwise delete or reveal more than was meant', async (t) => {
+  let ctx!: Context
+  const db = await memoryNode(
+    t,
+    withSetup((given) => (ctx = given).keepChanges({ retainBytes: 65_536 })),
+  )
+  await ctx.space.put('secret', 1)
+  const reading = await ctx.state.read({ leaveOut: 'counter' as never })
+  assert.deepEqual(reading.spaces, {})
+  assert.equal(ctx.state.hash({ leaveOut: 'counter' as never }), reading.hash)
+
+  await db.put('later', 1)
+  const options = { prefix: '', clusterTime: reading.clusterTime, elapsedMs: 0, dryRun: true }
+  assert.equal((await ctx.state.restore(reading, options)).removed, 1)
+  assert.equal(await db.get('later'), 1)
+
+  for (const given of [1, { through: 1 }])
+    await assert.rejects(ctx.state.compactHistory(given as never), { code: 'INVALID_ARGUMENT' })
+  assert.equal(ctx.changes.range.compacted, 0)
+})
