@@ -211,7 +211,7 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
       if (host.phase() !== 'setup') throw calledTooLate(name, 'unsafe', 'during setup')
       host.unsafe.push(() => {
         const line = typeof text === 'function' ? resultOrReport(name, 'unsafe', host.guard, text) : text
-        return line === undefined ? undefined : `plugins.${name}: ${line}`
+        return line ? `plugins.${name}: ${line}` : undefined
       })
       if (typeof text !== 'function') log.warn(text)
     },
@@ -233,8 +233,10 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
         }
       })
     },
-    // Convert a `URL` object, because the other members refuse this member's whole state unless each URL is a text.
-    reachedAt: (url: string | URL) => void host.urls.set(name, url instanceof URL ? url.href : url),
+    // Convert a `URL` object and leave out a missing URL, because the other members refuse this member's whole state
+    // unless each URL is a text.
+    reachedAt: (url: string | URL | undefined) =>
+      void (url ? host.urls.set(name, String(url)) : host.urls.delete(name)),
     routes: routesOf(plugin, host),
     metrics: host.metrics.forPlugin({
       name,

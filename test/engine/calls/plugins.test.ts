@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import type { ConcordError, Config, Store } from '../../../runtime/index.ts'
 import { type Context, definePlugin } from '../../../engine/plugin.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
 import { unlookable } from '../plugin-host/host-fixture.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
@@ -411,4 +412,19 @@ test('ctx.state obeys or refuses options that would otherwise delete or reveal m
   for (const given of [1, { through: 1 }])
     await assert.rejects(ctx.state.compactHistory(given as never), { code: 'INVALID_ARGUMENT' })
   assert.equal(ctx.changes.range.compacted, 0)
+})
+
+test('a member whose plugin has no URL to publish still reports its state to the others', async (t) => {
+  const config = withSetup((ctx) => {
+    ctx.reachedAt(undefined as never)
+    ctx.unsafe((() => false) as never)
+  })
+  const cluster = await testCluster({ nodes: 3, config })
+  t.after(() => cluster.close())
+  const { db } = await cluster.leader()
+  assert.deepEqual(
+    (await db.cluster.status()).map(({ state }) => state?.urls),
+    [{}, {}, {}],
+  )
+  assert.doesNotMatch((await db.status()).unsafe.join(), /plugins\.counter/)
 })
