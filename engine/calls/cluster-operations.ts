@@ -20,9 +20,10 @@
 import { type Call, NO_DETAILS, OPTIONS, throwIfAborted, withGrace } from './call-options.ts'
 import type { Status } from '../../core/api/status.ts'
 import { describe, invalidArgument } from '../../core/base/arguments.ts'
+import { encodeBody } from '../../core/codec/index.ts'
 import { copyArgument } from '../../core/codec/copy-argument.ts'
 import { type Admitted, admitLinearizably } from './admission.ts'
-import { AbortError, ConcordError } from '../../core/errors.ts'
+import { AbortError, ConcordError, messageOf } from '../../core/errors.ts'
 import { type RetireDone, USERS, encodeSliceRetire } from '../../core/machine/index.ts'
 import type { AdminRequest, AdminResult } from '../node/admin.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
@@ -72,9 +73,26 @@ const ofMember = (name: string, kind: 'remove' | 'promote' | 'demote'): StoreOpe
  * Returns a copy of the status, so that the caller cannot change objects that belong to the node or its plugins. For a
  * caller that may read only some keys, the counts cover only those keys, and the hash of the state is hidden.
  */
-function statusFor({ log, status }: Backend, { request: { visiblePrefixes } }: Admitted): Status {
-  if (visiblePrefixes === undefined) return copyArgument(status({ mayReadAllKeys: true }))
-  return restrictedStatus(copyArgument(status({ mayReadAllKeys: false })), log.machine.users, visiblePrefixes)
+function statusFor({ log, status }: Backend, { request: { visiblePrefixes, caller } }: Admitted): Status {
+  const copy = copyArgument(status({ mayReadAllKeys: visiblePrefixes === undefined }))
+  const shown = caller === 'client' ? { ...copy, reports: sendableReports(copy.reports) } : copy
+  return visiblePrefixes === undefined ? shown : restrictedStatus(shown, log.machine.users, visiblePrefixes)
+}
+
+/**
+ * Replaces each report of a plugin that cannot be sent to a client, for example because it contains an `Error`. The
+ * whole status would otherwise fail, and with it `concord health`.
+ */
+function sendableReports(reports: Status['reports']): Status['reports'] {
+  const sendable = { ...reports }
+  for (const [plugin, report] of Object.entries(sendable)) {
+    try {
+      encodeBody(report)
+    } catch (error) {
+      sendable[plugin] = { trouble: `the report is not plain data: ${messageOf(error)}` }
+    }
+  }
+  return sendable
 }
 
 /** The status once this node has applied every write that was acknowledged before the call. */

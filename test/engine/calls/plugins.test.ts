@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import type { ConcordError, Config, Store } from '../../../runtime/index.ts'
+import { type ConcordError, type Config, type Store, connect, open } from '../../../runtime/index.ts'
 import { type Context, definePlugin } from '../../../engine/plugin.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { unlookable } from '../plugin-host/host-fixture.ts'
@@ -427,4 +427,19 @@ test('a member whose plugin has no URL to publish still reports its state to the
     [{}, {}, {}],
   )
   assert.doesNotMatch((await db.status()).unsafe.join(), /plugins\.counter/)
+})
+
+test('a report that cannot be sent to a client does not fail the status', async (t) => {
+  const dir = await temporary(t)
+  const lastError = new Error('the service is down')
+  const db = await open(
+    withSetup((ctx) => ctx.reports(() => ({ lastError })), { storage: { dir }, log: { level: 'silent' } }),
+  )
+  await using client = await connect(dir)
+  try {
+    assert.match(JSON.stringify((await client.status()).reports), /"counter":{"trouble":".*lastError/)
+    assert.deepEqual((await db.status()).reports, { counter: { lastError } })
+  } finally {
+    await db.close()
+  }
 })
