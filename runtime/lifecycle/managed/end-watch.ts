@@ -309,12 +309,13 @@ export class EndWatch {
   async #hasEnded(keeper: EndKeeper, call: DiskCall): Promise<boolean> {
     const { clock, identity, otherClusters } = this.#parts
     const wasHeldBack = this.abstains || this.staysFollower
-    const verdict = await (identity.clusterId === '' ? undefined : keeper.judge?.(call))?.catch(
-      (error: unknown) => {
-        if (this.#verdict?.data !== 'outdated') this.#verdict = undefined
-        throw error
-      },
-    )
+    let verdict: DiskVerdict | undefined
+    try {
+      verdict = await (identity.clusterId === '' ? undefined : keeper.judge?.(call))
+    } catch (error) {
+      if (this.#verdict?.data !== 'outdated') this.#verdict = undefined
+      throw error
+    }
     if (verdict?.data === 'ended') return true
     // While another cluster of this name may be running, do not keep a verdict of "current" or "behind", and do not
     // resume. That cluster can still write, and may be about to restore the last backup.

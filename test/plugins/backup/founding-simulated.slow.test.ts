@@ -369,3 +369,27 @@ test('the status says what is at stake without a place, and without a schedule',
   assert.match(await unsafeWith(fleet.plugins()), /^plugins.backup: no schedule/)
   assert.equal(await unsafeWith(fleet.plugins({ schedule: '0 3 * * *' })), '')
 })
+
+test('a cluster comes back after a crash of all members if the functions of its keeper are synchronous', async (t) => {
+  const end = {
+    mark() {},
+    judge: () => ({ data: 'current' }),
+    resume: () => true,
+    claim: () => false,
+    beforeFounding() {},
+  }
+  const keeper = definePlugin({
+    name: 'keeper',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup: (ctx) => ctx.state.keepWith({ restore() {}, save() {}, end } as never),
+  })
+  const config = { use: [keeper], plugins: { autopilot: true, keeper: true } as Plugins }
+  const cluster = await testCluster({ nodes: 3, discovery: true, config })
+  t.after(() => cluster.close())
+  const names = cluster.nodes.map(({ name }) => name)
+  await cluster.node('n1').db.put('a', 1, { timeoutMs: 60_000 })
+  for (const name of names) cluster.crash(name)
+  for (const name of names) await cluster.start(name)
+  assert.equal(await cluster.node('n1').db.get('a', { timeoutMs: 60_000 }), 1)
+})
