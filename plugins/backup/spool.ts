@@ -121,7 +121,7 @@ function removeTemporaries(): void {
   for (const dir of temporaries) {
     try {
       rmSync(dir, { recursive: true, force: true })
-    } catch {} // an exit must not fail for it
+    } catch {} // a failed cleanup must not make the exit fail
   }
 }
 

@@ -18,13 +18,13 @@ const KEY = 'verdicts'
 /** A file can decay without a change of its size or time, so a successful verification counts only for this long. */
 export const VERIFIED_MS = 7 * 86_400_000
 /**
- * The most verdicts that are shared, which take about 30 kB. They must stay small, because they count against the same
- * memory allowance as the lock that a node takes to make a backup.
+ * The maximum number of shared verdicts, which then take about 30 kB. They must stay small, because they share a memory
+ * allowance with the lock that a node takes to make a backup.
  */
 const MAX_SHARED = 1000
 /**
- * The options of the store calls in `share`. They need a leader, but the cleanup that shares its verdicts does not. The
- * short timeout keeps the cleanup from waiting long while the cluster has no leader.
+ * The options of the store calls in `share`. These calls wait while the cluster has no leader. The cleanup of old
+ * backups, which calls `share`, needs no leader otherwise, so a short timeout keeps it from being held up.
  */
 const SHARING = { timeoutMs: 2000 }
 const SHARING_ATTEMPTS = 3
@@ -41,7 +41,7 @@ export class Verdicts {
   readonly #byId = new Map<string, Verdict>()
   /** How many verdicts this node has recorded since its start. */
   #recorded = 0
-  /** The value of `#recorded` that the last successful `share` covered. */
+  /** The value of `#recorded` at the last successful write of `share`. If it is lower, some verdicts are unshared. */
   #shared = 0
 
   /** @param place the name of the storage place. */
@@ -113,7 +113,10 @@ export class Verdicts {
     }
   }
 
-  /** Whether a verdict is still valid. "Intact" is also invalid if it is dated `VERIFIED_MS` or more in the future. */
+  /**
+   * Whether a verdict is still valid. "Damaged" always is. "Intact" is valid if its date is less than `VERIFIED_MS`
+   * away from now, in the past or in the future.
+   */
   #counts([, atMs, problem]: Verdict): boolean {
     return problem !== null || Math.abs(this.#clock.wallMs() - atMs) < VERIFIED_MS
   }

@@ -1,25 +1,26 @@
 /**
  * Remembers when each tag of a cache was last invalidated. A tag is a label on cached items, and invalidating it
- * normally just removes those items. But the adapter for Next.js also has values outside the cache, such as pages from
- * the build, and values that it may go on serving as stale. It asks this history whether they are outdated. Neither
- * evicting items nor clearing the cache changes the history.
+ * normally just removes those items. But the adapter for Next.js also serves values that are not removed: pages from
+ * the build, and values that may be served as stale for a while. It asks this history whether such a value is outdated.
+ * Neither evicting items nor clearing the cache changes the history.
  *
- * The cache's state machine (its "slice") already records each invalidation, with a rising serial number and the
- * revision, which is the store's counter of writes. But the slice records no time, and forgets old invalidations to
- * save room. So nodes copy the invalidations of tags into a hash table in the background, and add the time at which
- * they saw them. They use plain writes instead of new commands of the slice, so that a cluster with a history can be
- * rolled back to a release that lacks this feature.
+ * The cache's replicated state machine, called its "slice", already records each invalidation. It gives each a rising
+ * serial number, and notes the revision, which is the store's counter of writes. But the slice records no time, and
+ * forgets old invalidations to save room. So nodes copy the invalidations of tags into a hash table in the background,
+ * and add the time at which they saw them. The copying uses plain writes, not new commands of the slice, so that a
+ * cluster with a history can be rolled back to a release that lacks this feature.
  *
  * An invalidation can still get lost: the slice may forget it before it is copied, or a full bucket of the table may
- * drop it. A "floor" stands in for the lost ones. It is a revision and a time at which any tag that may be affected
- * counts as invalidated. If a bucket drops an invalidation of revision 70, each tag of that bucket without an entry
- * counts as invalidated at 70. That may cause a needless reload, but does not hide an invalidation.
+ * drop it. A "floor" stands in for the lost ones. It is a revision and a time, and every tag that may have lost an
+ * invalidation counts as invalidated then. For example, if a bucket drops an invalidation of revision 70, its floor
+ * rises to 70. Each tag that hashes to this bucket, but is not found in it, now counts as invalidated at 70. That may
+ * cause a needless reload, but does not hide an invalidation.
  *
- * A cache gets a history when the reserved tag `HISTORY_TAG` is first invalidated in it. The history uses these keys
- * among the plugin's private keys (`ctx.space`, of which `space.local` is this node's copy):
+ * A cache gets a history when the reserved tag `HISTORY_TAG` is first invalidated in it. The history is stored in
+ * `ctx.space`, the plugin's private keys. (`space.local` is this node's copy of them.) It uses three kinds of key:
  *
  *   history      The `Head`: how far the copying has got, and the floor of each cache.
- *   missed       Present if an invalidation with `HISTORY_TAG` arrived while the slice was not applying commands.
+ *   missed       Present if the slice did not apply an invalidation that included `HISTORY_TAG`.
  *   h/NUMBER     A `Bucket` of the hash table, which all caches share. It has its own floor, and an `Entry` for each
  *                tag: `[revision, wallMs, softSeconds, hash]`.
  *
@@ -62,12 +63,13 @@ import {
 
 interface Head {
   /**
-   * The slice's epoch at the last copy. An epoch is a number that the slice changes to declare all earlier reads
-   * outdated. If it has changed, the history may have missed invalidations.
+   * The slice's epoch at the last copy. The epoch is a number, taken from the clock, that the slice raises to declare
+   * all earlier reads outdated. If the slice now has another epoch, the history may have missed invalidations.
    */
   readonly epoch: number
-  /** The invalidations up to this serial number and revision have been copied. */
+  /** The slice's latest serial number at the last copy. The invalidations up to it have been copied. */
   readonly serial: number
+  /** The store's revision at the last copy. */
   readonly revision: Revision
   /** The floor of each cache that keeps a history, by name. The oldest history comes first. */
   readonly floors: ReadonlyMap<string, Moment>
@@ -75,7 +77,7 @@ interface Head {
 
 export const MISSED_KEY = 'missed'
 const HEAD_KEY = 'history'
-/** The most caches that can have a history. If one more gets a history, the cache with the oldest history loses it. */
+/** The maximum number of caches with a history. If one more gets a history, the oldest history is dropped. */
 const MAX_CACHES = 64
 /** The pause between two copies, which lets the invalidations of a burst share their writes. */
 const PAUSE_MS = 20
@@ -84,9 +86,10 @@ export class TagHistory {
   readonly #ctx: CacheContext
   readonly #local: CacheContext['space']['local']
   /**
-   * Saves `#copy` from scanning the same invalidations again. The slice also records invalidations of single keys, for
-   * which the head is not moved. This notes that no tag was invalidated from the head's serial number up to `serial`.
-   * It holds only while the head's key still has the revision `headRevision`.
+   * How far `#copy` has scanned without finding a tag. The slice also records invalidations of single keys, which are
+   * not copied and do not advance the head. If the head is at serial number 40, and 41 to 90 concern single keys,
+   * `serial` is 90 and the next scan starts there. It is valid only while the head's key has the revision
+   * `headRevision`.
    */
   #scanned = { headRevision: 0, serial: 0 }
   #isCopying = false
@@ -99,10 +102,10 @@ export class TagHistory {
   }
 
   /**
-   * Returns the last invalidation of each of these tags that is known to have one, and a floor that covers the lost
-   * invalidations.
+   * Looks up when each of these tags was last invalidated. A tag with no known invalidation is left out of the result.
+   * The result also has a floor, which covers the lost invalidations.
    *
-   * @param state the slice's `State` record, with its epoch, its latest serial number and its `tagFloor`.
+   * @param state the slice's summary record, with its epoch and its latest serial number.
    * @param name the name of the cache.
    * @param tags the ids of the tags. An id is the tag itself, shortened if it is very long.
    */
@@ -165,9 +168,9 @@ export class TagHistory {
   }
 
   /**
-   * Copies the new invalidations, and resolves with whether there was anything to write. It reads them without an
-   * `await` in between, so they belong to one moment. It writes the buckets first and the head last, so that an
-   * interrupted copy is simply repeated.
+   * Copies the new invalidations, and resolves with whether there was anything to write. It reads all invalidations
+   * before its first `await`, so that it sees one consistent state. It writes the buckets first and the head last, so
+   * that an interrupted copy is simply repeated.
    */
   async #copy(): Promise<boolean> {
     const local = this.#local
@@ -182,8 +185,11 @@ export class TagHistory {
         ? this.#scanned
         : head
     let invalidated = this.#tagsAfter(serial)
-    // There is nothing to write if no tag was invalidated, and the slice has forgotten none that was not copied.
-    // `tagFloor` is the revision up to which the slice has forgotten the invalidations of tags.
+    // There is nothing to write if all of these hold:
+    // - No tag was invalidated since the last copy.
+    // - The epoch is the same.
+    // - The slice has forgotten only invalidations that were copied. It has forgotten them up to the revision
+    //   `tagFloor`.
     if (invalidated.length === 0 && isCurrent && state[STATE.tagFloor] <= head.revision) {
       this.#scanned = { headRevision, serial: state[STATE.serial] }
       return false
@@ -202,7 +208,8 @@ export class TagHistory {
       floors: new Map(names.map((name) => [name, this.#floorOf(state, head, name)])),
     }
     const softSeconds = new Map<Revision, number>()
-    // Copy only the tags of caches with a history. Leave out `HISTORY_TAG` and the markers of soft invalidations.
+    // Copy only the tags of caches with a history. Leave out `HISTORY_TAG`, and the extra tag that marks an
+    // invalidation as soft (see `#entryOf`).
     const entries = invalidated
       .filter(({ name, tag }) => next.floors.has(name) && tag !== HISTORY_TAG && softSecondsIn(tag) === 0)
       .map(({ key }) => this.#entryOf(key, softSeconds))
@@ -232,22 +239,24 @@ export class TagHistory {
   }
 
   /**
-   * Returns the floor of a cache, as `[revision, wallMs]`. It is the floor in the head, raised in two cases:
-   *
-   * - The past is unknown. For a cache with a history, that is so if the epoch has changed. For a cache without one, it
-   *   is so if a backup was restored, which empties the plugin's keys, or if an invalidation was missed. The floor then
-   *   rises to the start of the epoch. An epoch's number serves as that time, because it is taken from the clock.
-   * - The slice has forgotten invalidations that were not copied. The floor then rises to `tagFloor`, the revision up
-   *   to which it has forgotten them. Their time is unknown, so the current time is used.
+   * Returns the floor of a cache, as `[revision, wallMs]`. Starts with the floor that the head has stored for the
+   * cache, and raises it if invalidations may have been lost since.
    */
   #floorOf(state: State, head: Head | undefined, name: string): Moment {
     const { [STATE.epoch]: epoch, [STATE.tagFloor]: tagFloor } = state
     const kept = head?.floors.get(name)
+    // Find out whether invalidations may have been lost without a trace:
+    // - A cache with a history (`kept`) may have lost some if the epoch has changed.
+    // - A cache without one may have lost some if a backup was restored, which empties the plugin's keys, or if the
+    //   slice did not apply an invalidation (`MISSED_KEY`).
     const hasLostPast =
       kept === undefined
         ? Reflect.get(this.#ctx.space, WAS_RESTORED) === true || this.#local.revision(MISSED_KEY) > 0
         : head!.epoch !== epoch
+    // If so, raise the floor to the start of the epoch. The epoch is taken from the clock, so it serves as that time.
     const floor = later(kept ?? NEVER, hasLostPast ? [0, epoch] : NEVER)
+    // The slice has forgotten the invalidations of tags up to the revision `tagFloor`. If the copying had not got that
+    // far, raise the floor to `tagFloor`. The time of those invalidations is unknown, so use the current time.
     return tagFloor > (kept === undefined ? 0 : head!.revision)
       ? later(floor, [tagFloor, this.#nowMs()])
       : floor

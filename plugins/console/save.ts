@@ -80,18 +80,19 @@ async function save({ body, store, memory }: RouteCall): Promise<object> {
 }
 
 /**
- * Returns `edited` with those of its byte arrays turned into a `Buffer` that should be one, judging by the old value
- * `before`. For each byte array, the first of these rules that applies decides:
+ * Returns the value `edited`, with a `Buffer` wherever the old value `before` suggests one. The first of these rules
+ * that applies gives each byte array its type, `Buffer` or plain `Uint8Array`:
  *
- * - If the old value had the same bytes, and in only one of the two types, they keep that type. So the user may move
- *   them to another field.
- * - If the old value had bytes in the same place, such as the same field, the new bytes get the type of those.
- * - Otherwise they become a `Buffer` if the old value had byte arrays, and all of them were a `Buffer`.
+ * 1. If the old value had the same bytes, always with the same type, use that type. So the user may move bytes to
+ *    another field.
+ * 2. If the old value had a byte array in the same place, such as the same field, use that array's type.
+ * 3. If the old value had byte arrays, and each was a `Buffer`, use `Buffer`.
+ * 4. Otherwise, leave it a `Uint8Array`.
  */
 function withBuffersOf(before: unknown, edited: unknown): unknown {
   /** For each place in the old value that has bytes, whether they are a `Buffer`. */
   const byPlace = new Map<string, boolean>()
-  /** The same by the content of the bytes. Undefined if that content occurs in both types. */
+  /** For each sequence of bytes in the old value, whether it is a `Buffer`. Undefined if it occurs in both types. */
   const byContent = new Map<string, boolean | undefined>()
   const places = new Places()
   places.mapBytes(before, (bytes, place) => {

@@ -25,8 +25,10 @@ export interface Algorithm {
   /** The whole units that count against the limit. */
   used(counter: Counter): number
   /**
-   * Returns the units that are used `elapsedMs` later, when the counter has `leftMs` until it expires. This is for
-   * listings of counters. They cannot call `advance`, because the limit is not stored with a counter.
+   * Returns what `used` would give `elapsedMs` later. Listings of counters use this instead of `advance`, which needs
+   * the limit, because the limit is not stored with a counter.
+   *
+   * @param leftMs the time that the counter has left at that later moment, until it expires.
    */
   usedAfter(counter: Counter, elapsedMs: number, leftMs: number, windowMs: number): number
   /**
@@ -146,9 +148,9 @@ const tokenBucket: Algorithm = {
     Math.ceil((used - refilled / windowMs) * (leftMs / (elapsedMs + leftMs))),
   add([used = 0, refilled = 0], cost, { limit, windowMs }, holdMs) {
     if (used + cost <= 0) return []
-    // Tokens that are taken in advance need care if the bucket is nearly full. It would refill before they are used,
-    // and a full burst plus those tokens would exceed the limit. So at least `cost` tokens plus those that `holdMs`
-    // refills are recorded as missing.
+    // Tokens that are taken in advance may be used up to `holdMs` later. A nearly full bucket would be full again by
+    // then, and a full burst plus those tokens would exceed the limit. So record enough missing tokens that `cost` of
+    // them are still missing after `holdMs`.
     const least = holdMs === 0 ? 0 : Math.min(limit, Math.ceil((limit * holdMs) / windowMs) + 1 + cost)
     return [Math.max(used + cost, least), refilled]
   },

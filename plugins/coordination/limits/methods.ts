@@ -57,8 +57,10 @@ const MAX_REMEMBERED_LENGTH = 1024
 const reserves = new WeakMap<AbortSignal, Reserves>()
 
 /**
- * Who calls through a `db` object. `db.with` makes such objects with other defaults, such as another access token. Two
- * objects with the same `key` have the same rights. `signal` is the object's default abort signal.
+ * The identity of a `db` object. `db.with` derives such objects with other defaults, such as another access token.
+ *
+ * - `key` is equal for two objects only if they have the same rights.
+ * - `signal` is the object's default abort signal.
  */
 interface Caller {
   readonly key: string
@@ -92,8 +94,8 @@ export function limit(
     const hold = holdMs === undefined ? undefined : { hold: holdMs / 1000 }
     return limits.take({ ...plain, key, cost: cost + extra, blockFor: undefined, ...hold })
   }
-  // Calls share permits only if these options are equal. `whenFull` is among them because, with `allow`, a store that
-  // is out of memory grants units without counting them. Calls with another setting must not get those.
+  // Calls share permits only if these options are equal. `whenFull` matters because, with `whenFull: 'allow'`, a store
+  // that is out of memory grants units without counting them. A call without that setting must not get uncounted units.
   const variant = `${algorithm} ${window} ${options.limit} ${options.whenFull}`
   return admit(ctx, options, OF_LIMIT, {
     key,
@@ -122,8 +124,9 @@ export async function add(ctx: MethodContext, options: LimitAddOptions): Promise
     })
     return { ok, used: count, resetMs, remaining: 0 }
   }
-  // A write reserves only a share of this room, the distance between the count and the limit. So reserves shrink as the
-  // count nears the limit. Beyond the limit they may grow again, because the application refuses all calls anyway.
+  // The "room" is the distance between the count and the limit, and a write takes only a share of it as permits. So it
+  // takes fewer permits as the count nears the limit. Above the limit it may take more again, which is harmless because
+  // the application then refuses all requests anyway.
   const roomOf = ({ used }: LimitResult): number => Math.abs((most ?? Infinity) - used)
   const windowMs = Math.round((options.ttl ?? 0) * 1000)
   const call = { key: options.key, variant: 'count', cost: by, windowMs, holdMs: undefined, take, roomOf }
@@ -180,7 +183,10 @@ function admit(
 const needsCommand = (options: object, known: ReadonlySet<string>): boolean =>
   Object.entries(options).some(([name, value]) => value !== undefined && !known.has(name))
 
-/** Returns the caller of a `db` object. Returns null if the object has a default `guard`, which rules out permits. */
+/**
+ * Returns the caller of a `db` object. Returns null if `db.with` has given the object a `guard`. The store has to check
+ * that condition on each write, so the object's calls cannot use permits.
+ */
 function callerOf(store: Store): Caller | null {
   if (!callers.has(store)) {
     const key = callerKey(store)

@@ -7,9 +7,9 @@
  * units, and the next nine calls are then answered from memory. The number of extra units follows the recent demand, so
  * a key that is rarely used takes none.
  *
- * Permits are counted in the store before any is handed out, and unused ones are never given back. If the counter had
- * been reset or its window had ended meanwhile, giving them back would free units that other callers have used. So when
- * a process crashes or otherwise forgets its permits, the only effect is that fewer calls are admitted.
+ * Permits are counted in the store before any is handed out, so a process that crashes or forgets its permits
+ * only causes fewer calls to be admitted. Unused permits are never given back. The counter may have been reset or its
+ * window may have ended meanwhile, and giving them back would then free units that other callers have used.
  *
  * Start reading at `Reserves.admit`. methods.ts decides which calls come here.
  */
@@ -17,8 +17,8 @@ import { type Clock, ConcordError, type Store } from '../../../engine/plugin.ts'
 import type { LimitResult } from './types.ts'
 
 /**
- * Permits are handed out for at most this long without asking the store. So within this time, a process notices that
- * the counter was reset, or that it was blocked (made to refuse all calls for a while, as a penalty).
+ * Permits are handed out for at most this long without asking the store. This limits how long a process can overlook
+ * that the counter was reset or blocked. (A blocked counter refuses all calls for a while, as a penalty.)
  */
 export const MAX_HOLD_MS = 1000
 /** Permits of a sliding window or a token bucket are held for at most this share of the window. */
@@ -27,16 +27,16 @@ export const HOLD_SHARE = 1 / 16
  * A write with extra units takes at most this share of what the limit has left, so that other processes get some too.
  */
 const SHARE_OF_ROOM = 1 / 16
-/** How many counters each of the two generations holds. See `#heldFor`. */
+/** The capacity of one generation of the cache of counters. `#heldFor` explains the generations. */
 const GENERATION = 5000
 /** The safety margin for durations: `ms` for rounding, and `share` for clocks that run at slightly different speeds. */
 const TOLERANCE = { ms: 2, share: 0.001 }
-/**
- * Permits of a sliding window or a token bucket need support from every server of the cluster. The write fails with a
- * code in `CANNOT_HOLD` if a server lacks that support, or does not answer when it is first needed. The process then
- * takes no extra units for this long.
- */
+/** How long the process takes no extra units after a write has failed with a code in `CANNOT_HOLD`. */
 const PAUSE_MS = 60_000
+/**
+ * Permits of a sliding window or a token bucket need support from every server of the cluster. A write gets one of
+ * these errors if a server lacks that support, or does not answer when the support is first needed.
+ */
 const CANNOT_HOLD: readonly string[] = ['INVALID_ARGUMENT', 'SLICE_MISSING', 'NOT_READY']
 
 /** One call of a rate limit, with the function that counts it in the store. */
@@ -46,7 +46,7 @@ export interface ReservingCall {
   readonly variant: string
   /** The units that this call uses. */
   readonly cost: number
-  /** The most units that one write may take. */
+  /** The upper bound on the units that one write takes, including `cost`. */
   readonly reserve: number
   /** How long a new counter lasts. */
   readonly windowMs: number
@@ -55,9 +55,10 @@ export interface ReservingCall {
    * a fixed window, which counts all units until the window ends.
    */
   readonly holdMs: number | undefined
-  /** This field and the next two decide whether the call may wait for another call's write. See `mayJoin`. */
+  /** The `db` object through which the call was made. `mayJoin` compares it, and `timeoutMs`, between two calls. */
   readonly store: Store
   readonly timeoutMs: number | undefined
+  /** Whether the call has its own abort signal. Such a call shares no write with other calls. */
   readonly hasSignal: boolean
   /** Returns how many units are left after this result. `SHARE_OF_ROOM` applies to that number. */
   readonly roomOf: (result: LimitResult) => number
@@ -70,8 +71,9 @@ export interface ReservingCall {
 /** A write in progress. Later calls can claim some of its extra units, and wait for it instead of writing too. */
 interface Flight {
   readonly call: ReservingCall
+  /** When the write began, on the monotonic clock. */
   readonly askedMs: number
-  /** The wall clock minus the monotonic one, at `askedMs`. */
+  /** The wall clock minus the monotonic clock, at `askedMs`. `withSleep` uses it to detect a suspended machine. */
   readonly wallOffsetMs: number
   readonly extra: number
   /** The part of `extra` that waiting calls get. */
@@ -87,8 +89,9 @@ interface Grant {
   readonly result: LimitResult
   readonly askedMs: number
   readonly answeredMs: number
-  /** The permits for other calls, and until when they may be handed out. */
+  /** The units that are available to other calls than the one that made the write. */
   readonly permits: number
+  /** Until when the permits may be handed out. */
   readonly untilMs: number
   /** The `wallOffsetMs` of the write from which `untilMs` was computed. `withSleep` needs it. */
   readonly wallOffsetMs: number
@@ -100,9 +103,9 @@ interface Held {
   last: Grant | undefined
   /** How many permits of `last` have not been handed out yet. */
   left: number
-  /** The permits that writes in progress bring, and that no call has claimed. With `left`, they stay below `reserve`. */
+  /** The unclaimed extra units of all writes in progress. `left + coming` stays below the option `reserve`. */
   coming: number
-  /** Whether this process has given units of the key back, which explains a count that has fallen. */
+  /** Whether this process has made a call with a negative cost for the key. The count may then fall without a reset. */
   hasRefunds: boolean
   /** The units that calls have asked for since the last write began. The next write takes up to twice as many. */
   demand: number
@@ -130,7 +133,7 @@ export class Reserves {
     this.#old.delete(key)
   }
 
-  /** Notes that this process gives units of a key back. */
+  /** Notes that this process gives units of a key back, through a call with a negative cost. */
   noteRefund(key: string): void {
     for (const generation of [this.#young, this.#old])
       for (const held of generation.get(key)?.values() ?? []) held.hasRefunds = true
@@ -156,8 +159,10 @@ export class Reserves {
       return mayJoin(call, flight.call)
         ? join(call, held, flight, withSleep(nowMs, wallMs, flight))
         : call.take(0)
-    // A new write is needed. It takes extra units only for a hot counter. Its total is limited by what `reserve` still
-    // allows, by twice the recent demand, and by a share of what the limit has left.
+    // A new write is needed. It takes extra units only for a hot counter. Its units in total have three upper bounds:
+    // - `reserve`, minus the permits that this process has or expects.
+    // - Twice the recent demand.
+    // - `room`, a share of what the limit has left.
     const room =
       isHot && nowMs >= this.#pausedUntilMs ? Math.floor(call.roomOf(last.result) * SHARE_OF_ROOM) : 0
     const extra = Math.max(0, Math.min(call.reserve - held.left - held.coming, 2 * demand, room) - cost)
@@ -290,9 +295,11 @@ const isStillHeld = ({ last, left }: Held, later: Answer, taken: number, wallMs:
 
 /**
  * For a fixed window: whether the leftover permits may be kept after the write `later`, which took `taken` units. They
- * may if the store still has the same counter, which includes them. Counters have no ID, so this compares the two
- * answers. After a reset, or after the count was set, the counter ends at another time. After a restore from a backup
- * or a loss of writes, it ends at the same time but has a lower count.
+ * may be kept only if the store still has the counter that counted them. Counters have no ID, so this compares the
+ * previous answer with the new one, and looks for two signs of a different counter:
+ *
+ * - The count is too low. That happens after a restore from a backup, or a loss of writes.
+ * - The window ends at another time. That happens after a reset, or after the count was set.
  */
 function isSameWindow(held: Held, later: Answer, taken: number, windowMs: number): boolean {
   if (held.last === undefined) return false
@@ -303,10 +310,10 @@ function isSameWindow(held: Held, later: Answer, taken: number, windowMs: number
   // Give up if the window of the previous write may have ended. `resetMs` is the time that a window had left.
   if (later.answeredMs >= askedMs + shortened(result.resetMs)) return false
   const toleranceMs = TOLERANCE.ms + (later.answeredMs - askedMs) * TOLERANCE.share
-  // A reset in the first moments of a window hardly moves its end, so the comparison of the ends below would miss it.
-  // So work out when the present window began, as its end minus `windowMs`. If that may have been after the previous
-  // write was sent, keep the permits only if they have not expired. Skip this test for a counter that has more than
-  // `windowMs` left, because its beginning is not known.
+  // The last test compares the ends of the two windows, and can miss a reset that came just after a window began. For
+  // example, a reset after 1 ms moves the end by only 1 ms. So work out when the present window began, as its end minus
+  // `windowMs`. If it may have begun after the previous write was sent, do not keep expired permits.
+  // The beginning is unknown for a counter that had more than `windowMs` left, so such a counter skips this test.
   const mayHaveBegunSince =
     result.resetMs <= windowMs && later.answeredMs + later.result.resetMs - windowMs >= askedMs - toleranceMs
   if (mayHaveBegunSince && later.answeredMs >= untilMs) return false

@@ -23,7 +23,7 @@ const CONTEXT_LINES = 3
  */
 const PIECES = /[^]{1,500}/gu
 const MAX_EDITS = 1000
-/** The limits on the lines that are shown: for one run of removed or added lines, and for the whole result. */
+/** At most `run` consecutive removed or added lines are shown, and at most `all` lines in the whole result. */
 const MAX_LINES = { run: 100, all: 600 } as const
 
 /** Returns the lines to show, or none if the values are equal. Pass undefined for a key that does not exist. */
@@ -69,8 +69,8 @@ function shortestEdit(old: readonly string[], now: readonly string[]): Run[] | u
   const furthest = new Map<number, Path>()
   for (let edits = 0; edits <= MAX_EDITS; edits++) {
     for (let diagonal = -edits; diagonal <= edits; diagonal += 2) {
-      // This diagonal is reached by a removal after the path `left`, or by an addition after the path `above`. Choose
-      // the one that gets further in the old text.
+      // Two paths with one edit fewer can be extended to this diagonal: `left` by removing a line, and `above` by
+      // adding one. Choose the path that then gets further in the old text.
       const [left, above] = [furthest.get(diagonal - 1), furthest.get(diagonal + 1)]
       const isRemoval = left !== undefined && (above === undefined || left.to >= above.to)
       const previous = isRemoval ? left : above

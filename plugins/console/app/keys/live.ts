@@ -35,8 +35,8 @@ interface Paced<T> extends Loaded<T> {
 
 /** Calls `load` at first and whenever one of `deps` changes. Returns the latest `data` or `error`, and `refresh`. */
 export function usePaced<T>(load: Load<T>, deps: readonly unknown[]): Paced<T> {
-  // `isPausing` is true from the request for a load until the end of that load's pause. `tests` collects the arguments
-  // of the calls of `refresh` that are waiting.
+  // `isPausing` is true while no new load may start: from the request for a load until the pause after it has ended.
+  // `tests` holds the `isOutdated` functions of the `refresh` calls that arrive meanwhile.
   const pace = useMemo(() => ({ isPausing: true, tests: new Set<Test<T>>() }), deps)
   const latest = useRef<Loaded<T> | null>(null)
   const maybeReload = (): void => {
@@ -114,7 +114,7 @@ export function useFeed(prefix: string, key: string | undefined, mayWatch: boole
   const failure = useWatch<Batch>(isWatching ? selection : undefined, ({ changes }, isFirst) => {
     if (performance.now() - rate.since > 1000) Object.assign(rate, { since: performance.now(), changes: 0 })
     rate.changes += changes.length
-    // For a connection's first message, report that any key may have changed. Changes before it may have been missed.
+    // Changes may have been missed before a connection's first message, so then report that any key may have changed.
     if (rate.changes > MAX_CHANGES_PER_SECOND) setExceeded(rate)
     else report(isFirst ? undefined : changes.map((change) => change.key))
   })

@@ -87,8 +87,11 @@ function disconnected(method: Method): ApiError {
 }
 
 /**
- * The latest call of `replaceOwnToken`. `old` is the secret that it replaces. `isDone` resolves with true once the user
- * is signed in with the new secret, and with false if the request failed or the user's secret changed meanwhile.
+ * The latest call of `replaceOwnToken`.
+ *
+ * - `old` is the token's secret before that call.
+ * - `isDone` resolves with true once the user is signed in with the new secret. It resolves with false if the request
+ *   failed, or if the page stopped using `old` meanwhile.
  */
 let replacement: { readonly old: string | undefined; readonly isDone: Promise<boolean> } | undefined
 
@@ -181,9 +184,10 @@ export const call = async <T>(method: Method, path: string, options?: RequestOpt
   (await envelope<{ readonly data: T }>(method, path, options)).data
 
 /**
- * Sends a request whose response has one JSON record per line, and yields the records as they arrive. The status has
- * been sent by the time that such a stream fails, so the node reports the failure in a last line that has only the
- * field `error`. That error is thrown.
+ * Sends a request whose response has one JSON record per line, and yields the records as they arrive.
+ *
+ * If the stream fails halfway, the node has already sent the HTTP status. So it reports the failure in a last line that
+ * has only the field `error`, and this function throws that error.
  */
 export async function* lines<T>(method: Method, path: string, options?: RequestOptions): AsyncGenerator<T> {
   const { token } = session.value

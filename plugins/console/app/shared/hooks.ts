@@ -133,12 +133,12 @@ export function useWatch<Batch>(
 }
 
 /**
- * Whether to give up on a watch that has failed before its first message. A transient error is retried, and any other
- * error from the node is final.
+ * Whether to give up on a watch that has failed before its first message.
  *
- * An error from a proxy is final only if no watch has worked yet (`hasServed` is false). If one has worked, the node
- * may just be away, and a proxy can answer with any error meanwhile. An error is taken to be the node's if its code is
- * written like `NO_LEADER`, and is not `PROXY`.
+ * - A transient error: retry.
+ * - Any other error from the node: give up. The node's errors have a code like `NO_LEADER`, other than `PROXY`.
+ * - Any other error from a proxy: retry if an earlier connection has worked (`hasServed`). The node may then just be
+ *   down for a while, during which a proxy can answer with any error.
  */
 function isFinal(failure: unknown, hasServed: boolean): boolean {
   if (isTransient(failure)) return false

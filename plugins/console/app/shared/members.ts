@@ -75,14 +75,14 @@ export interface Members extends Loaded<readonly Member[] | undefined> {
 }
 
 /**
- * The intervals while the Cluster view is open (`shown`), and while it is not. That view should show the loss of a
- * member within two seconds. The node waits up to a second for a silent member before it answers, so the interval has
- * to be well below a second.
+ * The polling intervals with Raft: `shown` while the Cluster view is open, and `background` otherwise. That view should
+ * show the loss of a member within two seconds. A request takes up to a second if a member is silent, so `shown` has to
+ * be well below a second.
  */
 const RAFT_POLL_MS = { shown: 400, background: 5000 }
 /**
- * The intervals are longer on PostgreSQL. There, each request reads a table whose rows change only every five seconds.
- * Views other than the Cluster view need the members only for links to them.
+ * The polling intervals with PostgreSQL. They are longer, because each request reads a table whose rows change only
+ * every five seconds. `background` is long because the other views use the list only to link to the members.
  */
 const POSTGRES_POLL_MS = { shown: 2000, background: 30_000 }
 const TIMEOUT_MS = 4000
@@ -91,8 +91,8 @@ const TIMEOUT_MS = 4000
  * Polls the list of members. The data is undefined if the list is not needed, as for a single Raft node whose Cluster
  * view is not open.
  *
- * @param status the result of `GET /status`. Nothing is requested without it, because the user may lack the permission
- *   for it. The list needs the same permission, and the node writes each refusal to its audit log.
+ * @param status the result of `GET /status`. While it is undefined, the list is not requested. The user may then lack
+ *   the permission that both requests need, and the node would write each refusal to its audit log.
  * @param isShown whether the current view shows the state of each member.
  */
 export function usePolledMembers(status: NodeStatus | undefined, isShown: boolean): Loaded<Members['data']> {
