@@ -66,9 +66,11 @@ export function expendable(backups: readonly DatedBackup[], rules: Retention, no
 }
 
 /**
- * Whether the rules apply to the backup. They do if this cluster created it, it still has its original name, and it is
- * neither known to be damaged nor in a bucket's archive. A copy under another name is exempt, because someone put it
- * there to keep it. The same goes for a recent backup that someone has uploaded again.
+ * Whether the rules may delete the backup. All of these must hold:
+ * - The cluster with the id `cluster` created it.
+ * - It still has its original name. Someone who made a copy under another name wants to keep that copy.
+ * - It is not a recent backup that someone has uploaded again, which also shows the wish to keep it.
+ * - It is not known to be damaged, and not in a bucket's archive.
  */
 export const isManagedBy = (cluster: string, { file, info, header, isUploaded }: Listed): boolean =>
   info.cluster === cluster &&
@@ -85,9 +87,12 @@ export interface Selection {
 }
 
 /**
- * How many backups one scheduled run may verify. The limit spreads the downloads over the runs. It is high enough to
- * verify each kept backup twice within `VERIFIED_MS`. That may still be too few, because runs can be missed and results
- * can be lost. So the limit also grows with `overdue`, the number of backups that wait to be deleted.
+ * Returns how many backups one scheduled run may verify. Each verification downloads a whole file, so the limit spreads
+ * this work over the runs.
+ *
+ * The limit is high enough to verify each kept backup twice within `VERIFIED_MS`. That may still be too little, because
+ * runs can be missed and results can be lost. Old backups then pile up, so the limit also grows with `overdue`, the
+ * number of backups that wait to be deleted.
  */
 const readsPerRun = (keepCount: number, intervalMs: number, overdue: number): number =>
   MIN_READS + Math.floor((2 * keepCount * intervalMs) / VERIFIED_MS + overdue / OVERDUE_PER_READ)
@@ -105,10 +110,10 @@ interface Run {
 /**
  * Selects the backups to delete, and counts only verified backups towards `keepCount`.
  *
- * If the rules leave nothing to delete, no file is read. Otherwise this verifies the backups that `keepCount` keeps,
- * unless they were verified within `VERIFIED_MS`. Even if all of them were, one is read again before anything is
- * deleted. If a scheduled run has used up its reads, a backup that it would have to verify is neither counted nor
- * deleted.
+ * If the rules leave nothing to delete, no file is read. Otherwise the backups that `keepCount` keeps are verified:
+ * - The run reads them, the newest first, until it has found one intact.
+ * - After that, it trusts the verifications of the last `VERIFIED_MS`, and reads only the backups that lack one.
+ * - If a scheduled run reaches its limit of reads, an unverified backup is kept, but does not count.
  *
  * @throws the error of a read, so that no backup is deleted while the place fails.
  */
@@ -158,7 +163,8 @@ export async function selectOld(
       else unusable.add(one)
     }
   }
-  // Also delete the recent backups that were left behind: those that are older than a backup that is being deleted.
+  // Also delete a recent backup if it is older than a backup that is being deleted. The node that made it has evidently
+  // left it behind.
   const deleted = candidates.filter(({ name }) => names.has(name))
   for (const { name, createdMs, revision } of all.filter(({ isRecent }) => isRecent))
     if (deleted.some((one) => one.createdMs > createdMs && one.revision >= revision)) names.add(name)

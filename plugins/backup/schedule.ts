@@ -28,7 +28,8 @@ const RETRY_MS = 60_000
 /** Maximum number of attempts after the first one. Their waits add up to about half an hour. */
 const MAX_RETRIES = 5
 /**
- * A stored time is ignored if it lies more than this far in the future. A node with a wrong wall clock has stored it.
+ * A time in `DONE` or `COUNTED` is ignored if it lies more than this far in the future. Such a time comes from a node
+ * whose wall clock was wrong.
  */
 const AHEAD_MS = 3_600_000
 /**
@@ -38,11 +39,11 @@ const MAX_SKIPPED = 1000
 
 interface Counted {
   /**
-   * The cron expression and its time zone. They reveal a change of the schedule. The past times of a new schedule were
-   * never due, so they must not be counted as skipped.
+   * The cron expression and its time zone, stored so that a change of the schedule is noticed. After such a change, the
+   * new schedule's past times must not be counted as skipped, because they were never due.
    */
   readonly schedule: string
-  /** The skipped times until then have been counted; in ms since 1970 UTC. */
+  /** All skipped times up to this time have been counted. In ms since 1970 UTC. */
   readonly untilMs: number
 }
 
@@ -57,7 +58,7 @@ export class Schedule {
   #failures = 0
   /** This node's own copy of `Counted.untilMs`, in case the write to the store has failed. */
   #countedMs = 0
-  /** Number of scheduled times without a backup that this node has counted; no other node counts the same. */
+  /** The number of skipped times that this node has counted. Each skipped time is counted by only one node. */
   skipped = 0
 
   private constructor(ctx: Context, backups: Backups, timetable: Timetable, schedule: string) {
@@ -76,8 +77,8 @@ export class Schedule {
   }
 
   /**
-   * Starts the schedule. If the last scheduled time has passed without a backup, for example because no node was
-   * running, that backup is made after `RETRY_MS`. It is left out if the next scheduled time comes sooner.
+   * Starts the schedule. The last scheduled time may have passed without a backup, for example because no node was
+   * running. The missed backup is then made after `RETRY_MS`, unless the next scheduled backup is due by that time.
    */
   async begin(): Promise<void> {
     const { clock } = this.#ctx
@@ -106,8 +107,8 @@ export class Schedule {
   }
 
   /**
-   * The last scheduled time that has passed since the one in `DONE`. Undefined if there is none, or if no scheduled
-   * backup has been made yet.
+   * Returns the latest scheduled time that was missed, which means that it lies between the time in `DONE` and now.
+   * Returns undefined if none was missed, or if no scheduled backup has ever been made.
    */
   async #missed(): Promise<number | undefined> {
     const done = await this.#ctx.space.get<number>(DONE)
@@ -136,9 +137,10 @@ export class Schedule {
   }
 
   /**
-   * Makes one attempt at the backup for `plannedMs`, and then sets the timer. After `busy` (the lock is taken) or
-   * `failed`, it tries again. After `over` (the backup exists, or no attempts are left), it waits for the next
-   * scheduled time.
+   * Makes one attempt at the backup for `plannedMs`, and then sets the timer according to the result:
+   * - `busy`: the lock is taken. Try again after `POLL_MS`.
+   * - `failed`: try again, after a delay that doubles with each failure.
+   * - `over`: the backup exists, or no attempts are left. Wait for the next scheduled time.
    */
   #run(plannedMs: number): void {
     void untraced(() => this.#attempt(plannedMs))
@@ -176,7 +178,7 @@ export class Schedule {
     if (await isDone()) return 'over'
     try {
       await withBackupLock(this.#ctx, signal, async (locked) => {
-        // Another node may have finished a run in the meantime.
+        // Another node may have made this backup in the meantime.
         if (await isDone()) return
         // Further scheduled times may have passed while this node waited. The backup is made for the latest of them.
         const dueMs = this.#lastFrom(plannedMs)
@@ -191,7 +193,8 @@ export class Schedule {
       if (ConcordError.is(error) && error.code === 'CONFLICT') return (await isDone()) ? 'over' : 'busy'
       throw error
     }
-    // Delete old backups in the background. The time between two runs decides how many backups this run may verify.
+    // Delete old backups in the background. That first verifies the backups that stay, and the longer the interval of
+    // the schedule is, the more of them it may verify at once.
     const intervalMs = (this.nextMs ?? Infinity) - this.#lastFrom(plannedMs)
     void this.#backups.applyRetention(intervalMs).catch((error: unknown) => {
       if (signal.aborted) return

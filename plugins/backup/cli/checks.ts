@@ -4,8 +4,9 @@
  * - If the whole cluster stopped now, would its last member have time to make a final backup while it closes?
  * - Has the history forked? That means that two clusters of the same name each have writes that the other lacks.
  *
- * If no node is running, the checks run in the command line's process, and `call.service` is undefined. Only the
- * destination is checked then. Otherwise `service.unreported` gives access to the running plugin's parts.
+ * If a node is running, the checks run on it, and reach the plugin's `Backups` object as `call.service.unreported`.
+ * Otherwise they run in the command line's process, where `call.service` is undefined, and only the destination is
+ * checked.
  */
 import { randomBytes } from 'node:crypto'
 import { access, constants } from 'node:fs/promises'
@@ -52,7 +53,8 @@ async function checkFork({
 /** Checks that files can be written, listed, read and deleted at the destination. */
 async function checkDestination(call: ChecksCall<BackupConfig, BackupService>): Promise<CheckResult[]> {
   const { service, options, node, signal } = call
-  // A drill rehearses a restore from another cluster's backups, and must not write to the destination.
+  // With `atFounding: 'drill'`, the cluster only rehearses a restore. It must not write to the destination, not even a
+  // test file.
   if (options.atFounding === 'drill') return []
   try {
     if (service !== undefined) return [await probe(service.place, service.unreported.spool, signal)]

@@ -4,7 +4,7 @@
  *
  * The node may run on another machine, and so cannot open the user's file. These commands therefore run in the command
  * line's process (`runAtClient`). They read or write the file there, and move its bytes in parts through `store`, which
- * is a client of the node. `backup create --path` and `backup restore FILE` use the same two functions.
+ * is a client of the node. `backup create --path` also uses `downloadTo`, and `backup restore FILE` uses `uploadFrom`.
  */
 import { randomUUID } from 'node:crypto'
 import fs from 'node:fs'

@@ -3,8 +3,8 @@
  * Backups are needed most when no node is running, so the commands must not depend on one.
  *
  * The command line reads three things by itself: a file that the user names, the directory given with `--path`, and the
- * configured backups of a stopped node. These paths are on the user's machine, and are never sent to a node. In the
- * remaining case, `localPlace` and `localBackup` return undefined, and the caller asks the running node.
+ * configured backups of a stopped node. It never sends their paths to a node. If the command means the backups of a
+ * running node, `localPlace` and `localBackup` return undefined, and the caller asks that node.
  *
  * A "place" is where backup files are stored: a directory, an S3 bucket or a custom storage.
  */

@@ -1,6 +1,6 @@
 /**
- * Reads the keys in a backup, and counts how a restore would change the store. Verifying a backup needs the first part,
- * and the dry run of a restore needs both.
+ * Reads the keys in a backup (`usersKeys`), which is needed to verify it. For the dry run of a restore, this file also
+ * counts how the restore would change the store (`differenceOf`).
  *
  * The "state" is the content of a backup after decryption and decompression. It is a stream of records, each with one
  * key and its value. A record's `space` says whether the key belongs to the users or to a plugin.
@@ -113,7 +113,8 @@ export async function* currentKeys(
   let after: string | undefined
   for (;;) {
     try {
-      // Only the first listing waits until the node is up to date. The later ones use 'eventual' to skip that wait.
+      // The first listing waits until the node is up to date. A listing that resumes after a refused key skips that
+      // wait, by using 'eventual'.
       yield* store.entries({ prefix, ...(after !== undefined && { after, consistency: 'eventual' }) })
       return
     } catch (error) {

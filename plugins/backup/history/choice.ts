@@ -16,10 +16,10 @@ import { type Choice, type Evidence, type Reached, historyOf } from './decide.ts
 /**
  * Builds the choice that keeps the cluster `chosen`, and gives up the other clusters of the same name.
  *
- * @param over the id of one of the clusters to give up (`--over`). It is needed in two cases. If the chosen cluster has
- *   no backup, the cluster name is taken from a backup of `over`. And if another cluster has restored the newest backup
- *   of the chosen one and has written since, `over` confirms that these writes may be lost. They may have been made
- *   after the operator was told which id to choose.
+ * @param over the id of one of the clusters to give up (`--over`). It is required in two cases:
+ *   - The chosen cluster has no backup. The cluster name is then taken from a backup of `over`.
+ *   - Another cluster has restored the chosen cluster's newest backup, and has written since. The operator may not know
+ *     of these writes, because they can be newer than the advice to choose this id. `over` confirms their loss.
  * @returns the choice, or else the argument that is refused and what was expected instead.
  */
 export function choiceOf(
@@ -34,11 +34,13 @@ export function choiceOf(
     const expected = `the id of a cluster with backups: ${idsOf(named).join(', ') || 'there is none'}`
     return { field: over === undefined ? 'cluster' : 'over', expected }
   }
-  // `own` has the backups of this cluster name, the highest revision first. `counted` has those that no operator has
-  // given up. `choice` is the earlier choice that is in force, if any.
+  // - `own`: the backups of this cluster name, the highest revision first.
+  // - `counted`: the backups in `own` that no operator has given up.
+  // - `choice`: the earlier choice that is in force, if any.
   const { own, counted, lineage, records, choice } = historyOf(evidence, found.clusterName ?? undefined)
   const others = own.filter(({ cluster }) => cluster !== chosen)
-  // Look for a backup of another cluster that has new writes, and that comes after every backup of the chosen cluster.
+  // Look for a successor of the chosen cluster. `next` is a backup of another cluster that has made writes of its own,
+  // and whose history includes every backup of the chosen cluster.
   const next = counted.find(
     (other) =>
       other.cluster !== chosen &&
@@ -50,8 +52,8 @@ export function choiceOf(
       field: 'cluster',
       expected: `${next.cluster}, which has continued it; to give that one up, add --over ${next.cluster}`,
     }
-  // Also give up the clusters that were founded after `next`, even if they have no backup yet. Such a cluster continues
-  // `next`, so its first backup would undo the choice.
+  // A cluster that was founded at or above the revision of `next` continues `next`. Give up such a cluster too, even if
+  // it has no backup yet, because its first backup would undo the choice.
   const founded = records.filter(
     (one) => one.cluster !== chosen && one.revision >= (next?.revision ?? Infinity),
   )
@@ -73,7 +75,8 @@ export interface ChoiceRequest {
 /**
  * Describes the writes that the choice would lose, with one line of text for each cluster that is given up.
  *
- * @throws `INVALID_ARGUMENT` - the choice is refused. `details.reason` is `unknownCluster` if `exists` would allow it.
+ * @throws `INVALID_ARGUMENT` - the choice is refused. `details.reason` is `unknownCluster` if the only problem is that
+ *   no backup mentions the chosen id. Setting `exists` avoids that error.
  */
 export function lossesOf(evidence: Evidence, { chosen, over, exists, clusterName }: ChoiceRequest): string[] {
   const refuse = (field: 'cluster' | 'over', expected: string, reason = 'refusedChoice'): never => {
@@ -91,7 +94,7 @@ export function lossesOf(evidence: Evidence, { chosen, over, exists, clusterName
       `the id of a cluster named "${clusterName}", not "${name}"`,
     )
   const { own, lineage, choice: earlier } = historyOf(evidence, name)
-  // The known ids are those of the clusters that have backups, and of the clusters that these continue.
+  // An id is known if its cluster has a backup, or if a backup lists it as a former cluster.
   const known = new Set(own.flatMap(({ cluster }) => lineage.lineOf(cluster)))
   if (exists !== true && !known.has(chosen))
     refuse(

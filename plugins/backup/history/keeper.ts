@@ -2,10 +2,12 @@
  * Answers a node's questions about which data to go on with: its own disk, a backup, or an empty state. The answers
  * come from the files at the backup destination, which outlive the nodes.
  *
- * When a whole cluster stops in an orderly way, the last voting member to close (the "last voter") stores a last
- * backup. That stop is called an end. Afterwards, either the last voter returns and resumes the cluster, or other nodes
- * claim the end: they create ("found") a new cluster, which restores the last backup. The two must not both succeed. So
- * each step is announced in a small file, called a mark: `ended`, then `resumed`, or `claimed` and `replaced`.
+ * When a whole cluster stops in an orderly way, the last voting member to close (the "last voter") stores a "last
+ * backup". That stop is called an "end". Each step from there is announced in a small file, called a "mark". The last
+ * voter writes the mark `ended`. Then one of two things can happen, and they must not both succeed:
+ * - The last voter returns and resumes the cluster. It writes the mark `resumed`, which cancels the end.
+ * - Other nodes "claim" the end: they create ("found") a new cluster, which restores the last backup. They write the
+ *   mark `claimed`, and then `replaced` once the claim has won.
  *
  * The rules are in `decide`, which is a pure function. The keeper does the I/O for it. It reads the files (the
  * "evidence") and calls `decide`. If `decide` asks for a mark to be written or for a backup to be verified, the keeper
@@ -44,7 +46,8 @@ export interface KeeperParts {
 export class Keeper implements EndKeeper {
   readonly #parts: KeeperParts
   /**
-   * When the last backup that this node has stored was started. The mark `ended` identifies the backup by this time.
+   * The `createdMs` of the last backup, once this node has stored one. The mark `ended` identifies the backup by this
+   * time.
    */
   #backupMs = NO_BACKUP
 
@@ -52,7 +55,10 @@ export class Keeper implements EndKeeper {
     this.#parts = parts
   }
 
-  /** Notes that this node has stored a last backup. Two attempts may finish in any order, so the later time is kept. */
+  /**
+   * Notes that this node has stored a last backup. If two attempts both store one, the later `backupMs` is kept,
+   * whichever attempt finishes first.
+   */
   saved(backupMs: number): void {
     this.#backupMs = Math.max(this.#backupMs, backupMs)
   }
@@ -63,9 +69,13 @@ export class Keeper implements EndKeeper {
   }
 
   /**
-   * Tells whether the data on this node's disk is still current. `behind` means that the disk lacks writes of its own
-   * cluster. `ended` tells the node to give up the disk, and `outdated` tells it to wait. Rejects if a backup that may
-   * have later writes cannot be read.
+   * Tells whether the data on this node's disk is still current. The verdicts are:
+   * - `current`: the node can go on with its data.
+   * - `behind`: a backup of the node's own cluster has writes that the disk lacks, so another member has to lead.
+   * - `ended`: a new cluster has replaced this one, so the node gives up its data.
+   * - `outdated`: the node has to wait, for example because of a fork.
+   *
+   * Rejects if a backup that may have later writes cannot be read.
    */
   async judge(call: DiskCall): Promise<DiskVerdict> {
     const answer = await this.#ask(() => ({ role: 'member', disk: this.#disk(call) }), call.signal)
@@ -83,8 +93,8 @@ export class Keeper implements EndKeeper {
   }
 
   /**
-   * For a node that has had no leader for a while. Resolves with true if the node should give up its disk for a new
-   * cluster. Rejects if the node has to wait.
+   * Tells a node that has had no leader for a while whether to give up its data in favor of a new cluster. Rejects if
+   * the node has to wait.
    */
   async claim(call: Parameters<EndKeeper['claim']>[0]): Promise<boolean> {
     const asker = (): Asker => ({ role: 'claimant', disk: this.#disk(call), mayClaim: call.mayClaim })
@@ -92,8 +102,11 @@ export class Keeper implements EndKeeper {
   }
 
   /**
-   * For a node without data that is about to found a cluster. Claims the end of the former cluster, if there is one. If
-   * that cluster has already resumed, returns the name of its mark `resumed`, and the node then waits for it.
+   * Claims the end of the former cluster, if there is one. It is called on a node without data that is about to found a
+   * cluster.
+   *
+   * @returns undefined, unless the former cluster has already resumed. In that case it returns the file name of the
+   *   mark `resumed`, and the node waits for that cluster.
    */
   async beforeFounding(signal: AbortSignal): Promise<string | undefined> {
     const answer = await this.#ask(() => ({ role: 'candidate' }), signal)
@@ -111,23 +124,27 @@ export class Keeper implements EndKeeper {
     return this.#askOrThrow(() => ({ role: 'founder' }), signal, damaged)
   }
 
-  /** Returns the highest revision of this cluster name. A cluster that starts empty on request begins above it. */
+  /**
+   * Returns the highest revision that the files show for any cluster of this name. A cluster that starts empty on
+   * request begins above that revision.
+   */
   async highest(signal: AbortSignal): Promise<Reached | undefined> {
     const { clusterName } = this.#parts
     return historyOf(await this.#parts.read(signal, clusterName), clusterName).highest
   }
 
   /**
-   * Called when a new cluster has found `backup` intact, and is about to restore it. If it is the last backup of an end
-   * that was not taken back, this completes the claim with the mark `replaced`.
+   * Completes a claim by writing the mark `replaced`. It is called when a new cluster has verified `backup`, and is
+   * about to restore it. It writes nothing unless `backup` is the last backup of a cluster that has ended and not
+   * resumed.
    */
   async succeed(backup: Backup, signal: AbortSignal): Promise<void> {
     await this.#ask(() => ({ role: 'successor', backup }), signal)
   }
 
   /**
-   * Cleans up the marks. The leader of a running cluster calls it. If the cluster has ended in an earlier election
-   * term, this takes that end back with the mark `resumed`. Then it deletes the marks that decide nothing any more.
+   * Deletes the marks that no longer affect any decision. The leader of a running cluster calls it. If this cluster has
+   * an end from an earlier Raft term, it evidently runs again, so the mark `resumed` is written first if it is missing.
    */
   async tidy({ clusterId, term, signal }: EndCall): Promise<void> {
     const parts = this.#parts
@@ -143,8 +160,9 @@ export class Keeper implements EndKeeper {
   }
 
   /**
-   * Deletes the records of other clusters of this name that this cluster's own record makes unnecessary. A record is a
-   * small file that says that a cluster was founded, and at which revision. The leader of a running cluster calls this.
+   * Deletes the records of other clusters of this name, if this cluster's own record has at least the same revision. A
+   * record is a small file that says that a cluster was founded, and at which revision. `spentRecords` has the exact
+   * rule. The leader of a running cluster calls this method.
    */
   async removeRecords({ clusterId, signal }: Omit<EndCall, 'term'>): Promise<void> {
     for (const { name } of spentRecords(await this.#parts.read(signal), clusterId)) {
@@ -170,15 +188,16 @@ export class Keeper implements EndKeeper {
   /**
    * Calls `decide` and carries out the steps that it asks for, until it returns an answer.
    *
-   * @param asker says who asks, and describes the node's disk. It is called again after each listing, because the node
-   *   may have applied its log in the meantime, and so have learned which clusters its data comes from.
+   * @param asker returns the role of the asking node, and a description of its disk. It is a function because the
+   *   description can change while the evidence is read: the node may apply more of its Raft log, and so learn which
+   *   clusters its data comes from.
    */
   async #ask(asker: () => Asker, signal: AbortSignal, damaged = new Map<string, Damaged>()): Promise<Answer> {
     const parts = this.#parts
     const written: Mark[] = []
     const verified = new Map<string, string | null>()
     for (;;) {
-      // A new cluster that picks its first state reads all backups. For the other questions, the newest are enough.
+      // A new cluster that picks a backup to restore reads all headers. For the other roles, the newest are enough.
       const evidence = await parts.read(signal, asker().role === 'founder' ? undefined : parts.clusterName)
       for (const one of evidence.damaged) damaged.set(one.name, one)
       const question = { ...asker(), clusterName: parts.clusterName, written, verified }

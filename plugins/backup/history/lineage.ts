@@ -12,8 +12,8 @@
  * B's line is [B, A], and its branch is a2. If both clusters wrote after a2, then a3 and b1 are a fork: each has writes
  * that the other lacks. There is no fork if B has written nothing, because b1 then holds the same data as a2.
  *
- * A "late upload" is no fork either. If A was killed while it uploaded a3, that file may appear after B has restored
- * a2. B has then gone on without a3, just as it has gone on without the writes that were in no backup.
+ * A "late upload" is no fork either. If A was killed while it uploaded a3, that file may appear only after B has
+ * restored a2. The writes in a3 then count as lost, like any writes of A that were in no backup.
  *
  * A `Point` identifies one state, such as a backup, by its cluster, revision and times. The header of a backup also
  * lists the cluster's line (`formerClusters`) and the branches of that line (`ancestry`).
@@ -46,8 +46,9 @@ export function pointOf({ cluster, createdMs, revision, clusterTime, isUnchanged
 }
 
 /**
- * Compares two points of the same cluster. Points with the same revision count as equal. Otherwise the cluster's clock
- * decides before the revision does, because a cluster that went on from an outdated disk uses revisions a second time.
+ * Compares two points of the same cluster. Points with the same revision count as equal. Other points are ordered by
+ * the cluster's clock, and the revision only breaks a tie. The revision alone could mislead: a cluster that went on
+ * from an outdated disk issues some revisions a second time.
  */
 const isAtOrBefore = (point: Point, other: Point): boolean =>
   point.revision === other.revision ||
@@ -55,7 +56,7 @@ const isAtOrBefore = (point: Point, other: Point): boolean =>
   (point.clusterTime === other.clusterTime && point.revision < other.revision)
 
 export class Lineage {
-  /** What all the descents together say about each cluster, by its id. */
+  /** Maps a cluster's id to its `Descent`, which is merged from all descents of that cluster. */
   readonly #clusters = new Map<string, Descent>()
   readonly #unasked: Set<string>
   readonly #descents: readonly Descent[]
@@ -74,8 +75,8 @@ export class Lineage {
         cluster: one.cluster,
         createdMs: Math.min(known.createdMs, one.createdMs),
         formerClusters: known.formerClusters ?? one.formerClusters,
-        // Prefer an ancestry that has the time of the restore. A node that has not yet applied the restore from its log
-        // knows less than the backups of its cluster do.
+        // Prefer an ancestry that has `restoredMs`. The descent from a node's disk may lack it, because the node has
+        // not yet applied the restore from its Raft log. The cluster's backups know more in that case.
         ancestry:
           known.ancestry?.restoredMs === undefined ? (one.ancestry ?? known.ancestry) : known.ancestry,
       })
@@ -96,8 +97,9 @@ export class Lineage {
     const later = this.#successors(state.cluster, point.cluster)
     const branch = this.branchFrom(point.cluster, state.cluster)
     if (branch !== undefined) return isAtOrBefore(point, branch)
-    // COMPAT(data, e3792eb9): a cluster that was founded by that build has not recorded which backup it restored. That
-    // backup is older than the cluster's first data, so compare the times instead.
+    // COMPAT(data, e3792eb9): a cluster that was founded by that build has not recorded which backup it restored. So
+    // compare times instead: assume that `point` is included if it was made before each later cluster got its first
+    // data.
     return (
       later.length > 0 &&
       later.every(({ ancestry, createdMs }) => point.createdMs <= (ancestry?.restoredMs ?? createdMs))
@@ -139,20 +141,23 @@ export class Lineage {
 
   /**
    * Whether a cluster may go on from `state` although `backup` exists. That is so if `state` has the writes of the
-   * backup, or if its history has knowingly gone on without them.
+   * backup, or if those writes count as given up.
    */
   supersedes(state: Point, backup: Point): boolean {
     if (this.contains(state, backup) || this.hasPassedOver(state.cluster, backup)) return true
     if (this.isDistantPast(state.cluster, backup)) return true
-    // A history that began after the backup was made supersedes it only if an operator asked for that new beginning,
-    // with `atFounding: 'empty'` or `recover`. A cluster that merely found no backup gives nothing up.
+    // The remaining case is an unrelated history that began after the backup was made. If an operator asked for that
+    // fresh start, with `atFounding: 'empty'` or `recover`, the backup is given up. If the cluster started empty merely
+    // because it found no backup, the backup still counts.
     return this.#isBeforeLine(state.cluster, backup) && !this.#isUnasked(state.cluster)
   }
 
   /**
    * Whether the backup belongs to the history of `cluster`, but is so old that its cluster has dropped out of the line
-   * (see `MAX_LISTED`). Such a backup needs no further check, because a new cluster waits if it sees a fork. So each
-   * founding since then has either kept the backup's writes, or has followed an operator's choice.
+   * (see `MAX_LISTED`).
+   *
+   * Such a backup cannot be a fork that still needs attention. Each cluster founded since then has checked for a fork,
+   * and would have waited if it saw one. So the backup's writes were either kept, or given up by an operator.
    */
   isDistantPast(cluster: string, backup: Point): boolean {
     return this.#isBeforeLine(cluster, backup) && this.#rootOf(cluster) === this.#rootOf(backup.cluster)
@@ -203,8 +208,8 @@ export class Lineage {
     if (branch?.restoredMs === undefined) return false
     const ageMs = branch.restoredMs - backup.createdMs
     if (ageMs < 0 || ageMs > LATE_UPLOAD_MS) return false
-    // Count the old cluster's backups that are newer than the restored one. A disk has the time Infinity, and is left
-    // out.
+    // Count the old cluster's backups that are newer than the restored one. A descent whose `createdMs` is Infinity
+    // describes a node's disk and not a backup, so it does not count.
     const later = this.#descents.filter(
       (one) => one.cluster === backup.cluster && one.createdMs > branch.createdMs && one.createdMs < Infinity,
     )
@@ -212,8 +217,8 @@ export class Lineage {
   }
 
   /**
-   * The branches of a cluster's line, the latest first, each with the time of its restore if that is known. For the
-   * latest branch, the ancestry keeps this time in a field of its own, so it is filled in here.
+   * Returns the branches of a cluster's line, the latest first. Each has `restoredMs` if that time is known. The latest
+   * branch is stored without it, so it gets the time from `Ancestry.restoredMs`.
    */
   #branchesOf(cluster: string): Ancestry['branches'] {
     const { branches = [], restoredMs } = this.#clusters.get(cluster)?.ancestry ?? {}
@@ -242,7 +247,8 @@ export class Lineage {
   }
 
   /**
-   * When the line began, in ms since 1970 UTC. If that is not recorded, the earliest time that is known of the line.
+   * Returns when the line began, in ms since 1970 UTC. If that is not recorded, it returns the earliest `createdMs` of
+   * the line's clusters.
    */
   #beganMs(cluster: string): number {
     const known = this.lineOf(cluster).flatMap((id) => this.#clusters.get(id) ?? [])
