@@ -16,8 +16,8 @@ import type { Match, Selected } from './selection.ts'
 import { SharedTimeSlice } from './shared-time-slice.ts'
 
 /**
- * After this many offers, the shared reader checks whether it must yield to the event loop. The change log limits the
- * batches in one turn of the loop, but it counts a batch once, however many watches get it.
+ * After this many offers, the shared reader checks whether it must yield to the event loop. The change log's own limit
+ * on batches per turn of the loop is not enough, because one batch can mean a thousand offers.
  */
 const OFFERS_PER_CHECK = 256
 
@@ -74,13 +74,12 @@ export class EqualWatches {
   }
 
   /**
-   * Opens a reader for a subscriber that is about to leave. If a compaction is deleting old changes, the new reader may
-   * read them for as long as the shared reader could have.
+   * Opens a reader for a subscriber that is about to leave. A compaction (`db.compactHistory`) deletes old changes, but
+   * lets open readers go on for a while. The new reader inherits that allowance from the shared reader.
    */
   fork(after: Revision, signal: AbortSignal): ChangeReading {
     const reading = this.read(after, signal, this.#reading)
-    // Use the reader once, by registering a callback and cancelling it at once. A compaction waits for a reader only
-    // from its first use on.
+    // A compaction waits only for readers that have been used. So use this one: register a callback, and cancel it.
     reading.whenMore(() => undefined)?.()
     return reading
   }

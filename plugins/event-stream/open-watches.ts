@@ -7,8 +7,8 @@
  *   slowest watch is to the end at which changes are dropped, and logs a warning.
  *
  * For example, if the history is limited to 100 MB and a watch has 85 MB still to read, 15 % of the history is "left"
- * for it. The share can be higher while those changes are younger than `retainMs`, because the log then keeps them
- * even beyond its size.
+ * as its safety margin. The margin can be larger while the unread changes are younger than `retainMs`, because the log
+ * keeps such changes even beyond its size limit.
  *
  * The list also provides the numbers for `db.status()` and for metrics.
  */
@@ -66,7 +66,7 @@ export class OpenWatches {
   readonly #options: OpenWatchesOptions
   readonly #open = new Set<OpenWatch>()
   readonly #byCaller = new Map<string, number>()
-  /** The watches that a warning was logged for, and that `#check` has not seen recover since. */
+  /** The watches that have been warned about. `#check` removes a watch when it finds that the watch has recovered. */
   readonly #warned = new WeakSet<OpenWatch>()
   #timer: Timer
   /** How many changes the watches have delivered since the node started. The watches add to it themselves. */

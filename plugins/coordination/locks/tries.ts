@@ -3,8 +3,8 @@
  * refused otherwise.
  *
  * Each caller of a lock has a ticket, which is a key in the store. The tickets form a queue in the order of their
- * creation, and those at the front hold the lock. The node follows these queues in memory, in a `LockTable`. That table
- * may lag behind the store.
+ * creation. A lock with N "permits" is held by the first N tickets, which are the "blockers" of the tickets behind
+ * them. The node follows these queues in memory, in a `LockTable`. That table may lag behind the store.
  *
  * A try for a held lock only reads, to confirm that the tickets which block it still exist. A try for a free lock
  * writes its ticket. The tries at one node take turns: if ten arrive for a free lock with one permit, one writes its
@@ -27,8 +27,8 @@ import type { Ticket, TicketState } from './queue.ts'
 import type { LockTable } from './table.ts'
 
 /**
- * A ticket that has lost the race is removed on the condition that the tickets which block it are unchanged. A mere
- * renewal of one of those tickets also fails that condition. So after this many failures, the condition is dropped.
+ * How often `#withdraw` tries to remove a ticket on the condition that its blockers are unchanged. After that, it
+ * removes the ticket without the condition, because even the renewal of a blocker's TTL makes the condition fail.
  */
 const CONDITIONAL_REMOVALS = 3
 
@@ -60,7 +60,7 @@ export class Tries {
   readonly #table: LockTable
   /** By the name of the lock. */
   readonly #writing = new Map<string, Writing>()
-  /** The most operations in one transaction (`limits.batch`). It is learned from the error when a read exceeds it. */
+  /** The maximum number of operations in a transaction (`limits.batch`), once a `BATCH_TOO_LARGE` has revealed it. */
   #batchLimit = Infinity
 
   constructor(table: LockTable) {
@@ -76,9 +76,9 @@ export class Tries {
   async take(call: Call, wanted: Try, place: () => Promise<Placed>): Promise<Placed | undefined> {
     const table = this.#table
     const { name, key, permits } = wanted
-    // The store's revision at this call's first read. Once the table has reached this revision, it shows a state that
-    // the lock has had during this call. That is recent enough to refuse the try without another read.
-    let currentFrom = Infinity
+    // The store's revision (its counter of writes) at this call's first read. Once the table has reached this revision,
+    // the table is fresh enough to refuse the try without another read.
+    let firstReadRevision = Infinity
     for (;;) {
       const { queues } = table
       const queue = queues?.get(name)
@@ -87,16 +87,17 @@ export class Tries {
       const writing = this.#writing.get(name)
       // Go on to `place` if the ticket exists already, or if there is room beyond what other tries are about to take.
       if (queue?.get(key) !== undefined || (room ?? 0) > (writing?.count ?? 0)) break
-      if (room === 0 && table.revision >= currentFrom) return undefined
-      // Ask the store before refusing, and once before waiting: the table may show blockers that are gone, or lack the
-      // caller's own ticket. Otherwise wait until the table is loaded, or until another try has ended.
-      if (room === 0 || currentFrom === Infinity) {
+      if (room === 0 && table.revision >= firstReadRevision) return undefined
+      // The table may show blockers that are gone, or lack the caller's own ticket. So read the store if the lock looks
+      // full, or if this call has not read it yet.
+      if (room === 0 || firstReadRevision === Infinity) {
         const blockers = room === 0 ? queue!.blockersOf(permits) : []
         const { revision, own, confirmed } = await this.#read(call, key, blockers)
         if (own !== undefined) break
         if (room === 0 && confirmed !== undefined) return undefined
-        currentFrom = Math.min(currentFrom, revision)
+        firstReadRevision = Math.min(firstReadRevision, revision)
       } else if (room === undefined) await table.until(key, () => table.queues, call)
+      // The lock has room, but other tries are about to take all of it. Wait until one of them has ended.
       else await writing!.oneEnded.promise
     }
     const end = this.#beginWriting(name)
@@ -142,9 +143,11 @@ export class Tries {
   }
 
   /**
-   * Reads the caller's ticket (`own`) and the tickets that block it from the store, linearizably. `confirmed` has the
-   * entries of the blockers if all of them still exist. If one is gone, this waits until the table has seen its
-   * removal, and `confirmed` is undefined. The caller can then look at the table again.
+   * Reads the caller's ticket (`own`) and its blockers from the store, linearizably.
+   *
+   * - If all blockers still exist, `confirmed` has their entries.
+   * - If a blocker is gone, `confirmed` is undefined. The method first waits until the table has seen the removal, so
+   *   that `take` or `#withdraw` can look at the table again.
    */
   async #read(
     call: Call,

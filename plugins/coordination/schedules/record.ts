@@ -7,10 +7,15 @@
  * - `schedules/NAME/run`, the "run key", exists during a run. It has a TTL, so it expires if the process dies. The job
  *   can make its writes conditional on this key.
  *
- * The first process that sees a planned time pass adds it to the record's queue `waiting`. It also adds the time to
- * `noted`, so that no other process queues it again. Later a process "claims" the time: in one transaction, it takes
- * the time out of `waiting` and creates the run key. Then it calls the job. A run is "lost" if its run key is gone and
- * no end was recorded. A user can also request a run by hand, which is called a manual run.
+ * A planned time goes through these steps:
+ *
+ * 1. The first process that sees the time pass adds it to the queue `record.waiting`. It also adds the time to
+ *    `record.noted`, so that no other process queues it again.
+ * 2. A process "claims" the time: in one transaction, it takes the time out of the queue and creates the run key.
+ * 3. That process calls the job, and then writes the outcome to the record and deletes the run key.
+ *
+ * A run is "lost" if its run key is gone, but the record has no outcome for it. A "manual run" is an extra run that a
+ * user has requested.
  *
  * COMPAT(data, e996b295): processes of earlier versions keep the record's optional fields, but do not read them.
  */
@@ -20,9 +25,9 @@ import type { RunInfo, RunOutcome, ScheduleInfo } from './types.ts'
 
 export const SCHEDULES = 'schedules/'
 const STATE = '/state'
-/** The most entries in a record's `noted`. */
+/** The maximum length of `record.noted`. */
 const MAX_SPANS = 32
-/** The most entries in a record's `lost`. */
+/** The maximum length of `record.lost`. */
 const MAX_LOST = 8
 
 export const stateKey = (name: string): Key => SCHEDULES + name + STATE
@@ -31,8 +36,8 @@ export const runKey = (name: string): Key => `${SCHEDULES}${name}/run`
 export const isRunKey = (key: Key): boolean => key.startsWith(SCHEDULES) && key.endsWith('/run')
 
 /**
- * Lets the code for locks watch run keys too, so that a running job can be told when its key is removed. That code
- * follows queues of "tickets", the keys of a lock's callers. Each run key counts as the only ticket of its own queue.
+ * Describes run keys to `LockTable`, so that it can tell a running job when its run key is removed. `LockTable` was
+ * made for locks, and follows queues of keys that it calls "tickets". Here each queue has just one ticket, the run key.
  */
 export const RUN_TICKETS: TicketKind = {
   prefix: SCHEDULES,
@@ -63,8 +68,8 @@ export interface StoredRun extends RunInfo {
 }
 
 /**
- * One try to run the job, waiting or running. Only manual runs and runs that may be retried have one. It stays in the
- * record during the run, so that whichever process finds the run ended can queue the retry (see attempts.ts).
+ * One try to run the job, which is waiting or running. The record lists attempts only for manual runs and for runs that
+ * may be retried. An attempt stays listed while it runs, so that any process can queue its retry (see attempts.ts).
  */
 export interface Attempt extends Pick<RunInfo, 'plannedMs' | 'isManual'> {
   /** 1 for the first try, 2 for the first retry, and so on. */
@@ -82,12 +87,12 @@ export interface Attempt extends Pick<RunInfo, 'plannedMs' | 'isManual'> {
   readonly origin?: Revision
 }
 
-/** The record. The field `scheduleFormat` tells it from a value of the application (see ../record-kinds.ts). */
+/** The state of a schedule. `scheduleFormat` sets it apart from an application's value (see ../record-kinds.ts). */
 export interface ScheduleRecord extends Pick<ScheduleInfo, 'cron' | 'timeZone' | 'nextMs' | 'lastOkMs'> {
   readonly scheduleFormat: 1
   /**
-   * The `createRevision` of the record's key. The write that creates the key cannot know it, and stores 0. A restore or
-   * an import creates the key anew, so a mismatch reveals that the record is a copy from the past.
+   * A copy of the `createRevision` of the record's key. A restore or an import creates the key anew, so the two then
+   * differ, which reveals that the record is out of date. A new record has 0, because its revision is not known yet.
    */
   readonly origin: Revision
   /**
@@ -98,28 +103,30 @@ export interface ScheduleRecord extends Pick<ScheduleInfo, 'cron' | 'timeZone' |
   /** Planned times that have not started, oldest first. */
   readonly waiting: readonly number[]
   readonly last: StoredRun | null
-  /** The run before `last`. It becomes `last` again if a process undoes its claim because it never called the job. */
+  /** The run before `last`. If the claim of `last` is undone, this run becomes `last` again. */
   readonly previous: StoredRun | null
   /**
-   * The latest lost runs. A process that got no answer to its claim has not called the job. If it finds its run here,
-   * it queues the planned time again.
+   * The latest lost runs. This list lets a process undo a claim to which it got no answer, and for which it therefore
+   * never called the job. If the process finds that run here, it queues the planned time again.
    */
   readonly lost: readonly Pick<StoredRun, 'id' | 'plannedMs'>[]
   readonly counts: Readonly<Record<Exclude<StoredOutcome, 'running'> | 'skipped', number>>
-  /** A random id. It lets a process tell whether two schedules of one name are in the same store (same-name.ts). */
+  /** A random id. If a process opens two schedules of one name, it shows whether they share a store (same-name.ts). */
   readonly id?: string
   readonly attempts?: readonly Attempt[]
-  /** The final attempt of the latest manual run that has succeeded or has used up its retries. */
+  /** The result of the latest manual run that is finished, because it has succeeded or has used up its retries. */
   readonly lastManual?: StoredRun
-  /** For each recent manual run, its last attempt that has ended. Callers who wait for their run find it here. */
+  /** The result of each recent manual run so far. A caller that waits for its run reads the outcome here. */
   readonly manualRuns?: readonly StoredRun[]
   /** How many of `counts.failed` were interrupted. */
   readonly interruptedCount?: number
   /** How many planned times were missed, which means that they passed and no process queued them. */
   readonly missedCount?: number
   /**
-   * The missed times of the last hour, oldest first. The latest missed time stays even if it is older. A process that
-   * was only slow or cut off may still queue such a time, and then removes it from this list and from `missedCount`.
+   * The missed times of the last hour, oldest first. The latest missed time is kept even after that hour.
+   *
+   * A time can turn out not to be missed, because a process that was only slow or cut off queues it late. That process
+   * then removes the time from this list, and lowers `missedCount`.
    */
   readonly missed?: readonly number[]
   readonly isPaused?: boolean
@@ -221,9 +228,11 @@ export const isNoted = (spans: readonly Span[], timeMs: number): boolean =>
   spans.some(([from, to]) => from <= timeMs && timeMs <= to)
 
 /**
- * Sorts the spans, and merges those that overlap or touch. If more than `MAX_SPANS` remain, it also closes gaps between
- * them, so the times in those gaps then count as noted. It begins with the gap that is shortest in relation to its
- * distance from now. For example, it closes a gap of an hour last month before a gap of a minute just now.
+ * Sorts the spans, and merges those that overlap or touch.
+ *
+ * If more than `MAX_SPANS` remain, it also merges spans across gaps, so the times in those gaps count as noted. Gaps
+ * that are short and far from now are closed first. For example, a gap of an hour last month is closed before a gap of
+ * a minute just now.
  */
 export function joined(spans: readonly Span[], nowMs: number): Span[] {
   const result: [number, number][] = []
@@ -233,9 +242,11 @@ export function joined(spans: readonly Span[], nowMs: number): Span[] {
     else result.push([from, to])
   }
   while (result.length > MAX_SPANS) {
-    // A gap's weight is its length, divided by the distance from now to its farther end. Suppose that a wrong clock has
-    // noted a time next year. The gap from today until then must stay open. Its weight is about 1, which is high, both
-    // for a process with the right clock and for the process with the wrong one.
+    // The gap with the lowest weight is closed. The weight is the gap's length, divided by the distance from now to the
+    // gap's farther end.
+    //
+    // Suppose that a process with a wrong clock has noted a time next year. Closing the gap from today until then would
+    // stop the schedule for a year. That gap has the high weight of about 1, whether `nowMs` is today or next year.
     const weights = result.slice(1).map(([end], at) => {
       const start = result[at]![1]
       return (end - start) / Math.max(Math.abs(nowMs - start), Math.abs(nowMs - end))

@@ -24,11 +24,11 @@ const FIRST_SECONDS = 30
 const KEPT_SECONDS = 3 * 86_400
 /** While a stream is open, its ticket is renewed at this interval. */
 const RENEW_MS = 3_600_000
-/** The most tickets of one token in the cluster. It is approximate, because nodes count them only now and then. */
+/** The limit on one token's tickets in the cluster. It is approximate, because nodes count them only now and then. */
 const MAX_TICKETS = 65_536
 /** After this many new tickets, the tickets of a token are counted again. */
 const RECOUNT_AFTER = 1024
-/** The most tokens for which `#room` has an entry. When it is full, it is cleared. */
+/** The maximum size of the map `#room`, which is cleared when it is full. */
 const MAX_COUNTED_OWNERS = 1024
 
 interface StoredTicket {
@@ -74,7 +74,10 @@ export class Tickets {
     return { ticket: `${owner}.${id}.${key.toString('base64url')}`, expiresIn: FIRST_SECONDS }
   }
 
-  /** Takes room for one more ticket, or throws. Counting needs a scan, so one count grants room for many tickets. */
+  /**
+   * Counts one more ticket against the token's limit, or throws. Counting the stored tickets needs a scan, so after
+   * each scan the node allows up to `RECOUNT_AFTER` tickets without another.
+   */
   #reserve(owner: string): void {
     let room = this.#room.get(owner) ?? 0
     if (room === 0) {

@@ -31,14 +31,14 @@ async function allIds(table: VersionTable): Promise<string[]> {
 }
 
 /**
- * Erases the changes up to the revision `through`. Also finishes any earlier compaction whose changes are hidden from
- * readers (`state.compacted`), but have not been erased yet (`state.erased`).
+ * Erases the changes up to the revision `through`. A compaction has two steps: it hides changes from readers (up to
+ * `state.compacted`), and then erases them (up to `state.erased`). This also erases what earlier ones have only hidden.
  */
 export async function eraseCompacted(table: VersionTable, through: Revision = 0): Promise<void> {
   const compacted = Math.max(through, table.state.compacted)
   if (!table.exists || table.state.erased >= compacted) return
-  // First record the revision. A member may have planned to save older changes, and its transaction may still be on its
-  // way. This write makes that transaction fail, so it cannot add versions that the erasure below would miss.
+  // First write the new `compacted`. Another member's transaction that saves older changes may still be on its way.
+  // This write makes that transaction fail, so it cannot add versions that the erasure below would miss.
   await table.update({ raised: { compacted } })
   // Every update drops the compacted versions of the keys that it visits, so it is enough to visit all keys.
   await table.update({ ids: await allIds(table), raised: { erased: compacted } })
@@ -78,8 +78,10 @@ interface Candidate {
   readonly revision: Revision
   readonly freedBytes: number
   /**
-   * The order of eviction: the highest rank goes first. The newest change of a key has its negated revision as its
-   * rank. Any other change has the bytes of that change and of all newer changes of its key together.
+   * The order of eviction: the highest rank goes first.
+   *
+   * - For a key's newest change, the rank is its negated revision, so it goes only after all positive ranks.
+   * - For an older change, the rank is the size of the key's history from the newest change back to this one, in bytes.
    *
    * For example, a key has changes at the revisions 90, 80 and 70, and each frees 500 bytes. Their ranks are -90, 1000
    * and 1500, so the change at 70 goes first.
@@ -99,8 +101,9 @@ export async function evict(table: VersionTable): Promise<void> {
     for (const [at, version] of versions.entries()) {
       const { revision, change } = version
       if (change === undefined) continue
-      // A change needs the value that it replaced, so that it can be undone. Evicting a change therefore frees the
-      // version before it (`replaced`). It frees its own version (`own`) only if no newer change needs that value.
+      // A change is kept with the value that it replaced, so that it can be undone. So evicting a change frees:
+      // - `replaced`: the version before the change.
+      // - `own`: the change's own version, unless the next newer change needs that as the value that it replaced.
       const replaced =
         versions[at + 1]?.revision === change.previousRevision ? weightOf(id, versions[at + 1]!) : 0
       const own = versions[at - 1]?.change?.previousRevision === revision ? 0 : weightOf(id, version)

@@ -33,12 +33,13 @@ const QUEUE_BYTES = 8 * 1024 * 1024
 /** Reading yields to the event loop after so many keys. */
 const KEYS_PER_TURN = 512
 /**
- * When the cursor is written although no key under the prefix has changed. A starting member reads the log from the
- * cursor on, so the cursor must not fall far behind. One of these conditions is enough:
+ * Limits on how far the cursor may lag while no key under the prefix changes. A starting member reads the log from the
+ * cursor on, so the cursor is written again when any of these is reached:
  *
  * - `revisions`: the cursor is this many revisions behind.
- * - `left`: less than this share of the log's retention is left before the log drops the changes after the cursor.
- * - `ms`: the cursor is this old. Its age also tells the cleanup whether any member still keeps the prefix.
+ * - `left`: the cursor's `changes.left()` is below this. That number falls from 1 to 0 as the log gets closer to
+ *   dropping the changes after the cursor.
+ * - `ms`: the cursor is this old. Without this renewal, cleanup.ts would in time take the prefix for abandoned.
  */
 const CURSOR_DUE = { revisions: 20_000, left: 0.75, ms: 86_400_000 } as const
 /** The largest share of the table that one value may take. A larger value would evict most others. */
@@ -66,13 +67,13 @@ export class Copier {
   readonly #count: number
   readonly #owner: CopierOwner
   #reading!: ChangeReading
-  /** A batch holds the changes of one revision. This is the part of the last batch that is not queued yet, by key. */
+  /** The changes of the last revision read that are not in the queue yet, as one batch for each key. */
   #rest: ChangeBatch[] = []
-  /** Whether reading has paused at a full queue. No callback is registered then, so `beginRound` must call `#read`. */
+  /** Whether `#read` has stopped because the queue is full. `beginRound` restarts it after emptying the queue. */
   #isPaused = false
-  /** The revision after which this copier has missed no change. */
+  /** This copier has missed no change after this revision. */
   #seenAfter = 0
-  /** While versions wait to be saved: the revision up to which nothing is waiting. */
+  /** All unsaved versions are newer than this revision. Valid only while `hasUnsaved` is true. */
   #savedThrough = 0
   /** The versions for the next round, by the id of their key. */
   #queue = new Map<string, Version[]>()
@@ -111,8 +112,8 @@ export class Copier {
   }
 
   /**
-   * Starts a new reading of the log. It continues from the cursor, or from `after` if that is later. In the second case
-   * changes may have been skipped, so `#seenAfter` becomes `after`.
+   * Opens a new reader of the log. Normally it continues from the cursor. If there is no cursor, or `after` is beyond
+   * it, the reader starts at `after`, and the changes up to `after` count as missed.
    */
   #open(after: Revision): void {
     const cursor = this.#table.cursor(this.prefix)
@@ -143,9 +144,9 @@ export class Copier {
       }
     } catch (error) {
       if (this.#ctx.signal.aborted || (ConcordError.is(error) && error.code === 'STOPPED')) return
-      // `COMPACTED` means that the log no longer has the next changes, because of its size limit, a call of
-      // `compactHistory`, or a restore. Continue after that gap. After any other error, treat the changes that are in
-      // the log now as unreadable, and continue after the newest one.
+      // - `COMPACTED`: the log no longer has the next changes, because of its size limit, a call of `compactHistory`,
+      //   or a restore. Continue after that gap.
+      // - Any other error: skip all changes that are in the log now, and continue after the newest one.
       const oldest = ConcordError.is(error) && error.code === 'COMPACTED' && error.details?.['oldest']
       const isGap = typeof oldest === 'number' && oldest > reading.position
       if (!isGap) this.#ctx.log.warn({ err: error }, 'keep: the change log could not be read')
@@ -181,13 +182,13 @@ export class Copier {
    */
   beginRound(): boolean {
     const cursor = this.#table.cursor(this.prefix)
-    // If another member has copied further than this one has read, jump ahead to the cursor. This node may have caught
-    // up by installing a snapshot of the data, and may still be waiting for the changes that it skipped in that way.
+    // If another member has copied further than this one has read, jump ahead to the cursor. This node's log may lack
+    // the changes in between for now, if the node has caught up by installing a snapshot of the data.
     if (cursor !== undefined && cursor.through > this.#position) this.#open(cursor.through)
     if (this.#round !== undefined) return true
     const { recorded } = this.#ctx.changes.range
-    // Writing the cursor uses up a revision, so the cursor is behind again at once. That must not cause the next write.
-    // So being behind counts only if the log has recorded a change since the last round.
+    // Writing the cursor advances the store's revision, so the cursor is behind again at once. To avoid endless writes,
+    // being behind counts only if the log has recorded a change of a key since the last round.
     const isDue = this.#isOld(cursor) || (recorded > this.#recorded && this.#isBehind(cursor))
     if (this.#queue.size === 0 && !isDue) return false
     this.#recorded = recorded
@@ -209,7 +210,7 @@ export class Copier {
     return behind >= CURSOR_DUE.revisions || (behind > 0 && changes.left(through) < CURSOR_DUE.left)
   }
 
-  /** Writes the round's versions that no other member has written. Rejects like a write, and can then be repeated. */
+  /** Writes the round's versions that no other member has written. If a write fails, this can be called again. */
   async save(): Promise<void> {
     const round = this.#round
     if (round === undefined) return
@@ -218,8 +219,8 @@ export class Copier {
     try {
       await this.#write(round)
     } catch (error) {
-      // If `limits.valueBytes` has been lowered since a value was written, its copy is refused. Drop the versions whose
-      // value or description exceeds the new limit, so that the next attempt can succeed.
+      // The store refuses the copy of a value if `limits.valueBytes` has been lowered since the value was written. Drop
+      // the versions whose value or metadata exceeds the new limit, so that the next attempt can succeed.
       const limit = ConcordError.is(error) && error.code === 'VALUE_TOO_LARGE' && error.details?.['maxBytes']
       if (typeof limit === 'number')
         this.#leaveOut(
@@ -233,7 +234,7 @@ export class Copier {
     this.#savedThrough = round.through
   }
 
-  /** Writes a round and the cursor. Skips each key whose newest version the cursor shows to be copied already. */
+  /** Writes a round and the cursor. Skips a key if the cursor already covers the key's newest version. */
   #write({ versions, through }: Round): Promise<void> {
     const table = this.#table
     const copied = table.cursor(this.prefix)
@@ -243,15 +244,15 @@ export class Copier {
     return table.update(
       {
         ids,
-        // Merge the new versions with the stored ones, and keep the last `#count` changes. Drop the new versions from
-        // before the last restore of a backup, because the restored table may come from another store.
+        // Merge the round's versions with the stored ones, and keep the last `#count` changes. If a backup has been
+        // restored, first drop the round's changes from before the restore: the backup may be of another store.
         versions: (id, stored) =>
           retained(merged(stored, retained(versions.get(id)!, table.restoredAt)), 0, this.#count),
-        // Extend the cursor by the range that this copier has seen. Leave it alone if there are no versions to write
-        // and it is not due, or if the whole round is from before a restore.
+        // Extend the cursor by the range that this copier has seen.
         cursor: () => {
           const cursor = table.cursor(this.prefix)
           const isDue = this.#isOld(cursor) || ((cursor?.through ?? 0) < through && this.#isBehind(cursor))
+          // Leave the cursor alone if nothing needs writing, or if the whole round is from before a restore.
           if ((ids.length === 0 && !isDue) || through < table.restoredAt) return undefined
           const own = { after: Math.min(this.#seenAfter, through), through }
           return [this.prefix, { ...joined(cursor ?? own, own), time: this.#ctx.clock.wallMs() }]

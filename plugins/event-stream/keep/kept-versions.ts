@@ -35,12 +35,13 @@ const PAUSE_MS = 100
 /** How often an idle member checks for work, and how long it pauses after a failed round. */
 const CHECK_MS = 1000
 /**
- * Replaces `CHECK_MS` for the checks of a member without the option. Such a member only cleans up the versions that
- * other members have saved, or that it saved itself when it had the option.
+ * How often a member without the option `keep` checks for work. Its only work is to clean up versions that were saved
+ * earlier or by other members.
  */
 const CHECK_WHILE_OFF_MS = 60_000
-/** A member waits this long for each member that is ahead of it, but for at most `MAX_TURNS` members. */
+/** Before a round, a member waits this long for each member that has an earlier turn. */
 const TURN_MS = 500
+/** No member waits for more than this many turns. */
 const MAX_TURNS = 10
 /** How often a member removes the versions of keys that were deleted long ago, and of prefixes that nobody keeps. */
 const CLEANUP_MS = 3_600_000
@@ -88,7 +89,7 @@ export class KeptVersions {
     if (prefixes.length > 0) ctx.onDrain(() => this.#drain())
   }
 
-  /** Why this member cannot save versions now, or has lost some lately. The text names no key. */
+  /** Why this member cannot save versions now, or has lost some lately. The text does not reveal any key. */
   get trouble(): string | undefined {
     const loss = this.#loss
     const isRecent = loss !== undefined && this.#ctx.clock.monotonicMs() - loss.atMs < LOSS_REPORTED_MS
@@ -103,7 +104,7 @@ export class KeptVersions {
     const { table } = this
     if (!table.exists) return undefined
     // To find gaps in the history, the reader needs the ranges of revisions in which no change of the key was missed.
-    // The table stores such a range for each prefix, called its cursor. This member's copiers may know fresher ones.
+    // The table stores one such range for each prefix, its "cursor". This member's copiers may have got further since.
     const cursors = table
       .prefixes()
       .flatMap((prefix) => (key.startsWith(prefix) && table.cursor(prefix)) || [])
@@ -118,7 +119,7 @@ export class KeptVersions {
 
   /**
    * Erases the saved changes up to the revision `through`, for `db.compactHistory`. This node must have reached that
-   * revision. Rejects like a write.
+   * revision. Rejects with the store's error if a write fails for good.
    */
   async erase(through: Revision, signal: AbortSignal): Promise<void> {
     const { clock } = this.#ctx
@@ -131,7 +132,7 @@ export class KeptVersions {
     return this.#copiers.some(({ hasUnsaved }) => hasUnsaved)
   }
 
-  /** Runs rounds until the plugin closes. While nothing is unsaved, it waits for a copier's call or the next check. */
+  /** Runs rounds until the plugin closes. When all is saved, it sleeps until a copier wakes it or a check is due. */
   async #run(): Promise<never> {
     const { clock, signal } = this.#ctx
     for (let checkMs = CHECK_MS; ;) {
@@ -165,8 +166,8 @@ export class KeptVersions {
     if (turn > 0) await sleep(clock, turn * TURN_MS, { signal, keepAlive: false })
     if (!this.#ctx.figures().raft.isReady) return true
     await this.#writes.run('', signal, async () => {
-      // Finish any compaction. The member that took the call of `compactHistory` normally erases the versions itself,
-      // but it may have crashed, or may not know of kept versions.
+      // Erase the versions that `compactHistory` has only hidden. The member that took that call normally erases them
+      // itself, but it may have crashed, or may not know of kept versions.
       await eraseCompacted(table)
       if (isCleanupDue) {
         await removeAbandoned(
@@ -211,9 +212,9 @@ export class KeptVersions {
     const { clock, signal } = this.#ctx
     const saving = this.#writes.run('', signal, async () => {
       if (!this.#ctx.figures().raft.isReady) return
-      // Save what each copier has set aside for an unfinished round, and then what it has read since. A copier without
-      // versions may still save its cursor, the position from which the next start reads. Saving it matters, because
-      // the change log may drop an old position, and the next start may then have to assume a gap.
+      // Save each copier's unfinished round, and then a last round with what it has read since. That last round may
+      // consist of only the cursor, the position from which the next start reads. If the cursor stayed behind, the
+      // change log might drop that position, and the next start would have to assume a gap.
       for (const copier of this.#copiers) {
         await copier.save()
         if (copier.beginRound()) await copier.save()

@@ -8,8 +8,8 @@
  * - `kept/versions/ID/REVISION` describes a version, and `kept/values/ID/REVISION` holds its value. `ID` stands for the
  *   user's key (see `idOf`).
  * - `kept/cursors/PREFIX` is a "cursor", which says how far the changes under a prefix have been copied here.
- * - `kept/state` holds four numbers: the three fields of `State`, and the first revision of `kept/origin`.
- * - `kept/origin` reveals that a backup has been restored, because a restore gives it a new revision.
+ * - `kept/origin` is an empty record that serves to detect the restore of a backup (see `ORIGIN`).
+ * - `kept/state` holds four numbers: the three fields of `State`, and the revision at which `kept/origin` was created.
  *
  * To change the table, a member "plans" a transaction: it compares its local copy of the records with what they should
  * be. Every transaction checks that `kept/state` is unchanged, and writes it. So if another member has written first,
@@ -30,8 +30,8 @@ import { retained, type Version, weightOf } from './versions.ts'
 
 const STATE = 'kept/state'
 /**
- * This record is written only once, so only a restore changes its revision. `STATE` remembers the first revision. If
- * the two differ, the table has come from a backup.
+ * This record is written only once, and `STATE` stores the revision of that write. Restoring a backup gives the record
+ * a new revision. So if its revision differs from the one in `STATE`, the table has come from a backup.
  */
 const ORIGIN = 'kept/origin'
 const CURSORS = 'kept/cursors/'
@@ -41,11 +41,11 @@ const HASH_CHARACTERS = 22
 const DIGITS = 16
 /** Once a transaction adds this many bytes, further versions go into the next one. */
 const TXN_BYTES = 512 * 1024
-/** The fewest operations that a transaction must allow: the two records of a version, a cursor and the state. */
+/** The smallest usable transaction: two operations for a version, one for a cursor, and one for `STATE`. */
 const MIN_OPERATIONS = 4
 /** Long loops yield to the event loop after this time. */
 const SLICE_MS = 2
-/** The table may use these shares of the store's memory quota and of its heap quota, whichever is less. */
+/** The table may use 1/32 of the store's memory quota, or 1/8 of its heap quota, whichever is less. */
 const SHARE = { ofQuota: 1 / 32, ofHeapQuota: 1 / 8 } as const
 
 type Write = TxnRequest['success'][number]
@@ -71,7 +71,7 @@ interface State {
   readonly erased: Revision
 }
 
-/** A change of the table. Its functions are called again whenever another member has written first. */
+/** A change of the table. Its functions may be called several times, because a failed transaction is planned anew. */
 export interface Update {
   /** The ids of the keys to visit. */
   readonly ids?: readonly string[]
@@ -191,9 +191,10 @@ export class VersionTable {
   }
 
   /**
-   * Applies an update in as many transactions as it needs. Rejects like a write, and can then be repeated.
+   * Applies an update in as many transactions as it needs. If one of them rejects, the update can safely be repeated.
    *
-   * @param makeRoom evicts versions if the table is too large. Awaited after each transaction that completes a key.
+   * @param makeRoom evicts versions if the table is too large. It is awaited after each transaction that finishes the
+   *   writes for a key.
    */
   async update(update: Update, makeRoom?: () => Promise<void>): Promise<void> {
     const slice = new TimeSlice(this.#ctx.clock, SLICE_MS)
@@ -205,15 +206,15 @@ export class VersionTable {
         steps.push({ writes: [writeOf(CURSORS + cursor[0], cursor[1])], addedBytes: 0 })
       const raised = isLast ? update.raised : undefined
       if (steps.length > 0 || raised !== undefined) {
-        // Write `ORIGIN` first, in a transaction of its own, because its revision is known only afterwards. The next
-        // transaction then stores that revision in `STATE`. So every backup that has versions also has that revision.
+        // A new table gets `ORIGIN` in a transaction of its own, because a revision is known only after its write. The
+        // next transaction stores that revision in `STATE`, so no backup can have versions without having it too.
         if (!this.exists) {
           await this.#commit([{ writes: [writeOf(ORIGIN, {})], addedBytes: 0 }])
           continue
         }
         if (!(await this.#commit(steps, raised))) continue
-        // Make room only if this transaction has completed a key. An eviction in the middle of a key could remove the
-        // versions just written, and the next plan would write them again.
+        // Make room only if this transaction has finished the writes for a key. If a key is half written, an eviction
+        // could remove its new versions, and the next plan would write them again.
         if (next > from) await makeRoom?.()
       }
       if (isLast) return
@@ -281,8 +282,8 @@ const writeOf = (key: Key, record: object | null): Write =>
 /**
  * Yields the steps that turn a key's `stored` versions into the `wanted` ones. Both lists are ordered newest first.
  *
- * The steps may be spread over several transactions, and readers can see the table between them. Deletions come before
- * writes, and both go from old to new, so that the history has no unnoticed hole meanwhile.
+ * The steps may be spread over several transactions, and readers can see the table in between. So that they see no hole
+ * in the history without noticing it, the order is: first the deletions, oldest first, then the writes, oldest first.
  */
 function* stepsBetween(id: string, stored: readonly Version[], wanted: readonly Version[]): Generator<Step> {
   const staying = new Set(wanted.map(({ revision }) => revision))

@@ -12,13 +12,14 @@ import type { ChangeBatch, LoggedChange, Revision, Value } from '../../../engine
 import { factsOf } from '../history/facts.ts'
 import type { HistoryChange } from '../history/types.ts'
 
-/** Describes a write with the fields that `db.history` shows, such as its type and time, and with two more. */
+/** Describes a write. It has the fields that `db.history` shows, such as type and time, and two that reveal gaps. */
 export interface KeptChange extends Omit<HistoryChange, 'revision' | 'value'> {
   /** The revision of the key before this change; 0 if the key was absent. */
   readonly previousRevision: Revision
   /**
-   * The node that saved this change had missed no change between the revision `seenAfter` and this change. A change
-   * that creates a key has no previous revision, so readers need this field to rule out a gap before it.
+   * The node that saved this change had missed no change between the revision `seenAfter` and this change. Readers need
+   * this when a key was deleted and created again. `previousRevision` is then 0, so it cannot show whether changes are
+   * missing in between.
    */
   readonly seenAfter: Revision
 }
@@ -44,7 +45,7 @@ interface EncodedChange extends LoggedChange {
 }
 
 /**
- * Returns the version that a write has made. If the key had a value before, a version with that value follows.
+ * Returns the version that a write has made, followed by a version with the value that it replaced, if there was one.
  *
  * @param batch the changes that one revision made to one key. A transaction may change a key several times.
  */
@@ -84,8 +85,8 @@ export function merged(known: readonly Version[], added: readonly Version[]): Ve
 }
 
 /**
- * Returns the last `count` changes after the revision `after`, and the values that they replaced. A version that stays
- * only for its value loses its `change`.
+ * Returns the versions to keep: the last `count` changes after the revision `after`, and the values that those changes
+ * replaced. A version that is kept only as such a replaced value is returned without its `change`.
  */
 export function retained(versions: readonly Version[], after: Revision, count = Infinity): Version[] {
   const kept: Version[] = []

@@ -76,7 +76,7 @@ export async function subscribe(
     },
     close: async () => close(),
     [Symbol.asyncDispose]: async () => close(),
-    // A hidden property with which an adapter, such as the one for Socket.IO, registers last calls for `db.close()`.
+    // Lets an adapter, such as the one for Socket.IO, register work to do in `db.close()` while calls still succeed.
     [ON_STORE_CLOSE]: ctx.onClose,
   }
 }

@@ -105,8 +105,8 @@ function html(files: string): unknown {
 /**
  * Returns the routes. A route's `path` is below `/api/v1`, unless the route has `atRoot`.
  *
- * @param document returns the OpenAPI document as JSON. `root` is the server's root URL relative to the document, such
- *   as `../..` for `/api/v1/openapi.json`. It is called for each request, when all routes are known.
+ * @param document returns the OpenAPI document as JSON. It is called for each request, so it sees all routes. Its
+ *   argument `root` is the server's root URL relative to the document, such as `../..` for `/api/v1/openapi.json`.
  * @param withPage whether to serve the page as well as the document.
  */
 export function docsRoutes(document: (root: string) => string, withPage: boolean): readonly Route[] {

@@ -130,9 +130,13 @@ function responsesOf(route: Route): Json {
 }
 
 /**
- * Describes one response that a route declares. Its body is normally JSON: the envelope, or an error from status 400
- * on. If `raw` is set, the body has that media type and no envelope. An empty `raw` means that there is no body, as in
- * a 304. `streams` lists the media types in which the route can send an endless stream instead.
+ * Describes one response that a route declares. The body depends on `raw`:
+ *
+ * - undefined: JSON, which is the envelope, or an error if the status is 400 or higher.
+ * - a media type: a body of that type, without the envelope.
+ * - `''`: no body, as in a 304.
+ *
+ * `streams` lists the media types in which the route can send an endless stream instead.
  */
 function responseOf(
   status: number,
