@@ -4,9 +4,9 @@
  * `concord` command look names up here. A name that is neither here nor among the application's own plugins (the
  * config's `use`) is refused.
  *
- * If a plugin adds something to the store, its function has properties that tell what, without loading the plugin. For
- * example, while `auth` is off, the error of `db.tokens.list()` can then name the plugin to turn on. These are the main
- * properties (`BuiltinPlugin` describes all):
+ * Some plugins add methods or options to the store. Properties on the import function list these additions, so that
+ * they are known without loading the plugin. For example, if `auth` is off, the error of `db.tokens.list()` can name
+ * the plugin to turn on. These are the main properties (`BuiltinPlugin` describes all):
  *
  *   operations    Calls that run on the node, each with whether it returns a promise or a stream.
  *   methods       Calls that run in the caller's process, such as `db.lock`, and how to import their code.
@@ -14,9 +14,9 @@
  *
  * These lists repeat the plugins' definitions. test/engine/plugin-host/builtins.test.ts checks that they agree.
  *
- * This file also exports the plugins' public types, and the package's entry exports them again. A program that imports
- * `concord-kv` thereby gets the types that each plugin declares for its options and for its service, the object that
- * `db.plugin(name)` returns.
+ * This file also exports the plugins' public types, and the package's entry point exports them again. A program that
+ * imports `concord-kv` thereby gets the types of each plugin's options and of its service. The service is the object
+ * that `db.plugin(name)` returns.
  */
 import type { BuiltinPlugins, OperationNames } from '../engine/plugin.ts'
 

@@ -7,9 +7,9 @@
  * The versions are checked here, and package.json accepts any version. Otherwise npm would refuse to install Concord in
  * an application that uses another version of fastify, even if that application leaves this plugin off.
  *
- * The three loaders look alike, but each import needs its own `try`. That is how bundlers recognize that the package
- * may be missing. In each `catch`, `missingPackage` turns "module not found" into an error that names the `npm install`
- * command, and returns any other error unchanged.
+ * The three `load…` functions look alike, but each import needs its own `try`, by which bundlers recognize that the
+ * package may be missing. In each `catch`, `missingPackage` turns "module not found" into an error that
+ * names the `npm install` command, and returns any other error unchanged.
  */
 import type cors from '@fastify/cors'
 import type rateLimit from '@fastify/rate-limit'
@@ -33,8 +33,8 @@ const FASTIFY = { major: 5, minor: 5 } as const
 const FASTIFY_RANGE = `^${FASTIFY.major}.${FASTIFY.minor}.0`
 
 /**
- * Declares which packages these options need, without loading them. `for` names the feature that needs a package. The
- * two `@fastify/` packages must have version 10 or later, because they support fastify 5 from then on.
+ * Declares which packages the plugin's options need, without loading them. The field `for` names the feature that needs
+ * a package. Version 10 of the two `@fastify/` packages is the first that supports fastify 5.
  */
 export const packages = ({ corsOrigins, rateLimit, docs }: HttpConfig): NeededPackage[] => [
   { name: 'fastify', version: FASTIFY_RANGE },

@@ -34,8 +34,8 @@ export interface RefusalOwner {
 }
 
 /**
- * The requests that may have changed something, whatever their error says. server/app.ts adds them, and `sendError`
- * reports their outcome as `unknown`.
+ * The requests that may have written to the store, even if their error has the outcome `not-applied`. server/app.ts
+ * adds requests to this set, and `sendError` reports their outcome as `unknown`.
  *
  * Suppose that a route makes two puts, and the second is refused with `OVERLOADED`. That error has the outcome
  * `not-applied`. If it were passed on unchanged, the client would repeat the request, and with it the first put.
@@ -75,9 +75,11 @@ export function sendNotReady({ headers }: IncomingMessage, response: ServerRespo
 }
 
 /**
- * Sends an error to an `EventSource`, as the only event of a stream. The client reconnects when the stream ends, even
- * after a permanent error. So the event for a permanent error has a special id, which the client sends back in
- * `Last-Event-ID`. `hasReceivedEnd` recognizes that id, and the status 204 then makes the client stop.
+ * Sends an error to an `EventSource`, as the only event of a stream.
+ *
+ * An `EventSource` reconnects whenever its stream ends, which is useless after a permanent error. To stop it, the event
+ * for a permanent error has a special id. The client reconnects once, and sends that id in `Last-Event-ID`.
+ * `hasReceivedEnd` recognizes the id, and the response is then a 204, after which the client gives up.
  */
 function sendLastEvent(request: FastifyRequest, reply: FastifyReply, problem: Problem): FastifyReply {
   if (hasReceivedEnd(request)) return reply.code(204).send()
@@ -113,9 +115,11 @@ export const toClientProblem = ({ log }: Pick<RefusalOwner, 'log'>, error: unkno
   problemOf(error instanceof AbortError ? errorOfAbort(error) : error) ?? unexpected(log, error)
 
 /**
- * Converts the error of an aborted call to an error with a code, and keeps its outcome. Over HTTP, a call is aborted
- * because the node is closing or the client has disconnected. The reason for the abort (`cause`) is used if it is a
- * `ConcordError` with the right outcome. Otherwise the code is `STOPPED`.
+ * Converts an `AbortError`, which has no code of the store, to a `ConcordError` with the same outcome. Over HTTP, a
+ * call is aborted because the node is closing or the client has disconnected.
+ *
+ * If the reason for the abort (`cause`) is already a `ConcordError` with that outcome, it is returned. Otherwise the
+ * result has the code `STOPPED`.
  */
 function errorOfAbort({ cause, outcome }: AbortError): ConcordError {
   if (ConcordError.is(cause) && cause.outcome === outcome) return cause
@@ -145,8 +149,8 @@ export function announceClose(request: FastifyRequest, reply: FastifyReply, owne
 }
 
 /**
- * Sets `Connection: close`, except over HTTP/2, which is possible if the API is mounted in the application's own
- * server. HTTP/2 has no such header, and some browsers refuse a response that contains it.
+ * Sets `Connection: close`, except over HTTP/2. HTTP/2 has no such header, and some browsers refuse a response that
+ * contains it. A request can use HTTP/2 if the API is mounted in the application's own server.
  */
 function closeAfterResponse({ raw }: FastifyRequest, reply: FastifyReply): void {
   if (raw.httpVersionMajor < 2) reply.header('connection', 'close')

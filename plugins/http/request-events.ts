@@ -8,8 +8,10 @@
  * - `request.refused`: a request had invalid input, and was refused before it called the store.
  * - `request.answered`: a response has been sent. The event has the sizes of the request's body and of the response.
  *
- * `RequestSpans` gives requests their tracing spans. Public routes, such as health probes, need no token. They get no
- * spans and no `request.refused`. They get `request.answered` only for a streamed response.
+ * `RequestSpans` gives requests their tracing spans.
+ *
+ * Public routes, which need no token (such as health probes), are mostly left out. Their requests get no span and no
+ * `request.refused`, and get `request.answered` only if the response is streamed.
  */
 import type { FastifyReply, FastifyRequest, onRequestHookHandler } from 'fastify'
 import type {
@@ -39,11 +41,11 @@ export class RequestEvents {
   readonly #limited: TelemetryEvent<TelemetryEvents['request.limited']>
   readonly #answered: TelemetryEvent<TelemetryEvents['request.answered']>
   readonly #refused: TelemetryEvent<TelemetryEvents['request.refused']>
-  /** The responses whose size is reported by `stream`, and which `answered` must therefore skip. */
+  /** The streamed responses. The method `stream` reports their size, so the method `answered` must skip them. */
   readonly #streams = new WeakSet<FastifyReply['raw']>()
   readonly #idOf: TokenIdOf | undefined
   /**
-   * The `Call` of each request that has reached its route's handler. It tells whether the handler has used the store.
+   * The `Call` object that each request's handler was given. Its `hasStore` tells whether the handler used the store.
    */
   readonly #calls = new WeakMap<FastifyRequest, Call>()
 
@@ -60,8 +62,10 @@ export class RequestEvents {
   }
 
   /**
-   * Notes that the request has reached its route's handler. Do not call it for a route that is generated from an
-   * operation, which is a plugin's method that can be called remotely. An operation reports its own failures.
+   * Notes that the request has reached its route's handler, so that `refused` can report the handler's errors.
+   *
+   * Some routes are generated from an "operation", a plugin's method that can be called remotely. Do not call `handled`
+   * for those routes, because an operation reports its own failures.
    */
   handled(request: FastifyRequest, call: Call): void {
     if (this.#refused.isWanted) this.#calls.set(request, call)
@@ -82,19 +86,20 @@ export class RequestEvents {
   }
 
   /**
-   * Whether this error is about invalid input that the store has not seen. A code such as `INVALID_VALUE` can come from
-   * the handler or from the store, so it counts only if the handler has not touched `call.store`. What the store
-   * refuses is reported by the events of calls. Those events also report a token that is refused before the handler
-   * runs.
+   * Whether this error is about invalid input that the store has not seen. Errors of the store are left out, because
+   * the store reports its own calls. The store also reports a token that is refused before the handler runs.
    */
   #isBeforeCall(request: FastifyRequest, code: string): boolean {
     if (Object.hasOwn(REQUEST_CODES, code)) return true
+    // A code such as `INVALID_VALUE` can come from the handler or from the store. It must be the handler's own error
+    // if the handler has never accessed `call.store`.
     return INPUT_CODES.test(code) && this.#calls.get(request)?.hasStore === false
   }
 
   /**
-   * Emits `request.answered` for a streamed response when it closes. Its length is not known earlier, and the client
-   * may end it at any time. So the size is the number of bytes that were written to the socket in the meantime.
+   * Arranges for `request.answered` to be emitted when a streamed response closes. The size is not known earlier,
+   * because the client may end the stream at any time. It is measured as the number of bytes that are written to the
+   * socket between this call and the close.
    */
   stream({ body, raw: { socket } }: FastifyRequest, { raw }: FastifyReply): void {
     if (!this.#answered.isWanted) return

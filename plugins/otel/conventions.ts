@@ -18,7 +18,7 @@ import type { OtelConfig } from './options.ts'
 export interface Conventions {
   callAttributes(call: TelemetryEvents['call.finished']): Attributes
   requestAttributes(request: RequestStart): Attributes
-  /** @param status undefined: the client disconnected before the response. */
+  /** @param status the HTTP status, or undefined if the client disconnected before the response. */
   responseAttributes(status: number | undefined): Attributes
 }
 
@@ -104,8 +104,8 @@ function httpAttributes({ method, route, scheme, headers, clientAddress, port }:
 }
 
 /**
- * The server's name and port as the client addressed them, taken from `Host`. Behind a proxy, the port on which the
- * server listens is not meaningful, so `port` is used only if `Host` is missing or invalid.
+ * Returns the server's name and port as the client addressed them, taken from `Host`. `port`, on which the server
+ * listens, is used only if `Host` is missing or invalid, because behind a proxy the client addresses another port.
  */
 function serverAttributes(scheme: string, host: unknown, port: number | undefined): Attributes {
   const address = typeof host === 'string' ? URL.parse(`${scheme}://${host}`) : null

@@ -20,10 +20,12 @@ import { loadGrpc, type TracePackages } from './packages.ts'
 import { otlpSetting, parsePairs, type Signal, type Variables } from './variables.ts'
 
 /**
- * Adds the path that the exporter needs to the configured endpoint. For example, `http://collector:4318` becomes
- * `http://collector:4318/v1/traces` for traces with `otlp`. An endpoint that already ends in `/v1/traces` works for
- * metrics too, because that ending is replaced. Zipkin gets `/api/v2/spans` if the URL has no path. For gRPC the
- * endpoint stays as it is.
+ * Adds the path that the exporter needs to the configured endpoint.
+ *
+ * - `otlp` gets `/v1/traces` or `/v1/metrics`. If the endpoint already has one of these endings, the ending is
+ *   replaced, so that the same endpoint works for both signals.
+ * - `zipkin` gets `/api/v2/spans` if the URL has no path.
+ * - `otlp-grpc` needs no path, so the endpoint stays as it is.
  *
  * @throws `CONFIG_INVALID` - `endpoint` is not a valid URL.
  */
@@ -78,8 +80,8 @@ function checkHeaderPairs(exporter: Exporter, name: string, variables: Variables
 }
 
 /**
- * Options of an OTLP exporter from the variables. The exporter reads its endpoint and headers itself, so these are
- * only checked here.
+ * Builds the options of an OTLP exporter from the environment variables. The variables `…_ENDPOINT`, `…_HEADERS` and
+ * `…_INSECURE` are only checked here, because the exporter reads them itself.
  */
 function otlpOptions(
   exporter: Exporter,
@@ -135,13 +137,16 @@ export async function exportOptions(
 }
 
 /**
- * The default of `service.instance.id`, by which a monitoring system tells the writers of a metric apart. It is
- * random, as OpenTelemetry recommends. The node's id would not do: all nodes of a process export together, and
+ * The default of `service.instance.id`, by which a monitoring system tells apart the processes that send a metric. It
+ * is random, as OpenTelemetry recommends. The node's id would not do: all nodes of a process export together, and
  * several processes may have the same `node.id`.
  */
 const INSTANCE_ID = randomUUID()
 
-/** Resource attributes of spans and metrics: `service.name`, `service.instance.id`, and those in `OTEL_RESOURCE_ATTRIBUTES`. */
+/**
+ * Builds the resource of spans and metrics. It has the attributes `service.name` and `service.instance.id`, and the
+ * attributes that `OTEL_RESOURCE_ATTRIBUTES` lists.
+ */
 export function resourceOf(
   { defaultResource, resourceFromAttributes }: TracePackages['resources'],
   config: Pick<OtelConfig, 'serviceName'>,

@@ -14,8 +14,8 @@
  *
  * One step serves many writes, but a span can belong to only one trace. Suppose that the traced writes A, B and C
  * share a batch. The batch's span goes into A's trace, with links to A, B and C. B and C each get a copy in their own
- * trace, with a link to the span in A's trace. Forwarding is treated in the same way. The other three steps get no
- * copies.
+ * trace, with a link to the span in A's trace. The span `forward` is copied in the same way. The spans `replicate`,
+ * `fsync` and `apply` appear only in A's trace.
  */
 import type { Attributes, Context as TraceContext, Link, SpanContext } from '@opentelemetry/api'
 import type { Clock, Context, TelemetryEvents, Timer } from '../../engine/plugin.ts'
@@ -122,11 +122,16 @@ export class LogSpans {
   }
 
   /**
-   * Updates the range of untraced entries after a write to disk. The listeners for commit, replication and apply
-   * ignore the entries in this range, because those entries get no spans.
+   * Updates the range of untraced entries after this node has written log entries to disk. The listeners for commit,
+   * replication and apply ignore the entries in this range, because those entries get no spans.
    *
-   * If the new entries contain a traced write, the range becomes empty. Otherwise they extend the range, or start a
-   * new one if they do not adjoin it. For example, the untraced entries 8 and 9 turn the range 5 to 7 into 5 to 9.
+   * Suppose that the range is 5 to 7:
+   *
+   * - After the untraced entries 8 and 9, which adjoin it, the range is 5 to 9.
+   * - After the untraced entries 20 and 21, which do not adjoin it, the range is 20 to 21.
+   * - After entries that contain a traced write, the range is empty.
+   *
+   * @param entries the number of entries that were written.
    */
   #appended(entries: number, lastIndex: number, traces: readonly string[]): void {
     if (entries === 0) return
@@ -193,7 +198,7 @@ export class LogSpans {
   }
 }
 
-/** Maximum number of batches that are tracked. A follower that is further behind gets no span. */
+/** How many spans of committed batches are remembered. A follower that acknowledges an older batch gets no span. */
 const MAX_BATCHES = 256
 /** Maximum number of acknowledgements that wait for the commit of their entry. */
 const MAX_EARLY = 256
@@ -203,14 +208,16 @@ interface Acknowledgement extends Pick<
   TelemetryEvents['log.replicate'],
   'follower' | 'index' | 'durationMs'
 > {
-  /** By the wall clock. */
+  /** When the acknowledgement arrived, in milliseconds since 1970. */
   readonly endTime: number
 }
 
 /**
  * Pairs each follower's acknowledgement with the span of its batch, which is to be the parent of the follower's span.
- * Either can come first, because the batch's span is created only when a quorum has the entry. The acknowledgements
- * that make up the quorum therefore wait in `#early`. Those of slower followers find the span in `#batches`.
+ * The batch's span is created only when a quorum has the entry, so there are two cases:
+ *
+ * - A follower that is part of the quorum acknowledges before the span exists. Its acknowledgement waits in `#early`.
+ * - A slower follower acknowledges afterwards, and the span is looked up in `#batches`.
  */
 class ReplicationSpans {
   readonly #add: (batch: SpanContext, acknowledged: Acknowledgement) => void
@@ -245,8 +252,8 @@ const GATHER_MS = 100
 const MAX_TASKS = 512
 
 /**
- * Collects work that can wait, and runs it in bursts: creating a span takes several times as long between other work
- * of the node as right after another span.
+ * Collects the tasks that create spans, and runs them in bursts. Creating a span right after another one is several
+ * times faster than creating it between other work of the node.
  */
 class DeferredWork {
   readonly #clock: Clock
@@ -257,7 +264,7 @@ class DeferredWork {
     this.#clock = clock
   }
 
-  /** Runs the work in the order in which it was added. */
+  /** Queues a task for the next burst. Tasks run in the order in which they were added. */
   add(work: () => void): void {
     this.#waiting.push(work)
     if (this.#waiting.length >= MAX_TASKS) this.flush()

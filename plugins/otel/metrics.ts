@@ -1,7 +1,12 @@
 /**
- * Records four durations as OpenTelemetry histograms: of store calls, of HTTP requests, of commits of log entries,
- * and of writes of the log to disk. The durations of requests are measured here, by `timed`. The others come from the
- * node's telemetry events.
+ * Records four durations as OpenTelemetry histograms:
+ *
+ * - how long a call of the store takes,
+ * - how long an HTTP request takes,
+ * - how long the leader waits until an entry of the cluster's log is committed (stored by a majority of the nodes),
+ * - how long a write of the log to disk takes.
+ *
+ * HTTP requests are measured here, by `timed`. The other durations come from the node's telemetry events.
  *
  * All values are in seconds. Each histogram therefore specifies its own bucket boundaries. The SDK's default
  * boundaries are meant for milliseconds, so nearly all values would fall into one bucket.
@@ -12,7 +17,7 @@ import { operationName } from './conventions.ts'
 import { meterProviderInUse } from './meter-provider.ts'
 import type { Api } from './packages.ts'
 
-/** Bucket boundaries. Those for calls and requests are the ones that OpenTelemetry's conventions recommend. */
+/** Bucket boundaries. `CALL_SECONDS` and `REQUEST_SECONDS` are the ones that OpenTelemetry's conventions recommend. */
 const CALL_SECONDS = [0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1, 5, 10]
 const REQUEST_SECONDS = [0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10]
 const LOG_SECONDS = [0.0001, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1]
@@ -75,8 +80,8 @@ export function recordMetrics(api: Api, ctx: Context, version: string): RecordRe
     return instruments
   }
   /**
-   * How long each open stream took to produce its first record, by the id of its call. That time is recorded as the
-   * stream's duration, because a watch can stay open for hours.
+   * For each open streaming call, such as a watch, how long it took to deliver its first item. The key is the call's
+   * id. The histogram gets this time instead of the call's whole duration, because a watch can stay open for hours.
    */
   const firstRecordMs = new Map<number, number>()
   ctx.telemetry.on('call.opened', ({ call, durationMs }) => void firstRecordMs.set(call, durationMs))

@@ -75,8 +75,8 @@ export async function createProvider(
 }
 
 /**
- * Options for an exporter's queue (BSP stands for "batch span processor"). The two named constants are Concord's own
- * defaults. The other defaults are those of OpenTelemetry's specification.
+ * Returns the options for an exporter's queue, which the SDK calls a "batch span processor" (BSP). The defaults
+ * `EXPORT_INTERVAL_MS` and `MAX_QUEUED_SPANS` are Concord's own. The others come from OpenTelemetry's specification.
  */
 function batchOptions(variables: Variables): object {
   return {
@@ -104,8 +104,9 @@ function spanLimits(variables: Variables): SpanLimits {
 type ExporterClass = new (options: object) => SpanExporter
 
 /**
- * Creates an exporter from its module, `found`. Its sockets or requests are recorded in `connections`, so that the
- * shutdown can abort them. For `otlp`, the HTTP agent in the options does that. The others need `track`.
+ * Creates an exporter from its module, `found`. The exporter's sockets or requests are recorded in `connections`, so
+ * that the shutdown can abort them. For `otlp`, they are recorded by the HTTP agent that `exportOptions` supplies. For
+ * the other exporters, `connections.track` records them.
  */
 async function exporterOf(
   name: Exporter,

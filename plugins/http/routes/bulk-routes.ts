@@ -1,8 +1,8 @@
 /**
  * The routes below `/kv/bulk`, with which an HTTP client sets, reads, touches or deletes many keys in one request. To
- * touch a key means to give it a new TTL. Each handler makes one call of the store. So a write is one atomic change,
- * and a read sees all keys at the same revision. The revision is the store's change counter. The routes that set and
- * read keys report it in the header `Concord-Revision`.
+ * touch a key means to give it a new TTL. Each handler makes one call of the store, so a write is one atomic change,
+ * and a read sees all keys at the same moment. The routes that set and read keys report that moment in the header
+ * `Concord-Revision`. A "revision" is a value of the store's change counter.
  *
  * The handlers come first, and then the routes with their JSON schemas. A request has been validated against these
  * schemas before its handler runs, so the handlers can cast `call.body`.
@@ -56,7 +56,8 @@ async function bulkPut(call: RouteCall): Promise<unknown> {
     value: fromJson(value) as Value,
     ttl: seconds ?? undefined,
   }))
-  // `writeOptionsOf` passes on the header `Idempotency-Key`, and the condition in the query parameter `guard`.
+  // `writeOptionsOf` turns the header `Idempotency-Key` and the query parameter `guard` into options of the write. A
+  // guard is a condition that must hold for the write to be applied.
   const results = await call.store.putMany(items, writeOptionsOf(call))
   return allDone(items, results.at(-1)!.revision)
 }
@@ -74,8 +75,8 @@ async function bulkTouch(call: RouteCall): Promise<unknown> {
 async function bulkGet(call: RouteCall): Promise<unknown> {
   const { keys, with_ttl: withTtl = false } = call.body as { keys: readonly string[]; with_ttl?: boolean }
   notEmpty(keys, 'Keys')
-  // The read writes its revision into `moment`, because `notingRevision` puts that object into its options.
-  // `call.memory.options` makes the read count its values against the node's memory budget for reads.
+  // `getManyAsEntries` does not return the revision at which it has read. `notingRevision` adds an option that makes
+  // the read store it in `moment`. `call.memory.options` counts the values against the node's memory budget for reads.
   const moment: { revision: Revision | undefined } = { revision: undefined }
   const found = await getManyAsEntries(call.store, keys, notingRevision(call.memory.options, moment))
   const entries = new Map(keys.map((at, place) => [at, found[place]]))
@@ -130,7 +131,8 @@ const byKey = (description: string, schema: unknown) => ({
 })
 const okText = { const: 'ok' }
 
-// With the permission `store`, the route checks no permission itself. The store checks the calls of the handler.
+// `permission: 'store'` means that the route checks no permission itself. The store checks the caller's permissions
+// when the handler calls it.
 const common = { method: 'POST', tag: TAG, permission: 'store' } as const
 
 export const bulkRoutes: readonly Route[] = [

@@ -8,9 +8,9 @@
  * - `/readyz` and `/ready`: can the node serve requests? It can if all checks in `readiness` pass.
  * - `/health`: does the node know a leader, and is it not shutting down? The response is JSON, and lists the members.
  *
- * The nodes of a cluster elect a leader, which orders the writes. A node can instead keep its data in PostgreSQL. In
- * that case `status.leader` is set while the database responds, and the probes speak of the database instead of a
- * leader.
+ * Normally the nodes of a cluster elect a leader, which orders the writes. But a node can instead keep its data in
+ * PostgreSQL. Its `status.leader` is then set as long as the database responds, so the same checks work. Only their
+ * wording differs: it says "database" instead of "leader".
  */
 import { answer, type Route, type RouteCall, type Status, type JsonSchema } from '../../../engine/plugin.ts'
 import { object } from './schemas.ts'
@@ -55,9 +55,8 @@ async function readiness(node: NodeHealth): Promise<Check[]> {
   ]
   // The node refuses calls, including `status`. The remaining checks need the status, so they are left out.
   if (known instanceof Error) return [...checks, { name: 'open', ok: false, text: known.message }]
-  // If the node is not ready, add the reason to the text of the check `applied`. `readiness` names the node's state,
-  // and `waitsFor` says what a lagging node is waiting for. Without a leader, nothing is added, because the failed
-  // check `leader` already gives the reason.
+  // If the node is not ready, the text of the check `applied` ends with the reason, in the form "(readiness: lagging,
+  // waits for …)". If no leader is known, no reason is added, because the failed check `leader` already gives it.
   const cause = known?.readiness === 'lagging' ? `, waits for ${known.waitsFor}` : ''
   const state =
     known?.ready === false && known.leader != null ? ` (readiness: ${known.readiness}${cause})` : ''

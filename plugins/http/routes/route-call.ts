@@ -1,13 +1,12 @@
 /**
  * Defines `Call`, the object that a route's handler gets for one HTTP request. It has the validated input, and hides
- * fastify from the handler. It also offers three things that cost time to create, and are therefore created on first
- * use:
+ * fastify from the handler. The following properties cost time to create, and are therefore created on first use:
  *
  * - `store` is the store, set up with the caller's token and with the request's timeout and consistency.
  * - `memory` counts the bytes that the response holds. All reads of a node share one memory budget, so that large
  *   results and slow clients cannot exhaust its memory. A response that waits for its client to read is "parked". If
  *   other calls are waiting for room in the budget, the node may end a parked response.
- * - Three abort signals tell the handler when to stop.
+ * - `signal`, `streamSignal` and `resultSignal` are abort signals that tell the handler when to stop.
  *
  * The functions at the end of the file read the headers that hold media types and tokens.
  */
@@ -24,20 +23,21 @@ import type { RequestSignals } from './request-signals.ts'
 /** The parts of the node's HTTP server that all calls share. */
 export interface CallOwner {
   readonly store: Store
-  /** True if the plugin `auth` is on. While it is off, the store ignores a token, and warns about it once. */
+  /** True if the plugin `auth` is on. Without that plugin, the store ignores tokens, and warns once if it gets one. */
   readonly hasAuth: boolean
   /** Creates abort controllers that abort when the node begins to close, and accepts no more requests. */
   readonly signals: RequestSignals
   /** Creates abort controllers that abort a little later, when the closing node no longer waits for results. */
   readonly lateSignals: RequestSignals
-  /** Aborts a controller when the HTTP server of its response has stopped listening. */
+  /** Takes a response and an abort controller, and aborts the controller when the response's server stops listening. */
   readonly stoppedServers: StoppedServers
   /** Creates the object that counts the response's bytes against the budget for reads. */
   memoryFor(request: FastifyRequest): ResponseMemory
 }
 
 /**
- * A response with at least this many unsent bytes counts against the budget, even if its handler has counted nothing.
+ * `countUnsent` counts a response against the memory budget if at least this many of its bytes are unsent. A smaller
+ * response is counted only if its handler already holds memory.
  */
 const UNSENT_BYTES = 16 * 1024
 
@@ -100,8 +100,8 @@ export class Call implements RouteCall {
   #storeWithDefaults(): Store {
     const { store, hasAuth } = this.#owner
     const { consistency, timeout_ms: timeoutMs } = this.query
-    // With `auth` on, a missing token becomes `''`, which is not valid. A call with no token at all would be taken for
-    // the application's own call.
+    // With `auth` on, a request without a token gets the invalid token `''`. Otherwise the store would take its calls
+    // for the application's own calls, which need no token.
     const token = hasAuth ? (this.token ?? '') : this.token
     if (token === undefined && consistency === undefined && timeoutMs === undefined) return store
     const defaults = {
@@ -119,13 +119,13 @@ export class Call implements RouteCall {
   }
 
   /**
-   * Called after the whole response has been handed to Node.js, which buffers what it cannot send yet. Raises the
-   * counted memory to at least the size of that buffer, and parks the response. Does nothing if the buffer is small and
-   * the handler holds no memory.
+   * Counts the bytes that a slow client has not yet received against the memory budget, and parks the response. Call it
+   * after the whole response has been handed to Node.js, which buffers what it cannot send yet.
    */
   countUnsent(): void {
     const { writableLength: bytes } = this.#response
     if (bytes < UNSENT_BYTES && (this.#memory?.bytes ?? 0) === 0) return
+    // `hold` adds to the count. Add only the part of the buffer that exceeds what the handler has counted already.
     this.memory.hold(Math.max(0, bytes - this.memory.bytes))
     this.memory.park(() => this.#response.destroy())
   }
@@ -171,8 +171,8 @@ export class Call implements RouteCall {
   }
 
   /**
-   * The signal for work that ends by itself. It aborts like `signal`, but a closing node first gives the work some
-   * time.
+   * The signal for work that ends by itself, unlike an endless response. It aborts when the client disconnects. When
+   * the node closes, it aborts later than `signal`, so that the work has some time to finish.
    */
   get resultSignal(): AbortSignal {
     this.#resultSignal ??= this.#abortOnDisconnect(this.#owner.lateSignals).signal
@@ -220,7 +220,7 @@ export function tokenOf(headers: RouteCall['headers']): string | undefined {
   const bearer = authorization === undefined ? null : BEARER.exec(authorization)
   if (bearer !== null) return bearer[1]
   const key = headers['x-api-key']
-  // Tokens begin with `sk_`. Concord descends from an Elixir library, whose clients send them as `api_sk_…`, so drop
+  // Tokens begin with `sk_`. Clients of the Elixir library from which Concord descends send them as `api_sk_…`, so drop
   // the `api_`.
   return typeof key === 'string' ? key.replace(/^api_(?=sk_)/, '') : undefined
 }

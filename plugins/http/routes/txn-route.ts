@@ -32,8 +32,8 @@ interface Body {
 async function transact(call: RouteCall): Promise<unknown> {
   const { compare = [], success, failure = [] } = call.body as Body
   const request = { compare, success: success.map(operationOf), failure: failure.map(operationOf) }
-  // `writeOptionsOf` passes on the header `Idempotency-Key`, and the condition in the query parameter `guard`.
-  // `call.memory.options` counts the values that are read against the node's memory budget for reads.
+  // `writeOptionsOf` turns the header `Idempotency-Key` and the query parameter `guard` (a further condition for the
+  // write) into options. `call.memory.options` counts the values that are read against the node's memory budget.
   const result = await call.store.txn(request, { ...writeOptionsOf(call), ...call.memory.options })
   return answer({ headers: { 'concord-revision': String(result.revision) }, json: resultText(result) })
 }

@@ -5,8 +5,11 @@
  * So for that host, each address gets its own server, with the same port, limits, certificate and request handler.
  * fastify calls `create` to get the first server, and `listen` adds the others.
  *
- * A node shuts its servers down in steps. `stop` refuses new connections, and `close` follows when the pending
- * responses have been sent. `destroy` is the last step, and ends whatever is left.
+ * A node shuts its servers down in three steps:
+ *
+ * 1. `stop` refuses new connections.
+ * 2. `close` closes the open connections, once the pending responses have been sent.
+ * 3. `destroy` ends whatever is left.
  *
  * The file also responds to requests that never reach a route because they are malformed or too slow
  * (`answerUnreadable`).
@@ -136,9 +139,11 @@ export class Listeners {
   }
 
   /**
-   * Stops accepting connections, and leaves the open ones alone. It calls the `close` of `net.Server` (imported as
-   * `Listener`), because the `close` of `http.Server` also closes idle connections. A connection counts as idle once
-   * its response has been written, even if the client has not read all of it yet.
+   * Stops accepting connections, and leaves the open ones alone.
+   *
+   * The `close` of `http.Server` would also close idle connections. To Node.js, a connection is idle once its response
+   * has been written, even if the client has not read all of it yet. So this method calls the `close` of the base class
+   * `net.Server`, which is imported as `Listener`.
    */
   stop(): void {
     for (const server of this.#servers) if (server.listening) Listener.prototype.close.call(server)
@@ -182,8 +187,8 @@ const REASON: Readonly<Record<number, string>> = {
  * while. Closing it at once could reset the connection, and the client would lose the response.
  */
 export function answerUnreadable(error: NodeJS.ErrnoException, socket: Socket, clock: Clock): void {
-  // Codes that begin with `HPE_` come from the HTTP parser. Whatever follows a malformed request fails to parse too.
-  // Ignore these errors on a lingering connection, which has had its last response already.
+  // A lingering connection has had its last response already. Whatever the client still sends after a malformed request
+  // fails to parse too, so ignore the errors of the HTTP parser, whose codes begin with `HPE_`.
   if (isLingering(socket) && error.code?.startsWith('HPE_') === true) return
   if (error.code === 'ECONNRESET' || !socket.writable) return void socket.destroy()
   const problem = problemOf(errorFor(error.code))!

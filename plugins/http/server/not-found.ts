@@ -79,9 +79,11 @@ const pluginNotEnabled = (path: string, plugin: string): ConcordError =>
   )
 
 /**
- * Returns a hint for a path whose prefix `/api/v1` is missing, incomplete or has a doubled slash, or whose beginning is
- * in upper case. For example, `/KV/a` gives "did you mean /api/v1/kv/a?". A path that has nothing after the prefix is
- * pointed to the OpenAPI document. Returns an empty string if there is no hint.
+ * Returns a hint for a path that is nearly right, or an empty string if there is no hint.
+ *
+ * - If the prefix `/api/v1` is missing, incomplete or has a doubled slash, or if the path begins in upper case, the
+ *   hint is the corrected path. For example, `/KV/a` gives "did you mean /api/v1/kv/a?".
+ * - If nothing follows the prefix, the hint points to the OpenAPI document.
  */
 function pathHint(path: string, patterns: readonly RoutePattern[]): string {
   const [, first = '', rest = ''] = /^\/*(?:api\/+)?(?:v1\/+)?([^/]*)(.*)$/i.exec(path) ?? []
@@ -125,8 +127,9 @@ const mayHaveLostDots = (path: string): boolean =>
   [`${API_BASE}/`, `${API_BASE}/touch`, `${API_BASE}/ttl`, `${API_BASE}/kv/touch`].includes(path)
 
 /**
- * Whether the path has a further slash after `/kv/`. The slashes that were taken as part of a key have been encoded by
- * now, so this one was not. The client may still have meant it that way: with `/kv/a/ttl`, it may want the key `a/ttl`.
+ * Whether the path has a further slash after `/kv/`, which the client may have meant as part of a key. key-paths.ts has
+ * already encoded the slashes that it took as part of a key, so a remaining slash was taken as a separator. For
+ * example, `/kv/a/ttl` is routed to the TTL of the key `a`, but the client may want the key `a/ttl`.
  */
 const hasSlashInKey = (path: string): boolean => {
   const below = `${API_BASE}/kv/`

@@ -31,8 +31,8 @@ import { object, timeoutMs } from '../routes/schemas.ts'
 import type { ConnectionLimit } from './connection-limit.ts'
 
 /**
- * Time between checks of an open connection's token. Without them, an idle client whose token was revoked would keep
- * one of the node's limited places for clients.
+ * Time between checks of an open connection's token. The endpoint accepts only a limited number of clients. Without
+ * these checks, an idle client whose token was revoked would go on counting towards that limit.
  */
 const AUTHORIZED_AGAIN_MS = 60_000
 /** Maximum time for a client to read the response to its refused upgrade. */
@@ -80,7 +80,7 @@ export const isConnectUpgrade = ({ headers }: IncomingMessage): boolean =>
 
 interface UpgradedConnection {
   readonly session: ReturnType<EndpointPort['accept']>
-  /** Runs until the next check of the token. */
+  /** The timer for the next check of the token. */
   timer: Timer | undefined
 }
 
@@ -130,8 +130,8 @@ export class Upgrades {
   }
 
   /**
-   * Finishes pending calls on every connection, and closes it; connections whose tokens are still being checked are
-   * destroyed.
+   * Lets each open connection finish its pending calls, and then closes it. A connection whose token is still being
+   * checked is destroyed at once.
    */
   async finish(): Promise<void> {
     for (const socket of this.#authorizing) socket.destroy()
@@ -161,7 +161,7 @@ export class Upgrades {
     if (this.#owner.connections?.isExceededBy(request) === true) throw this.#owner.connections.error()
     this.#checkLimit()
     await this.#withClientTimeout(url, this.#owner.authorize(tokenOf(headers)))
-    // Check again: during the wait, the node may have begun to stop, or other clients may have taken the last places.
+    // Check again: during the wait, the node may have begun to stop, or the endpoint may have reached its client limit.
     if (signal.aborted) throw new ConcordError('STOPPED', 'this node is being stopped')
     this.#checkLimit()
   }
@@ -176,8 +176,9 @@ export class Upgrades {
   }
 
   /**
-   * Waits for the check of the token, but at most for the `timeout_ms` in the URL's query, and then rejects with
-   * `NOT_READY`. A `timeout_ms` that is not positive, or is above `ANSWER_MS`, is ignored.
+   * Waits for `authorized`, the check of the token. A client can limit this wait with `timeout_ms` in the URL's query.
+   * When that time is up, this method rejects with `NOT_READY`. A `timeout_ms` that is not positive, or is above
+   * `ANSWER_MS`, is ignored.
    */
   async #withClientTimeout(url: string, authorized: Promise<unknown>): Promise<void> {
     const ms = Number(new URLSearchParams(url.split('?', 2)[1]).get('timeout_ms') ?? NaN)
@@ -201,8 +202,9 @@ export class Upgrades {
   }
 
   /**
-   * Checks the token at intervals, and closes the connection once the token is invalid. This only frees the
-   * connection. Access does not depend on it, because the endpoint authorizes each call separately.
+   * Checks the token at intervals, and closes the connection once the token is invalid. The purpose is only to make
+   * room for other clients. Security does not depend on this check, because the endpoint authorizes each call
+   * separately.
    */
   #authorizeAgain(socket: Socket, token: string | undefined): void {
     const connection = this.#connections.get(socket)
@@ -229,7 +231,10 @@ const CURRENT_RESPONSE = '_httpMessage'
  */
 const NOT_FIRST = 'Upgrade: expected on a connection that does not wait for an earlier response'
 
-/** Waits until the responses to earlier requests on this connection are sent. Resolves with whether there were none. */
+/**
+ * Waits until the responses to earlier requests on this connection have been sent. Resolves with true if there was no
+ * such response to wait for.
+ */
 async function earlierResponses(
   socket: Socket & { [CURRENT_RESPONSE]?: ServerResponse | null },
 ): Promise<boolean> {
@@ -276,7 +281,7 @@ const OFFER = new Set(['upgrade', 'connection', 'http2-settings'])
  * Has the HTTP server handle an upgrade request as an ordinary request. RFC 9110, 7.8 allows this, and clients that
  * offer HTTP/2 with every request rely on it.
  *
- * Before 24.9 and 22.21, Node.js always hands such a connection to the `upgrade` listeners, and stops parsing it. So
+ * Node.js before 22.21 and 24.9 always hands such a connection to the `upgrade` listeners, and stops parsing it. So
  * this function puts the request back into the socket's read buffer, without `Upgrade`. It then announces the socket
  * to the server as a new connection, and the server parses the request again.
  *
