@@ -30,8 +30,8 @@ export async function loadApi(): Promise<Api> {
 }
 
 /**
- * Each exporter's own packages: one for spans, needed in addition to `SDK`, and one for metrics, needed in addition
- * to `METRICS`. `stdout` needs none, because its exporters are part of the SDK.
+ * The npm packages that each exporter needs for sending spans and for sending metrics. `stdout` needs none, because its
+ * exporters are part of the SDK.
  */
 const EXPORTERS: { readonly [E in Exporter]: readonly [spans?: string, metrics?: string] } = {
   none: [],
@@ -40,16 +40,19 @@ const EXPORTERS: { readonly [E in Exporter]: readonly [spans?: string, metrics?:
   'otlp-grpc': ['@opentelemetry/exporter-trace-otlp-grpc', '@opentelemetry/exporter-metrics-otlp-grpc'],
   zipkin: ['@opentelemetry/exporter-zipkin'],
 }
+/** The packages that record spans, whichever exporter sends them. */
 const SDK = [
   '@opentelemetry/sdk-trace',
   '@opentelemetry/context-async-hooks',
   '@opentelemetry/resources',
 ] as const
+/** The packages that record metrics, whichever exporter sends them. */
 const METRICS = ['@opentelemetry/sdk-metrics', '@opentelemetry/resources'] as const
 
 /**
- * Lists the packages that must be installed for this config, each with the setting that needs it. Packages that only
- * environment variables ask for are not listed, because those variables must not stop a node from starting.
+ * Lists the packages that must be installed for this config, each with the setting that needs it. An exporter that is
+ * selected only by an `OTEL_*` variable adds nothing to the list, because such a variable must not stop a node from
+ * starting.
  */
 export function packages({ exporter = 'none', metrics, headers }: OtelConfig): NeededPackage[] {
   const api = { name: '@opentelemetry/api', version: metrics === true ? '^1.3' : '^1' }
@@ -112,7 +115,11 @@ export async function loadMetrics(exporter: Exporter): Promise<MetricPackages> {
   return { sdk, resources, exporter: ofExporter }
 }
 
-/** Needed for headers over gRPC. @throws `PLUGIN_FAILED` - the package is not installed. */
+/**
+ * Loads gRPC's own package, which is needed to send the configured `headers` over gRPC.
+ *
+ * @throws `PLUGIN_FAILED` - the package is not installed.
+ */
 export async function loadGrpc(): Promise<typeof Grpc> {
   const [grpc] = await loadAll('plugins.otel.headers over gRPC', ['@grpc/grpc-js'])
   return grpc as typeof Grpc

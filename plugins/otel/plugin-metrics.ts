@@ -25,8 +25,8 @@ const UNITS = new Map([
 ])
 
 /**
- * Time between checks for a new provider. OpenTelemetry's API has no event for that. Counters and histograms check
- * with each value, but a gauge is read only by the provider that already has it, so gauges need a timer.
+ * Time between checks for a new provider, because OpenTelemetry's API does not announce one. Only gauges need this
+ * timer. Counters and histograms check whenever they record a value, but nothing would prompt a gauge to check.
  */
 const PROVIDER_CHECK_MS = 1000
 

@@ -79,7 +79,7 @@ export function contextIn(
   if (found === undefined) return b3 ? b3In(headers) : undefined
   const state = headers['tracestate']
   const text = Array.isArray(state) ? state.join(',') : state
-  // The oldest versions of the API do not support `tracestate`.
+  // The oldest versions of `@opentelemetry/api` lack `createTraceState`, so `tracestate` is ignored with them.
   if (text === undefined || text.length > MAX_STATE_LENGTH || !('createTraceState' in api)) return found
   return { ...found, traceState: api.createTraceState(text) }
 }
@@ -102,8 +102,8 @@ function b3In(headers: RequestStart['headers']): SpanContext | undefined {
   const single = one(headers['b3'])?.split('-')
   const traceId = single?.[0] ?? one(headers['x-b3-traceid'])
   const spanId = single?.[1] ?? one(headers['x-b3-spanid'])
-  // A caller without a trace can still ask that nothing is recorded, by `b3: 0` or `x-b3-sampled: 0`. In the first
-  // case, the 0 has landed in `traceId`.
+  // A caller without a trace can still ask that nothing is recorded, by `b3: 0` or `x-b3-sampled: 0`. `b3: 0` has only
+  // one field, so the lines above have read its 0 as `traceId`.
   if (spanId === undefined)
     return (traceId ?? one(headers['x-b3-sampled'])) === '0' ? unrecorded() : undefined
   if (traceId === undefined) return undefined

@@ -8,7 +8,7 @@
  *
  * Concord registers its provider with the API only if the config names the exporter. If only the variables do,
  * Concord uses the provider without registering it. The variables may be meant for an SDK that the application starts
- * later, and which could then not register its own provider.
+ * later, and that SDK could not register its provider if Concord had already registered one.
  */
 import type { Tracer } from '@opentelemetry/api'
 import type { Context, Log } from '../../engine/plugin.ts'
@@ -51,16 +51,16 @@ export async function providerFor(
     ctx.log.info('OTEL_SDK_DISABLED is true: Concord exports no spans and no OpenTelemetry metrics')
     return undefined
   }
-  const isOfApplication = shared === undefined && hasRegistered(api)
+  const hasAppProvider = shared === undefined && hasRegistered(api)
   // If the application has a provider, leave the variables to its SDK. That SDK may know exporters that Concord does
   // not know, so reading the variables here could cause false warnings.
-  const chosen = isOfApplication ? [config.exporter ?? 'none'] : spanExporters(config, variables)
+  const chosen = hasAppProvider ? [config.exporter ?? 'none'] : spanExporters(config, variables)
   warnOfUnused(config, chosen, ctx.log)
   if (shared === undefined) {
-    const exporters = await loadChosen(isOfApplication ? [] : chosen, config.exporter, loadSdk, variables)
+    const exporters = await loadChosen(hasAppProvider ? [] : chosen, config.exporter, loadSdk, variables)
     const [packages] = exporters.values()
     if (packages === undefined) {
-      const isTurnedOff = !isOfApplication && variables.text('OTEL_TRACES_EXPORTER')?.toLowerCase() === 'none'
+      const isTurnedOff = !hasAppProvider && variables.text('OTEL_TRACES_EXPORTER')?.toLowerCase() === 'none'
       // Concord has no exporter to create. Log where the spans go, but only when the node is ready, because the
       // application may still register its own provider.
       if (!isTurnedOff) ctx.onReady(() => report(api, config, ctx.log))
@@ -83,8 +83,8 @@ export async function providerFor(
 }
 
 /**
- * Warns if the config has `endpoint` or `headers`, but no chosen exporter uses them. Without the warning, a forgotten
- * `exporter` would go unnoticed if the application has a provider.
+ * Warns if the config has `endpoint` or `headers`, but no chosen exporter uses them. The user may have forgotten to set
+ * `exporter`, and would not notice, because the spans would still go to the application's provider, if it has one.
  */
 function warnOfUnused({ endpoint, headers }: OtelConfig, chosen: readonly Exporter[], log: Log): void {
   if (chosen.some((exporter) => exporter !== 'none' && exporter !== 'stdout')) return
@@ -118,11 +118,12 @@ export const hasProvider = (api: Api): boolean => shared !== undefined || hasReg
 export type SpanSource = Pick<Tracer, 'startSpan'>
 
 /**
- * Returns an object that starts spans, and looks the provider up anew for each span. A registered provider wins over
+ * Returns an object that starts spans. Each span goes to the registered provider if there is one, and otherwise to
  * Concord's own.
  *
- * Keeping one tracer from the API would not be enough. `require` and `import` load different copies of one installed
- * API package, and a tracer from one copy would not notice a provider that is registered later through the other.
+ * The provider is looked up for each span, because a cached tracer could miss a provider that is registered later. That
+ * happens if the application loads the API package with `require` and Concord loads it with `import`, which gives two
+ * copies of the package.
  */
 export const spanSource = (api: Api, version: string): SpanSource => ({
   startSpan(name, options, context) {
@@ -131,13 +132,13 @@ export const spanSource = (api: Api, version: string): SpanSource => ({
   },
 })
 
-/** Whether a provider is registered that this copy of the API can use. */
+/** Whether a provider is registered and can be reached through the API package that Concord has loaded. */
 function hasRegistered(api: Api): boolean {
   const provider = api.trace.getTracerProvider() as MaybeProxy
   return provider.getDelegateTracer === undefined || provider.getDelegateTracer('concord-kv') !== undefined
 }
 
-/** The name of the provider for this copy of the API; undefined if there is none. */
+/** Returns the class name of the registered provider, or undefined if there is none that Concord can use. */
 function providerOf(api: Api): string | undefined {
   return hasRegistered(api) ? delegateOf(api).constructor.name : undefined
 }

@@ -76,8 +76,8 @@ export class Variables {
   }
 
   /**
-   * Reads a comma-separated list, and warns of each item that is not in `known`. Returns the other items without
-   * duplicates, in the order of `known`, or undefined if there are none.
+   * Reads a comma-separated list. Returns the items that are in `known`, in the order of `known` and without
+   * duplicates, or undefined if there are none. Each unknown item causes a warning.
    */
   listOf<const T extends string>(name: string, known: readonly T[]): T[] | undefined {
     const items = new Set((this.text(name) ?? '').split(',').map((item) => item.trim().toLowerCase()))
@@ -98,7 +98,7 @@ export class Variables {
     )
   }
 
-  /** Reads a timeout in milliseconds. The value 0 means "no limit", and gives one day. So does any longer timeout. */
+  /** Reads a timeout in milliseconds, and caps it at one day. The value 0 means "no limit", and also gives one day. */
   timeout(name: string): number | undefined {
     const found = this.integer(name)
     return found === undefined ? undefined : Math.min(found || NO_LIMIT_MS, NO_LIMIT_MS)
@@ -128,9 +128,9 @@ export class Variables {
   }
 
   /**
-   * Removes the invalid variables from `process.env`, calls `create`, and puts them back. `create` should call a
-   * constructor of the SDK, which would otherwise read those variables again, and use them or throw. All this is
-   * synchronous, so no other code finds the variables missing.
+   * Calls `create` while the invalid variables are temporarily removed from `process.env`. Use it around the SDK's
+   * constructors, which read the variables themselves and would use an invalid value or throw. The call is synchronous,
+   * so no other code finds the variables missing.
    */
   withoutIgnored<R>(create: () => R): R {
     const hidden = [...this.#ignored].map((name) => [name, process.env[name]] as const)

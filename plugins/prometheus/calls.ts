@@ -3,11 +3,12 @@
  * what a call asks for, such as `get` or `put`. The node announces each call in telemetry events, to which this file
  * listens.
  *
- * Prometheus stores one time series for each combination of labels, so the combinations must not grow with what callers
- * send. They are therefore set up before the first call, from the list of the node's operations. A call that fits none
- * of them is counted in an existing series. For example, an unknown operation is counted as `other`.
+ * Prometheus stores one time series for each combination of labels, so callers must not be able to add combinations.
+ * All series are therefore set up before the first call, from the list of the node's operations. A call that has no
+ * series of its own is counted in an existing one. For example, an unknown operation is counted as `other`.
  *
- * A stream, such as a watch, can stay open for hours. Its duration is therefore measured up to its first record.
+ * A stream, such as a watch, can stay open for hours. Its duration is therefore measured up to the first item that it
+ * delivers.
  */
 import type { Context, KnownOperation, TelemetryEvents } from '../../engine/plugin.ts'
 import { ERROR_TYPES, type FailureCode } from './error-types.ts'
@@ -58,8 +59,11 @@ const kind = (operation: string, consistency?: string, hasTtl?: boolean): CallKi
 })
 
 /**
- * Creates the kinds of an operation: one for each consistency of a read, two for `put` (without and with a TTL), and
- * otherwise one. `#kindOf` relies on their order.
+ * Creates the `CallKind`s of an operation. `#kindOf` relies on their order:
+ *
+ * - A read has three: `leader`, `strong` and `eventual`.
+ * - `put` has two: without a TTL, and with one.
+ * - Any other operation has one.
  */
 function kindsOf({ name, hasConsistency }: KnownOperation): readonly CallKind[] {
   if (hasConsistency) return CONSISTENCIES.map((consistency) => kind(name, consistency))
@@ -69,7 +73,7 @@ function kindsOf({ name, hasConsistency }: KnownOperation): readonly CallKind[] 
 export class Calls {
   readonly #byOperation: ReadonlyMap<string, readonly CallKind[]>
   readonly #other = [kind(OTHER)]
-  /** The ids of the open streams that were counted at their first record, and must not be timed again at their end. */
+  /** The call ids of the open streams. Each was timed at its first item, and must not be timed again when it ends. */
   readonly #opened = new Set<number>()
   /** The number of failed calls, by error code. */
   readonly failures = new Map(Object.keys(ERROR_TYPES).map((code) => [code as FailureCode, 0]))
@@ -79,8 +83,8 @@ export class Calls {
   readonly #clock: Context['clock']
   readonly #watchEnded: (code: FailureCode | 'OK') => void
   /**
-   * Counts the calls that have ended but are not counted yet. `onLater` delivers their events with a short delay, so
-   * call this before you read the counts.
+   * Brings the counts up to date. Call it before you read them, because `telemetry.onLater` delivers the events of
+   * finished calls with a short delay.
    */
   readonly catchUp: () => void
   /**
@@ -122,8 +126,10 @@ export class Calls {
   }
 
   /**
-   * Keeps a call out of the metrics. The Prometheus plugin calls this just before it makes a call of its own. The call
-   * is not identified exactly: the next call of this operation that ends, and that any plugin made, is left out.
+   * Keeps a call out of the metrics. The Prometheus plugin calls this just before it makes a call of its own.
+   *
+   * The match is approximate: the next call of `operation` that ends is left out, provided that a plugin made it. That
+   * may be another plugin's call.
    */
   excludeNext(operation: string): void {
     this.catchUp()

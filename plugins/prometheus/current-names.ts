@@ -3,8 +3,8 @@
  * declaration, together with all its time series, a metric family. In each declaration below, the first argument is the
  * name, the second is the help text, and any others are the names of labels. current-page.ts writes the values.
  *
- * These names are called "current" because the plugin can also export the names of the Elixir library that Concord
- * descends from. They are exported if the option `names` is `current` or `both`.
+ * The names in this file are exported if the option `names` is `current` or `both`. "Current" sets them apart from the
+ * metric names of the Elixir library that Concord descends from, which the plugin can also export.
  *
  * docs/metrics.md lists the same metrics, and a test compares the two lists.
  */

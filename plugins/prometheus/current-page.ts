@@ -29,7 +29,7 @@ export interface Sources {
   readonly calls: Calls
   /** Number of calls in progress, without those of this plugin. */
   readonly inFlight: number
-  /** The sizes of requests and responses, the refusals because of limits, and the reasons for which watches ended. */
+  /** Counts of clients' traffic: request and response sizes, refused requests, and why watches ended. */
   readonly clients: Clients
   /** What was counted from the node's events, such as writes to the log and snapshots. */
   readonly events: NodeEvents
@@ -38,14 +38,15 @@ export interface Sources {
   readonly members: readonly MemberMetrics[]
   /** The delay of the event loop, at several quantiles. */
   readonly eventLoop: readonly (readonly [quantile: number, seconds: number])[]
-  /**
-   * The number of open watches, the share of the change history that the slowest watch has left, the number of changes
-   * delivered, and the number of revisions by which the slowest watch is behind.
-   */
+  /** The state of the watches, which stream changes of keys to their readers. */
   readonly watches: {
+    /** The number of open watches. */
     readonly watches: number
+    /** How much of the kept history the slowest watch has left, from 1 to 0. At 0, it may miss changes. */
     readonly historyLeft: number
+    /** The number of changes that watches have delivered. */
     readonly changes: number
+    /** How many revisions the slowest watch is behind this node. */
     readonly lagRevisions: number
   }
   /** Names of the plugins that are on. */
@@ -140,8 +141,8 @@ function writeRaft(page: Page, { figures, events, members: all }: Sources): void
   page.add(all.length - voters.length, 'role="learner"')
   if (processes > 0) page.add(processes, 'role="process"')
   page.family(raft.failuresTolerated)
-  // Writes need a majority of the voters. If 4 of 5 are reachable, the quorum is 3, so one more may fail. Members with
-  // the role `process` keep the log in PostgreSQL and do not vote, so there the metric has no value.
+  // Writes need a majority of the voters. If 4 of 5 are reachable, the quorum is 3, so one more may fail. A store that
+  // keeps its log in PostgreSQL gets no value here, because its members (role `process`) do not vote.
   if (processes === 0) page.add(reachable - quorum)
   page.family(raft.leaderChanges).add(leaderChanges)
   page.family(raft.proposals).add(proposals.applied, 'outcome="applied"')

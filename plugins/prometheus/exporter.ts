@@ -111,8 +111,8 @@ export class Exporter {
     const sources: Sources = {
       figures,
       calls: this.#calls,
-      // Leaves out the calls that our polls have under way. Both numbers must be from the same moment, so they are
-      // subtracted here. Later, while the page is written, a poll may begin or end.
+      // Leaves out this plugin's own polling calls. Subtract now, so that both numbers are from the same moment: a poll
+      // may begin or end while the page is being written.
       inFlight: figures.calls.underWay - this.#calls.ownPending,
       clients: this.#clients,
       events: this.#events,
@@ -177,7 +177,7 @@ export class Exporter {
     this.#calls.excludeNext('cluster.status')
     await this.#ctx.store.cluster.status().then(
       (members) => this.#members.update(members),
-      // The node refuses calls at the moment, so the last reports of the members stay in use.
+      // If the node refuses the call, keep the members' reports from the last poll.
       () => undefined,
     )
   }

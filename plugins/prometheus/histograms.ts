@@ -20,14 +20,15 @@ export const BOUNDS = [
 /** An octave has `FINE` plain slots, which is 2 to the power of `FINE_BITS`. */
 const FINE_BITS = 5
 const FINE = 1 << FINE_BITS
-/** In microseconds. Longer durations, from 18 minutes on, are counted as this value. */
+/** The longest duration that has a slot, in microseconds (about 18 minutes). Longer ones go into the last slot. */
 const MAX_US = 2 ** 30 - 1
 
 /** Returns the number of the plain slot for a whole number of microseconds. */
 function plainSlot(us: number): number {
   if (us < FINE) return us
   // Octave 0 is 32 to 63 µs, octave 1 is 64 to 127 µs, and so on. The shift keeps the six highest bits of `us`, which
-  // give a number from 32 to 63. Each octave's slots are numbered 32 higher than those of the octave before.
+  // give a number from 32 to 63, and each octave adds 32 to that. For example, 100 µs is in octave 1, so its plain slot
+  // is 1 * 32 + (100 >> 1) = 82.
   const octave = 31 - Math.clz32(us) - FINE_BITS
   return octave * FINE + (us >> octave)
 }
@@ -36,9 +37,9 @@ function plainSlot(us: number): number {
 const PLAIN = plainSlot(MAX_US) + 1
 const BOUNDS_US = BOUNDS.map((seconds) => Math.round(seconds * 1e6))
 
-/** For each plain slot, the number of the slot that it becomes. If it is split, this is its lower part. */
+/** Maps the number of a plain slot to its slot number after the splitting. A split slot maps to its lower part. */
 const first = new Int32Array(PLAIN)
-/** For each plain slot that is split, the highest microsecond in its lower part. For the others, `MAX_US`. */
+/** For each plain slot, the bucket bound at which it is split, in microseconds, or `MAX_US` if it is not split. */
 const last = new Int32Array(PLAIN).fill(MAX_US)
 /** For each slot: the lowest and the highest number of microseconds in it. */
 const ranges: { readonly from: number; to: number }[] = []
@@ -131,7 +132,7 @@ export class Exemplars {
 /** A histogram of whole numbers, such as bytes or items. */
 export class Sizes {
   readonly bounds: readonly number[]
-  /** By bucket, not cumulative; the last one is for values above the last bound. */
+  /** The count in each bucket, not cumulative. An extra bucket at the end counts the values above all bounds. */
   readonly counts: number[]
   sum = 0
 

@@ -12,7 +12,7 @@
  */
 import type { Context, MemberStatus, NodeFigures } from '../../engine/plugin.ts'
 
-/** The most members that get their own series. The node lists voting members first, so they are the last to be cut. */
+/** Maximum number of members with their own series. Voting members are listed first, so they are dropped last. */
 const MAX_MEMBERS = 100
 
 export interface MemberMetrics {
@@ -51,7 +51,7 @@ export class MemberStates {
     const { members: connections } = this.#ctx.figures()
     const roundTrips = new Map(connections.map(({ id, roundTripMs }) => [id, roundTripMs ?? 0]))
     const self = connections.find(({ isSelf }) => isSelf)?.id
-    // This node made its own report when it asked the others, so the time in that report is the time of the request.
+    // The poll includes a report from this node itself. Its timestamp tells when the requests were sent.
     const askedAtMs = members.find(({ id }) => id === self)?.state?.wallMs
     for (const { id, state, lag } of members) {
       if (state === null) continue
@@ -83,8 +83,10 @@ export class MemberStates {
         name,
         role,
         isReachable,
-        // For another member that responds, use the lag that was reported. `lagNow` would overstate it, because the
-        // member has gone on applying entries since then. A silent member is assumed to have stopped, so its lag grows.
+        // - Another member that responds: use the lag from the last poll. `lagNow` would be too high, because the
+        //   member has applied more entries since.
+        // - A member that does not respond: assume that it has stopped, so `lagNow` grows with each commit.
+        // - This node: `lagNow` is exact.
         lagEntries: isReachable && !isSelf ? (report?.lagEntries ?? 0) : Math.max(0, lagNow),
         // Without a connection, use the last round trip that was measured. A 0 would look like the fastest member.
         roundTripMs: roundTripMs ?? report?.roundTripMs ?? 0,

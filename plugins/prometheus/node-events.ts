@@ -40,7 +40,7 @@ export class NodeEvents {
   /** The number of errors that each plugin has thrown, by its name. */
   readonly pluginFailures = new Map<string, number>()
 
-  /** @param byKind whether to fill `applied`, which not every set of exported metrics needs. */
+  /** @param byKind whether to fill `applied`. It is false if the exported metrics do not use those histograms. */
   constructor({ telemetry, clock }: Pick<Context, 'telemetry' | 'clock'>, byKind: boolean) {
     telemetry.on('log.append', ({ bytes, durationMs }) => {
       this.writtenBytes += bytes
@@ -74,19 +74,19 @@ export class NodeEvents {
   }
 }
 
-/** The most backup targets (places where backups are stored) that get their own series. A config has only a few. */
+/** Maximum number of backup targets (places where backups are stored) with their own series. */
 const MAX_TARGETS = 20
 
 /** Collects events of other plugins about backups, certificates and the audit log. */
 export class PluginEvents {
   /** When the last successful backup to each target was completed, in ms since 1970. */
   readonly backups = new Map<string, number>()
-  /** When the first scheduled backup to each target was or is due since the node started, in ms since 1970. */
+  /** For each target, the due time of the first scheduled backup after the node's start, in ms since 1970. */
   readonly firstDue = new Map<string, number>()
   backupFailures = 0
   /** For each target, whether the backup that was verified last is intact. */
   readonly verified = new Map<string, boolean>()
-  /** When the certificate for each use expires, in ms since 1970. */
+  /** When each TLS certificate expires, in ms since 1970. The key says what it is used for, such as `http`. */
   readonly certificates = new Map<string, number>()
   auditDropped = 0
   isAuditSpaceLow = false

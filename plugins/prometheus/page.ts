@@ -31,7 +31,7 @@ const escaped = (value: string): string =>
 /** A histogram that brings its own upper bounds, such as one of sizes. Histograms of durations all use `BOUNDS`. */
 interface Buckets {
   readonly bounds: readonly number[]
-  /** By bucket, not cumulative; the last one is for values above the last bound. */
+  /** The count in each bucket, not cumulative. An extra bucket at the end counts the values above all bounds. */
   readonly counts: readonly number[]
   readonly sum: number
 }
@@ -56,7 +56,7 @@ export class Page {
     this.#name = name
     const named =
       this.#format === 'openmetrics' && type === 'counter' ? name.slice(0, -'_total'.length) : name
-    // Only OpenMetrics escapes quotation marks here.
+    // In the help text, both formats escape backslashes, but only OpenMetrics escapes quotation marks.
     const text = this.#format === 'openmetrics' ? escaped(help) : help.replaceAll('\\', '\\\\')
     this.#text += `# HELP ${named} ${text}\n# TYPE ${named} ${type}\n`
     return this

@@ -15,7 +15,7 @@ import { hostToBind } from '../../engine/helpers/address.ts'
 import { ConcordError } from '../../engine/plugin.ts'
 import { NAMES, type Names, type PrometheusConfig, wrongNames } from './options.ts'
 
-/** The most open connections. A low limit is enough, because there are few scrapers, and they reuse connections. */
+/** Maximum number of open connections. It can be low, because there are few scrapers, and they reuse connections. */
 const MAX_CONNECTIONS = 64
 
 /** Returns the text of the metrics and its content type. `accept` is the request's `Accept` header. */

@@ -87,7 +87,7 @@ export function comparePositions({ names, isDescending }: Sorting, a: SortPositi
   return compareKeys(a.key, b.key)
 }
 
-/** An empty container of each type. Containers of one type sort as equal, whatever they contain. */
+/** An empty value of each container type, for `sortField`. A sort ignores what an array, set, map or object holds. */
 const EMPTY: Readonly<Partial<Record<ValueType, unknown>>> = {
   array: [],
   set: new Set(),

@@ -2,8 +2,8 @@
  * JSON Schemas for the inputs and results of the operations on queries and indexes. They describe the HTTP routes in
  * the OpenAPI document. operations.ts and indexes/operations.ts attach them to the operations.
  *
- * `object` makes every field required. So a schema with an optional field first passes its required fields to `object`,
- * and then replaces `properties` with a set that also has the optional field.
+ * The helper `object` makes every field required. To add an optional field, a schema spreads the result of `object` and
+ * then overrides `properties`, as `entrySchema` does.
  */
 import type { JsonSchema } from '../../engine/plugin.ts'
 

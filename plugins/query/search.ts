@@ -42,7 +42,7 @@ export interface QueryInput extends SelectionInput {
   readonly limit?: number | undefined
   readonly offset?: number | undefined
   readonly after?: Key | undefined
-  /** False: entries without their values. */
+  /** If false, the entries are returned without their values. */
   readonly values?: boolean | undefined
 }
 
@@ -145,8 +145,8 @@ export async function searchFor(
 ): Promise<Search> {
   const selected = await readSelection(input)
   const bounds = boundsBefore(selected, sorting)
-  // In ascending key order, the scan itself can begin after the key `after`. In other orders, `after` has become
-  // `sorting.start`, and `follows` drops the candidates up to that position.
+  // In ascending key order, the scan itself can begin after the key `after`. For other orders, `readOrder` has put
+  // `after` into `sorting.start`, and `follows` drops the candidates up to that position.
   const first = sorting === undefined ? after : undefined
   const plan = { bounds, where: input.where, after: first, isForWrite, isExplained, sorting, limit }
   const follows = followsStart(sorting)
@@ -180,7 +180,7 @@ export async function query(call: Call, input: QueryInput): Promise<EntryReader>
   const { limit, offset = 0, values = true } = input
   const sorting = readOrder(input.order, input.after)
   const read = withSkipped(input)
-  const search = await searchFor(keeping(call), input, { ...read, sorting })
+  const search = await searchFor(withMemoryBudget(call), input, { ...read, sorting })
   if (sorting !== undefined) return sorted(call, search, sorting, read)
   const scan = search.scan(limit, (record) => (search.matches > offset ? record.entry(values) : undefined))
   await scan.opened()
@@ -191,7 +191,7 @@ export async function query(call: Call, input: QueryInput): Promise<EntryReader>
  * Returns `call` with scans that count against the node's memory budget for reads. It is for searches that keep the
  * entries which they find.
  */
-const keeping = (call: Call): Call => ({
+const withMemoryBudget = (call: Call): Call => ({
   ...call,
   scan: (range, pick) => call.scan({ ...range, memory: call.memory }, pick),
 })
@@ -231,8 +231,8 @@ async function collectSorted(
       return undefined
     })
     await drain(scan)
-    // `found` is 'more' if the access path has left out candidates. Those sort after the candidates that were read, so
-    // they are needed only if there are fewer than `limit` matches so far.
+    // `scan.found` is 'more' if the access path has left out candidates. They would sort after all that were read, so
+    // the search widens only if it has fewer than `limit` matches.
     if (scan.found !== 'more' || search.matches >= limit! || !search.widen()) return { best, scan }
     best.clear()
   }
@@ -248,7 +248,7 @@ export async function count(call: Call, input: SelectionInput): Promise<number> 
 export async function explain(call: Call, given: QueryInput): Promise<Explanation> {
   const input = withSkipped(given)
   const sorting = readOrder(input.order, input.after)
-  const search = await searchFor(sorting ? keeping(call) : call, input, {
+  const search = await searchFor(sorting ? withMemoryBudget(call) : call, input, {
     ...input,
     sorting,
     isExplained: true,
@@ -269,8 +269,9 @@ async function drain(scan: Scan<unknown>): Promise<void> {
 }
 
 /**
- * After this many entries, `take` returns undefined, so the consumer has to call `next` again. Concord's stream, which
- * is that consumer, can pause at that point, so the event loop runs other work even within a long page.
+ * How many entries `EntryReader` hands out per call of `next`. After that, `take` returns undefined, which forces the
+ * consumer to await `next` again. The consumer, Concord's stream of results, can pause there, so that a long page does
+ * not block the event loop.
  */
 const MAX_AT_ONCE = 32
 

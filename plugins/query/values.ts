@@ -15,7 +15,7 @@ import { compareKeys, deepEqualValues, invalidArgument } from '../../engine/plug
  */
 export type Path = string | readonly string[]
 
-/** The most property names in a path. No stored value is nested this deeply. */
+/** Maximum number of property names in a path. No stored value is nested this deeply. */
 const MAX_NAMES = 256
 
 /**

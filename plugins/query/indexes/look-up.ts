@@ -36,13 +36,13 @@ export interface IndexNeeds {
   readonly keys: number
 }
 
-/** The conditions on one path. */
+/** A comparison from `where`, with the path of the field that it tests. */
 interface Condition {
   readonly names: readonly string[]
   readonly comparison: Comparison
 }
 
-/** The most ranges in one look-up. A field whose values would lead to more ranges does not narrow the look-up. */
+/** Maximum number of ranges in one look-up. A field that would exceed it is not used to narrow the look-up. */
 const MAX_RANGES = 1000
 
 /**
@@ -66,8 +66,8 @@ export function cheapest(indexes: Indexes, { where, prefix, keys }: IndexNeeds):
 }
 
 /**
- * Returns a look-up whose candidates lie in the index in the query's sort order. A query with a limit can then read
- * just one end of the range. Returns undefined if no index suits.
+ * Returns a look-up in an index that is already sorted as the query asks. A query with a limit can then read just one
+ * end of the range. Returns undefined if no index suits.
  *
  * The sort field `by` must be the index's last field, and the conditions must allow just one value for each field
  * before it. For example, an index on city and age suits a sort by age if the city must be Berlin. It does not suit if
@@ -81,8 +81,7 @@ export function inOrder(
   const conditions = conditionsOf(where)
   for (const index of indexes.list()) {
     const at = index.paths.findIndex((path) => isSamePath(path, by))
-    // A query sorts entries with equal sort fields by key. If the index had another field after `by`, it would sort
-    // them by that field instead.
+    // `by` must be the last field. A query breaks ties by key, but the index would break them by its next field.
     if (at < 0 || at < index.paths.length - 1 || index.multi || !isUsable(index, prefix)) continue
     // The fields before `by` must give a single range, with a value for each of these fields.
     const before = rangesFor({ ...index, paths: index.paths.slice(0, at) }, conditions) ?? [{}]
@@ -121,9 +120,11 @@ function conditionsOf(where: unknown): readonly Condition[] {
 /**
  * Turns the conditions into ranges of an index. Returns undefined if they do not narrow the index's first field.
  *
- * It goes through the fields in order. If a field must have one of a list of values, each range is split into one range
- * per value. The first field without such a list may still add bounds. Later fields are not used, because the keys that
- * meet their conditions do not lie together in the index.
+ * It goes through the index's fields in order:
+ *
+ * - If the conditions list the field's values (city is Berlin or Paris), each range is split into one per value.
+ * - Otherwise the field's bounds, if any (age at least 18), are added to each range, and the loop ends. Later fields
+ *   cannot narrow a range, because the keys that meet their conditions do not lie together in the index.
  */
 function rangesFor(
   { paths, multi }: Pick<SliceIndex, 'paths' | 'multi'>,
@@ -147,10 +148,10 @@ function rangesFor(
 }
 
 /**
- * Returns the values of which the field must have one, or undefined if the comparisons give no such list. In the list,
- * undefined stands for a missing field.
+ * Returns the values that the comparisons allow for a field, such as `[1, 2]` for `in: [1, 2]`. Returns undefined if
+ * they do not list any, as with `gt: 1`. The result `[undefined]` means that the field must be missing.
  *
- * @param multi whether the index lists a field that is an array under each of its items.
+ * @param multi true if the index lists each item of an array separately.
  */
 function valuesOf(comparisons: readonly Comparison[], multi: boolean): readonly unknown[] | undefined {
   for (const comparison of comparisons) {
@@ -178,15 +179,14 @@ function boundsOf(comparisons: readonly Comparison[]): Omit<MemberRange, 'equal'
 const isGiven = (bound: unknown): boolean => bound !== undefined
 
 /**
- * The numbers of candidates that are assumed if the real number must stay hidden from the caller. `exact` is for a
- * look-up for which `isExact` is true.
+ * Fixed estimates that replace a look-up's real number of candidates when that number must stay hidden from the caller.
+ * `exact` is used if `isExact` is true for the look-up.
  */
 const ASSUMED = { exact: 64, other: 1024 } as const
 
 /**
- * Supplies the counts from which a query chooses its index, without counting keys that the caller may not read.
- * `db.explain` shows which index was chosen. If the choice depended on such keys, a caller could learn from it how many
- * of them have a certain value.
+ * Supplies the counts from which a query chooses its index. The counts never include keys that the caller may not read.
+ * Otherwise the chosen index, which `db.explain` shows, could reveal how many hidden keys have a certain value.
  */
 export class Statistics {
   readonly #indexes: PluginIndexes

@@ -26,8 +26,9 @@ export type IndexCommand =
   | { readonly do: 'build'; readonly name: string; readonly keys: number }
 
 /**
- * The result of a command. `there` means that the index already exists with the same definition, and `absent` that no
- * index has the name. An `IndexStep` answers `build` with `building`, `ready`, or `refused` for a duplicate.
+ * The result of a command. `there` means that the index already exists with the same definition. `absent` means that no
+ * index has the name. A `build` command returns an `IndexStep`, whose state is `building`, `ready`, or `refused` if it
+ * found a duplicate value.
  */
 export type IndexAnswer =
   | { readonly state: 'created' | 'there' | 'dropped' | 'rebuilt' | 'absent' }
@@ -40,13 +41,13 @@ export type IndexAnswer =
 
 /** Maximum number of indexes: each of them slows down every write below its prefix. */
 const MAX_INDEXES = 64
-/** The most keys that one `build` command adds. Other writes wait while it runs, which takes about 2 ms. */
+/** Maximum number of keys that one `build` command adds. That many take about 2 ms, during which other writes wait. */
 const MAX_STEP_KEYS = 2000
 
 /**
- * The key in `space` that records which two keys had the same values, and so caused a unique index to be removed. A
- * call of `indexes.create` on another node may be waiting for that index. It does not get the answer to the failed
- * `build` command, so it reads the reason from here.
+ * When a duplicate value makes the build of a unique index fail, the two conflicting keys are stored in `space` under
+ * this key. The call of `indexes.create` reads them from there for its error message. It cannot rely on the answer to
+ * the `build` command, because another node may have sent that command.
  */
 export const refusedKey = (name: string): string => `refused/${name}`
 
