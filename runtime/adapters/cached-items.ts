@@ -6,9 +6,9 @@
  * `CachedItems` has two problems to solve:
  *
  * - An outage of the store should not break the application. So `get` then misses, and `put` resolves with false. But
- *   an item that should have been replaced or deleted must not be served again afterwards. `db.cache` sees to that by
- *   repeating removals. If the store cannot even be opened, there is no `db.cache` to do so, and the removals wait in a
- *   backlog here.
+ *   an item whose write or deletion has failed is outdated, so it must be removed later. Normally `db.cache` retries
+ *   that removal. If the store cannot even be opened, there is no `db.cache`, so `CachedItems` keeps the removal in its
+ *   own backlog.
  * - The libraries do not always await their writes, yet expect later calls to see them. So `trackWrite` records each
  *   write, and `endOfWrites` lets a read wait for it. A large batch starts only some of its writes at once, and queues
  *   the others. A later write first calls `startQueued`, so that it does not overtake a queued write to its key.
@@ -43,9 +43,10 @@ export const itemsOf = (db: StoreSource, prefix: string, cache: string | undefin
   cache === undefined ? new Collection(db, prefix) : new CachedItems(db, prefix, cache)
 
 /**
- * Options for `db.cache`. With `onError`, calls do not reject during an outage. The metrics still count what the outage
- * has left uncached. With `queuesBursts`, sets wait in a queue when there are too many at once, instead of being
- * dropped. Such bursts arise because the libraries store after every miss, and often do not await the write.
+ * The options that the adapter passes to `db.cache`:
+ * - `onError` keeps calls from rejecting during an outage. The metrics still count the values that were not cached.
+ * - `queuesBursts` queues sets instead of dropping them when there are too many at once. Such bursts arise because the
+ *   libraries store after every miss, and often do not await the write.
  */
 const IGNORE_OUTAGES = { onError: (): void => undefined, queuesBursts: true } as const
 
@@ -55,8 +56,8 @@ const IGNORE_OUTAGES = { onError: (): void => undefined, queuesBursts: true } as
  */
 const OUTAGES = codesOf(['nodeUnavailable', 'timedOut', 'connectionLost'], { except: ['STOPPED'] })
 /**
- * The most writes that one `writeEach` has in progress. The number is higher than what the cache sends to the store at
- * once, so that the cache can see that more sets are waiting.
+ * The upper bound on the concurrent writes of one `writeEach`. It is higher than the number of sets that the cache
+ * sends to the store at once, so that the cache can see that more sets are waiting.
  */
 const PUTS_AT_ONCE = 512
 /**
@@ -65,9 +66,9 @@ const PUTS_AT_ONCE = 512
 const READ_WAIT_MS = 1000
 
 /**
- * Maps the items with up to `PUTS_AT_ONCE` calls in progress. It starts the next call whenever one has succeeded,
- * whereas `mapInWindows` waits for a whole group of calls. Even if a call fails, it settles only when no call is
- * running.
+ * Calls `run` for each item, with up to `PUTS_AT_ONCE` calls in progress. The next call starts as soon as one has
+ * succeeded, whereas `mapInWindows` waits for a whole group of calls. If a call fails, the result rejects only after
+ * all other calls have ended.
  */
 async function mapInPool<T, R>(items: readonly T[], run: (item: T) => Promise<R>): Promise<R[]> {
   const results: R[] = []
@@ -107,7 +108,8 @@ class CachedItems implements Items {
     this.#tags = [prefix]
     this.#unsent = backlogFor(
       async () => (await db).cache(cache, IGNORE_OUTAGES),
-      // The backlog gives up if the store will never open: a promise stays rejected, and a disposed driver stays so.
+      // The backlog gives up if the store will never open. That is so if `db` is a promise that has rejected, or if the
+      // application has disposed of the unstorage driver (`STOPPED`).
       (error) => db instanceof Promise || (ConcordError.is(error) && error.code === 'STOPPED'),
     )
   }
@@ -115,8 +117,8 @@ class CachedItems implements Items {
   /**
    * Opens the store if necessary, and passes the cache to `call`. Rejects if the store cannot be opened.
    *
-   * @param removal what to put in the backlog in that case, so that the items which `call` would have changed are
-   *   removed later.
+   * @param removal removes the items that `call` would have changed. It goes into the backlog if the store cannot be
+   *   opened.
    * @param defaults the options for `db.cache`.
    */
   async #call<R>(
@@ -243,8 +245,9 @@ class CachedItems implements Items {
    * Removes the items whose names begin with `base`. Without `base`, it removes all items by invalidating their tag.
    */
   async clear(base = ''): Promise<void> {
-    // Wait for earlier writes, or they could bring items back. Without `base`, it is enough to wait for batches,
-    // because the cache itself sends an invalidation only after the single sets that are in progress.
+    // Wait for earlier writes, or they could bring items back.
+    // - With `base`, wait for all writes below the prefix.
+    // - Without `base`, wait only for batches. The cache itself waits for single sets before it invalidates a tag.
     const end = base === '' ? endOfWrites(this.#db, this.#prefix) : endOfWritesBelow(this.#db, this.#prefix)
     if (end !== undefined) await end
     if (base === '') return this.#clearAll(undefined)
@@ -257,9 +260,9 @@ class CachedItems implements Items {
   }
 
   /**
-   * Awaits one step of removing several items. If the step fails, it removes all of the adapter's items and rethrows.
-   * The removal stops at its first failure, so the cache never learns of the remaining items, and could not remove them
-   * later. Removing too much only causes misses.
+   * Awaits `step`, which lists or deletes the items that are to be removed. If it fails, this method removes all of the
+   * adapter's items and rethrows. The cache retries only the deletions that it was asked for, so the items after the
+   * failure would otherwise stay. Removing too much only causes misses.
    */
   async #clearIfFailed<R>(step: Promise<R>): Promise<R> {
     try {

@@ -3,8 +3,8 @@
  * themselves whether to admit a request, and only need counters that all processes share and that expire.
  *
  * `Counters` wraps `db.limits.count` and `db.limits.add`. It takes durations in milliseconds instead of seconds, and
- * accepts any string as a counter's name. The counters are not ordinary keys of the store, so they stay within the part
- * of the memory quota that rate limits may use.
+ * accepts any string as a counter's name. The counters are stored as rate limits, not as ordinary keys. So they can
+ * fill only the share of the store's memory that rate limits may use.
  *
  * If the answer to a call is lost, for example with the connection, `countRepeatedly` sends the call again. The call
  * may then count twice, which at worst refuses a request too early. A call that may lower a count (`mayLower`) fails
@@ -18,7 +18,7 @@ import { countRepeatedly } from './repeated-call.ts'
 
 /** The state of a counter after a call. */
 export interface Count {
-  /** It is `REFUSED` if there was no memory for a new counter, and the setting `limitsWhenFull` is `refuse`. */
+  /** The counter's value. It is `REFUSED` if a new counter found no memory and `limitsWhenFull` is set to `refuse`. */
   readonly count: number
   /** The time until the counter expires, or Infinity if it is not meant to expire. */
   readonly leftMs: number
@@ -37,8 +37,8 @@ export const REFUSED = Number.MAX_SAFE_INTEGER
 const MAX_NAME_BYTES = 256
 
 /**
- * Every counter in the store expires, so a counter that should not expire gets the longest TTL, 100 years. A counter
- * with more than half of that time left is taken to be such a counter.
+ * Every counter in the store expires, so a counter that should not expire gets the longest TTL, 100 years. If a counter
+ * has more than half of that time left, `countOf` reports that it never expires.
  */
 const ENDLESS_MS = (MAX_TTL_SECONDS * 1000) / 2
 
@@ -94,8 +94,8 @@ export class Counters {
   /**
    * Replaces the count and the expiry of a counter.
    *
-   * @param most the library's limit. A count above it blocks the client. Setting such a count twice cannot admit a
-   *   request, so that call is safe to repeat.
+   * @param most the library's limit. A `count` above this limit blocks the client. Only then is the call repeated after
+   *   a lost answer, because setting that count twice cannot admit a request.
    */
   set(name: string, count: number, ttlMs: number, most: number): Promise<Count> {
     return this.#count(name, 'set', count, ttlMs, count <= most)

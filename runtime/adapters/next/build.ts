@@ -30,24 +30,19 @@ export interface ServerContext {
 
 /** The facts about one run of `next build`. */
 export interface Build {
-  /**
-   * Tells builds apart. It consists of Next.js's build id, the deployment id and, if the build id is not random, a
-   * time.
-   */
+  /** Tells builds apart. It has the form `BUILD_ID:DEPLOYMENT_ID:TIME`. The time is empty if the build id is random. */
   readonly id: string
   /** Whether the config sets "generateBuildId" or "deploymentId". Next.js may then give several builds the same id. */
   readonly hasConfiguredId: boolean
-  /**
-   * The times between which the build has loaded its data, in ms since 1970. `startedAt` is 0 if the build ran without
-   * Concord's handler.
-   */
+  /** When the build began, in ms since 1970. It is 0 if the build ran without Concord's handler. */
   readonly startedAt: number
+  /** When the build ended, in ms since 1970. It has loaded its data between `startedAt` and this time. */
   readonly endedAt: number
   /** The secret that `res.revalidate()` of Next.js sends in the header `x-prerender-revalidate` of its request. */
   readonly revalidateSecret: string
-  /** The pages that the Pages Router did not find during the build, as paths in the form that `asKeys` gives. */
+  /** The cache keys (see `asKeys`) of the pages that the Pages Router did not find during the build. */
   readonly notFound: ReadonlySet<string>
-  /** The built pages whose route has `dynamicParams = false`, in the same form. */
+  /** The cache keys of the built pages whose route has `dynamicParams = false`. */
   readonly withoutFallback: ReadonlySet<string>
   /** Loads private modules from the application's installation of Next.js. */
   readonly modules: NextModules
@@ -105,9 +100,9 @@ export function builtFetches(
  * Reads a page that the build has rendered. Returns null if there is none, or if it cannot be read through the default
  * handler.
  *
- * The default handler hides a page if this process has expired it since its file was written. But whether a page has
- * expired is for the store to decide. So the handler gets a `stat` that dates all files in the far future, and the real
- * time is restored in the result.
+ * The default handler returns no page if this process has expired the page after its file was written. But only the
+ * store should decide whether a page has expired. So the handler gets a `stat` function that dates all files in the far
+ * future, after any expiry. The real time is restored in the result.
  */
 export async function readBuiltPage(
   server: ServerContext,
@@ -143,17 +138,18 @@ function readBuild(serverDir: string): Build {
   const isRandom = RANDOM_ID.test(buildId)
   const hasStart = statSync(startFile(serverDir), { throwIfNoEntry: false }) !== undefined
   const startedAt = hasStart ? Number(readFileSync(startFile(serverDir), 'utf8')) || 0 : 0
-  // A build id that is not random may be the same for several builds, so add a time to it. No file of Next.js could
-  // tell such builds apart, because Next.js even reuses its secrets. Without a start file, use the time of the file
-  // `BUILD_ID`. Cut that time to whole seconds, because archives keep no finer times.
+  // A build id that is not random may be the same for several builds. Next.js even reuses its secrets, so the contents
+  // of its files cannot tell such builds apart. Therefore add a time to the id:
+  // - `startedAt`, if the start file exists.
+  // - Otherwise the modification time of `BUILD_ID`, in whole seconds, because archives keep no finer times.
   const time = isRandom ? '' : startedAt || Math.floor(statSync(file('BUILD_ID')).mtimeMs / 1000)
   const writtenAt = statSync(file('prerender-manifest.json')).mtimeMs
   return {
     id: `${buildId}:${deploymentId}:${time}`,
     hasConfiguredId: !isRandom || deploymentId !== '',
     startedAt,
-    // The manifest's time stands for the end of the build. Reproducible container images reset the times of their
-    // files, so that time may lie before the start. Use the current time then.
+    // Take the manifest's modification time as the end of the build. If it is not after the start, use the current time
+    // instead. That happens in reproducible container images, which reset the times of their files.
     endedAt: writtenAt > startedAt ? writtenAt : timestamp(),
     revalidateSecret: manifest.preview.previewModeId,
     notFound: asKeys(manifest.notFoundRoutes),
@@ -167,7 +163,7 @@ function readBuild(serverDir: string): Build {
 /**
  * Converts URL paths to the keys under which Next.js caches the pages. The key of `/` is `/index`. To stay distinct
  * from it, `/index` becomes `/index/index`, and `/index/a` becomes `/index/index/a`. Other paths are their own keys.
- * Next.js may put a prefix that begins with `/route-cache/` before such a key, and page-cache.ts removes that prefix.
+ * Before page-cache.ts compares a key with these keys, it removes any `/route-cache/` prefix that Next.js has added.
  */
 const asKeys = (paths: readonly string[]): ReadonlySet<string> =>
   new Set(paths.map((path) => (path === '/' ? '/index' : path.replace(/^\/index(?=\/|$)/, '$&$&'))))

@@ -5,8 +5,9 @@
  * The problem is that data may be revalidated while a page is being rendered from it. The page is then outdated before
  * it is stored. So each item is stored with a "ticket", which names a moment in the store's history before the render.
  * Every lookup that the store answers returns a current ticket, and this class keeps the ticket of the request's first
- * lookup. For example, a request reads at revision 100, one of its page's tags is revalidated at 105, and the page is
- * stored at 110. The page has the ticket of 100, so readers see that it is outdated.
+ * lookup. For example, a request reads at revision 100 (revisions count the store's writes). One of its page's tags is
+ * revalidated at 105, and the page is stored at 110. The page has the ticket of 100, so readers see that it is
+ * outdated.
  *
  * If the cache has no item for a key, callers fall back on the "built" value, which `next build` has written to disk. A
  * built value is valid until it is revalidated, or a render replaces it.
@@ -18,7 +19,7 @@ import { type CallContext, type Entry, type Value, asStale, packed, unpacked } f
 import type { Found, NewItem, SharedCache } from './shared-cache.ts'
 
 export interface StoredEntry extends Entry {
-  /** When the build of the server that stored the entry began, in ms since 1970. 0 for an image, or if unknown. */
+  /** The `startedAt` of the build that has rendered the entry. It is 0 for an image, or if the time is unknown. */
   readonly builtAt: number
   /** When the request that stored the entry began, in ms since 1970. */
   readonly requestedAt: number
@@ -29,8 +30,8 @@ export class RequestCache {
   readonly server: ServerContext
   readonly #createdAt = timestamp()
   /**
-   * Holds the ticket of the request's first lookup, which comes before everything that the request renders. Undefined
-   * until that lookup has ended. If the store did not answer, the `ticket` inside is undefined.
+   * The ticket of the request's first lookup, which comes before everything that the request renders. The field is
+   * undefined until that lookup has ended, and `{ ticket: undefined }` if the store did not answer.
    */
   #firstRead: { readonly ticket: string | undefined } | undefined
   /** Resolves when the items that the request has stored so far are written. */
@@ -56,8 +57,8 @@ export class RequestCache {
   }
 
   /**
-   * Takes a current ticket, so that the revalidations so far do not outdate what the request stores from now on. The
-   * key `none` is looked up only to get that ticket.
+   * Replaces the request's ticket with a current one. Earlier revalidations then do not affect the items that the
+   * request stores from now on. The dummy key `none` is looked up only to get the ticket.
    */
   async renewTicket(): Promise<void> {
     this.#firstRead = await this.shared.lookup('none', []).then(({ ticket }) => ({ ticket }))

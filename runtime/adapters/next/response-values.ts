@@ -18,7 +18,7 @@ export interface Value {
   readonly html?: string | Buffer
   /**
    * Set on a "shell", the static part of a partially prerendered page. Next.js renders the rest of the page from this
-   * text. Its format is `<length>:<state of React><cached data, or null>`, where the length is that of the state.
+   * text. Its format is `<length of STATE>:<STATE><DATA>`. STATE is React's state, and DATA is cached data or `null`.
    */
   readonly postponed?: string
   readonly segmentData?: ReadonlyMap<string, Buffer>
@@ -77,9 +77,9 @@ export function asStale(entry: Entry, context: CallContext, modules: NextModules
   const [{ value }, revalidated, now] = [entry, modules?.get('tags'), timestamp()]
   if (value === null || value.kind === 'PAGES' || revalidated === undefined) return null
   revalidated.set(STALE_TAG, { stale: Infinity })
-  // If this process has expired one of the entry's tags since `lastModified`, Next.js discards the entry instead of
-  // serving it as stale. So find the last such expiry that is not in the future. It is the earliest `lastModified` that
-  // Next.js accepts.
+  // Next.js discards an entry, instead of serving it as stale, if this process has expired one of the entry's tags
+  // after `lastModified`. To prevent that, `lastModified` must be at least `earliest`, the time of the last such
+  // expiry. Expiries that lie in the future do not count.
   const earliest = [...tagsOf(value), ...tagsOfRead(context)]
     .map((tag) => revalidated.get(tag)?.expired ?? Infinity)
     .reduce((latest, time) => (time <= now ? Math.max(latest, time) : latest), Number.MIN_SAFE_INTEGER)
@@ -95,9 +95,9 @@ export function asStale(entry: Entry, context: CallContext, modules: NextModules
 }
 
 /**
- * Copies a shell without the cached results of `'use cache'` and `fetch()`, and dates the copy to now. A shell carries
- * such results at the end of `postponed`, for renders, and in `segmentData`, for prefetches. For example, a `postponed`
- * of `3:abcDATA` becomes `3:abcnull`.
+ * Copies a shell (see `Value.postponed`) without the cached results of `'use cache'` and `fetch()`, and sets its
+ * `lastModified` to now. A shell carries these results in two places: at the end of `postponed`, and in `segmentData`,
+ * which serves prefetches. For example, a `postponed` of `3:abcDATA` becomes `3:abcnull`.
  */
 export function withoutData(shell: Entry): Entry {
   const state = shell.value!.postponed!
@@ -109,8 +109,8 @@ export function withoutData(shell: Entry): Entry {
  * Returns the form in which a value is stored. The stored item is later serialized by V8, and compressed if it is
  * large. This function turns two kinds of text into bytes, so that they compress better:
  * - The body of a fetch arrives as base64, which compresses badly.
- * - V8 may write a page's HTML as UTF-16. The compressor would then not see that the page's buffers repeat the same
- *   text in UTF-8.
+ * - A page's buffers repeat text from its HTML, in UTF-8. V8 may write a string as UTF-16, which would hide that
+ *   repetition from the compressor.
  */
 export function packed(value: Value | null): Value | null {
   const [tags, body] = [tagsOf(value), value?.data?.body]

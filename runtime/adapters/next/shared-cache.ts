@@ -8,13 +8,14 @@
  * and finds the item `fresh`, `stale` or `expired`.
  *
  * For this check, an item has a "ticket" from before its render. A ticket is the text `EPOCH.REVISION`, and every
- * lookup returns a current one. The revision counts the store's writes. A new epoch makes all earlier tickets invalid,
- * as is needed when the store has lost its history. For example, an item with the ticket `a.100` is outdated if one of
- * its tags was invalidated at revision 105.
+ * lookup returns a current one. The revision counts the store's writes. The epoch changes when all earlier tickets must
+ * become invalid, as when the store has lost the tag history. An item with the ticket `a.100` is also outdated
+ * if one of its tags was invalidated at revision 105.
  *
  * A "built" value is one that `next build` has written to the server's disk. It has no ticket of its own, so it gets
- * the ticket of the moment at which any server first used that build. To record such facts for all servers, this file
- * invalidates tags of its own, whose names begin with `_concord/`.
+ * the ticket of the moment at which any server first used that build. The tag history also serves to share that moment
+ * with all servers, and to record which built values have been replaced. For this, `SharedCache` invalidates tags of
+ * its own, whose names begin with `_concord/`.
  */
 import type { Store } from '../../../engine/api/store.ts'
 import { HISTORY_TAG, escapedText } from '../../../engine/helpers/cache-tags.ts'
@@ -28,8 +29,8 @@ import { fromBytes, toBytes } from './item-bytes.ts'
 import { Revalidations } from './revalidations.ts'
 
 /**
- * The most tickets that are remembered for `ticketAt`. If more arrive during a render, the ticket from before that
- * render is forgotten, and a result that needs it is not stored.
+ * The upper bound on the tickets that are remembered for `ticketAt`. If more arrive during one render, `ticketAt` no
+ * longer finds a ticket from before that render, and the render's result is not stored.
  */
 const MAX_TICKETS = 10_000
 /**
@@ -74,9 +75,9 @@ const builtTag = (build: Build, key = ''): string => `_concord/built/${build.id}
 export class SharedCache {
   readonly revalidations: Revalidations
   /**
-   * For page-cache.ts. A shell is the static part of a partially prerendered page, and an expired shell without any
-   * HTML gets one attempt at a new render. These are the keys of the shells whose attempt has not succeeded yet. The
-   * set cannot grow beyond the number of routes.
+   * The keys of the expired, empty shells for which page-cache.ts has asked Next.js for a new render. It asks only once
+   * for each shell, and removes the key when a render succeeds. A shell is the static part of a partially prerendered
+   * page. The set cannot grow beyond the number of routes.
    */
   readonly triedShells = new Set<string>()
   readonly #connection: Connection
@@ -160,7 +161,7 @@ export class SharedCache {
 
   /**
    * Returns the freshness of the built value for a key, or undefined if the store has not answered. A revalidation
-   * counts if it came after the build's first use, or if its time is later than the start of the build.
+   * affects the value if its revision is after the build's first use, or if its time is after the start of the build.
    *
    * @param ticket the ticket that the lookup of the key has returned.
    */
@@ -232,8 +233,8 @@ export class SharedCache {
 
   /**
    * Expires all values of a build, for every server. It is called when the epoch has changed, because the store may
-   * then have forgotten revalidations. The expiry is written to the store because a server that starts later cannot
-   * always detect the loss, for example if the store was kept in memory.
+   * then have forgotten revalidations. A server that starts later cannot always detect that loss, for example if the
+   * store was kept in memory. So the expiry is recorded in the store.
    */
   async #withdraw(build: Build): Promise<Freshness> {
     this.revalidations.outagePages.clear()

@@ -20,7 +20,7 @@ type ArgumentsOf<Listener> = Listener extends (...given: infer Given) => unknown
 export interface SocketIoEmitter<Events = Record<string, (...given: unknown[]) => void>> {
   /** All sockets of a namespace. The default is `/`. */
   of(namespace: string): SocketIoEmitter<Events>
-  /** The sockets in one of these rooms, or in a room of an earlier call. */
+  /** Selects the sockets in any of these rooms, in addition to the rooms of earlier calls of `to`. */
   to(rooms: string | readonly string[]): SocketIoEmitter<Events>
   /** The same as `to`. */
   in(rooms: string | readonly string[]): SocketIoEmitter<Events>
@@ -47,7 +47,7 @@ export interface SocketIoEmitter<Events = Record<string, (...given: unknown[]) =
   serverSideEmit(event: string, ...given: unknown[]): void
 }
 
-/** The event names that Socket.IO reserves: first among the events for clients, then among the events for servers. */
+/** The names that Socket.IO reserves among the events that are sent to clients. */
 const CLIENT_EVENTS = [
   'connect',
   'connect_error',
@@ -56,6 +56,7 @@ const CLIENT_EVENTS = [
   'newListener',
   'removeListener',
 ]
+/** The names that Socket.IO reserves among the events that are sent to servers. */
 const SERVER_EVENTS = ['connect', 'connection', 'new_namespace']
 
 /**
@@ -96,8 +97,9 @@ export function emitterOf<Events>(
 }
 
 /**
- * Checks and returns `event`, which is a name followed by the arguments. The name must be a finite number, or a string
- * that is not reserved, because a client disconnects when it gets any other. The last argument must not be a callback.
+ * Checks and returns `event`, which is a name followed by the arguments. The name must be a finite number or an
+ * unreserved string, because a client disconnects when it gets any other name. The last argument must not be a
+ * callback.
  */
 function checkEvent(event: unknown[], reserved: readonly string[]): unknown[] {
   const [name] = event

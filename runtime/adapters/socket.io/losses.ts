@@ -28,11 +28,9 @@ interface Rooms {
   length: number
 }
 
-/**
- * The most characters of room names that are kept for a namespace. Beyond that, the notice is for the whole namespace.
- */
+/** The limit on the total length of a namespace's room names. Beyond it, the notice is for the whole namespace. */
 const MAX_LENGTH = 64 * 1024
-/** The most namespaces that are kept apart. Beyond that, one notice is sent for all namespaces. */
+/** The limit on the namespaces with a notice of their own. Beyond it, one notice is sent for all namespaces. */
 const MAX_NAMESPACES = 100
 const RETRY_MS = 1000
 /**
@@ -49,12 +47,13 @@ const OVERLOAD = codesOf(['overloaded'])
 const { clock } = systemPorts
 
 /**
- * Decides what happens to the sockets that lack an event, from the error with which the event was lost. With
- * `connections`, their connections are closed, so the clients reconnect and learn that they have missed something. With
- * `sessions`, the sockets stay connected, but their sessions can no longer be recovered.
+ * Decides what the servers end for the sockets that have missed an event. `error` says why the event was lost.
+ * - `connections`: the connections are closed, so the clients reconnect and learn that they have missed something.
+ * - `sessions`: the sockets stay connected, but their sessions can no longer be recovered.
  *
- * Connections are closed only after an outage or an abort. If the store refused the event or was overloaded, the
- * application's `connection` handlers could cause the same loss again. The clients would then reconnect for ever.
+ * Connections are closed only after an outage or an abort. If the store refused the event or was overloaded,
+ * reconnecting could start an endless loop: the application's `connection` handlers could cause the same loss again,
+ * which would close the connections again.
  */
 export function effectOfLostEvent(error: Error): LossEffect {
   const isOutage = ConcordError.is(error) && OUTAGE.has(error.code) && !OVERLOAD.has(error.code)

@@ -180,7 +180,7 @@ class Load {
     }
   }
 
-  /** Deletes the keys. `BATCH_LIMIT` gives the most keys that the node accepts in one call. */
+  /** Deletes the keys. `BATCH_LIMIT` gives the maximum number of keys that the node accepts in one call. */
   async clean(): Promise<void> {
     const keys = Array.from({ length: KEYS }, (_, at) => this.#key(at))
     const batch = this.#node[BATCH_LIMIT]

@@ -79,9 +79,9 @@ export async function leave(cli: Cli): Promise<void> {
 }
 
 /**
- * Makes the node save a snapshot of its data, so that it can drop old entries from its log. The index is the last log
- * entry in the snapshot, and the revision numbers the last write. The node finishes the snapshot even if the caller
- * stops waiting.
+ * Makes the node save a snapshot of its data, so that it can drop old entries from its log. The output says how far the
+ * snapshot reaches: `index` is the number of its last log entry, and `revision` is the number of its last write. The
+ * node finishes the snapshot even if the caller stops waiting.
  */
 export async function snapshot(cli: Cli): Promise<void> {
   await withNode(cli, async (node) => {

@@ -28,8 +28,8 @@ import { facts, inCell } from '../text.ts'
  * Checks the config in the active mode, and then in every other mode that has a section.
  *
  * A config is often validated on another machine than the one on which it runs. So a missing npm package is only a
- * warning. If `--env` names a mode, missing variables and files are only warnings too, provided that only other modes
- * need them. For example, `--env development` passes without the secrets of production.
+ * warning. If `--env` names a mode, the other modes may also lack their environment variables and TLS files, which only
+ * gives a warning. For example, `--env development` passes without the secrets of production.
  */
 export async function validate(cli: Cli): Promise<void> {
   const problems: Problem[] = []
@@ -90,9 +90,11 @@ interface Problem {
 }
 
 /**
- * Builds one error that lists all problems. If they all have the same code, the error has that code, and otherwise
- * `CHECK_FAILED`. It suggests `config explain` for the first known option that a problem names. `config` is undefined
- * if the active mode has failed, and then nothing is suggested, because `explain` needs a config that loads.
+ * Builds one error that lists all problems. Its code is the code that all problems share, or else `CHECK_FAILED`. It
+ * suggests running `config explain` for the first known option that a problem names.
+ *
+ * @param config undefined if the active mode has failed. Nothing is suggested then, because `explain` needs a config
+ *   that loads.
  */
 function failed(cli: Cli, problems: readonly Problem[], config: ResolvedConfig | undefined): CliError {
   const [{ error: first }] = problems as [Problem]

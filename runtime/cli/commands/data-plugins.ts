@@ -6,7 +6,7 @@
  * `concord init` uses `pluginsForData` to turn the plugins on in a new config. `concord doctor` uses `checkDataPlugins`
  * to compare them with an existing config. Both get three facts from `neededPlugins`, which reads the directory:
  * - `slices` has the lowest slice version that the data needs, by the name of the plugin.
- * - `transient` lists those of these plugins that have declared their keys transient, so that backups leave them out.
+ * - `transient` names the plugins in `slices` whose keys are "transient", which means that backups leave them out.
  * - `hasTokens` says whether the `auth` plugin has stored anything. If so, a node whose config does not mention `auth`
  *   starts, but refuses its clients.
  */
@@ -22,9 +22,9 @@ import { neededPlugins } from '../offline/needed-plugins.ts'
 
 /**
  * Whether the slice with this name belongs to a plugin that comes with Concord. The name alone does not always tell,
- * because an application may replace some built-in plugins, such as `cache`, with its own plugin of the same name. The
- * slices of these replaceable built-in plugins are transient. So if such a slice is not transient, it is the
- * application's.
+ * because an application may replace some built-in plugins, such as `cache`, with its own plugin of the same name.
+ * Every replaceable built-in plugin has a transient slice. So a slice named `cache` that is not transient must belong
+ * to the application's plugin.
  */
 const isBuiltin = (name: string, transient: readonly string[]): boolean =>
   Object.hasOwn(builtins, name) && (builtins[name]!.isReplaceable !== true || transient.includes(name))

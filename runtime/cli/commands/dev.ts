@@ -76,7 +76,7 @@ class DevSession {
   #cluster!: DevCluster
   /** The live table. It is undefined without a terminal, and for JSON output. */
   #screen: Screen | undefined
-  /** Whether the start has succeeded, which means that all nodes have been ready and have known the same leader. */
+  /** Whether the start has succeeded. It is set the first time that all nodes are ready and know the same leader. */
   #wasReady = false
   #isQuitting = false
   /** The exit code of the command, if a node has failed before the start had succeeded. */
@@ -223,8 +223,8 @@ class DevSession {
   }
 
   /**
-   * Prints what has changed since the last call. The cluster calls this whenever it learns something about a node,
-   * which includes the regular reports in which nothing is new.
+   * Prints what has changed since the last call. `DevCluster` calls this whenever it learns something about a node.
+   * Nodes also report at regular intervals, so often nothing has changed.
    */
   #changed(): void {
     for (const node of this.#cluster.nodes) {

@@ -35,11 +35,11 @@ interface Known {
   readonly running: Running | undefined
   /** The config, if it comes from a file and no node is running. */
   readonly config: ResolvedConfig | undefined
-  /** The data directory, if the node is one of this machine. */
+  /** The data directory. Undefined unless the node is on this machine. */
   readonly dir: string | undefined
 }
 
-/** Plugins add reports to a node's status. These are the fields that are used here from the report of `backup`. */
+/** The report that the plugin `backup` adds to a node's status. Only the fields that the checks use are listed. */
 interface BackupReport {
   /** Where backups are stored. For a local directory, this is its absolute path. */
   readonly place?: string
@@ -159,9 +159,9 @@ function checkSettings(config: ResolvedConfig): Advice[] {
 function checkQuota({ members }: Running): Advice[] {
   const limits = members.flatMap(({ name, state }) => (state?.memory ? { name, ...state.memory } : []))
   if (limits.length === 0) return []
-  // `capacityBytes` is what the member's container or machine can hold, and is also the default quota. If the quota is
-  // larger than that, the member reports the quota as its capacity. So a quota that is too large cannot be told from
-  // the default, and both get the same advice.
+  // `capacityBytes` is what the member's container or machine can hold, but it is never less than the quota. So the two
+  // are equal both for the default quota, which is the whole capacity, and for a quota that is too large. Both cases
+  // get the same advice.
   const unlimited = limits.filter(({ quotaBytes, capacityBytes }) => quotaBytes >= capacityBytes)
   const quota = `${Math.floor(Math.min(...limits.map(({ quotaBytes }) => quotaBytes)) / MiB)} MiB`
   const names = [...new Set(unlimited.map(({ name }) => name))].join(', ')
@@ -182,8 +182,8 @@ function checkQuota({ members }: Running): Advice[] {
  */
 function checkVoters({ status, members }: Running): Advice[] {
   const count = members.filter(({ role }) => role === 'voter').length
-  // Give no advice to a node whose config has no `cluster` section, which shows in its empty address. Also give none if
-  // the node is not ready, because its list of members may be outdated.
+  // Give no advice if the config has no `cluster` section, in which case the member's address is empty. Also give none
+  // if the node is not ready, because its list of members may be outdated.
   if (count === 0 || !status.ready || members.every(({ address }) => address === '')) return []
   const tolerated = Math.floor((count - 1) / 2)
   return [
@@ -212,8 +212,10 @@ function checkBackups(running: Running): Advice[] {
     const found = `${status.node.name} runs without the plugin backup`
     return [{ ...about, result: 'advice', found, next: 'turn plugins.backup on, with a schedule' }]
   }
-  // A node looks for existing backups only when it has become ready, so `lastGood` says nothing before that. `isDrill`
-  // marks a cluster that rehearses a restore, and makes no backups on purpose.
+  // Do not judge the age of the last backup in these cases:
+  // - The node is not ready. It has not looked for existing backups yet, so `lastGood` says nothing.
+  // - The node has not reported its time.
+  // - The cluster only rehearses a restore (`isDrill`), and makes no backups on purpose.
   const nowMs = ownState(running)?.wallMs
   if (!status.ready || nowMs === undefined || 'isDrill' in report) return []
   const { lastGood, afterChange } = report
@@ -239,8 +241,8 @@ async function checkBackupVolume(status: Status, dir: string | undefined): Promi
   if (dir === undefined || status.storage.dir === null || place === undefined || !isAbsolute(place)) return []
   try {
     const data = await realpath(dir)
-    // The node may run in another container, where the same path means another directory. Go on only if the node's path
-    // of the data directory leads to the directory that this command knows.
+    // The node may run in another container, where the same path means another directory. So go on only if the data
+    // directory that the node reports resolves to the same directory as `dir`.
     if ((await realpath(status.storage.dir)) !== data) return []
     const existing = await nearestExisting(place)
     const isApart = (await stat(existing)).dev !== (await stat(data)).dev

@@ -28,7 +28,7 @@ const BUSY_SHARE = 0.8
 
 interface Server {
   readonly isReadOnly: boolean
-  /** Whether the role may create Concord's tables, or need not because they exist. */
+  /** True if the role may create Concord's tables, or if the tables exist already. */
   readonly mayCreate: boolean
 }
 

@@ -4,7 +4,8 @@
  *
  * - With `--live`: is the node alive? Any node that answers is alive, even if its cluster is down.
  * - By default: does the cluster also serve requests? The command tests this with a strong (linearizable) read, which
- *   succeeds only if a leader and a majority of the voting members respond now. It also fails if the node lags.
+ *   succeeds only if a leader and a majority of the voting members respond now. The check also fails if the node lags,
+ *   which means that it is seconds behind in storing writes.
  *
  * The output also lists the node's warnings about settings that may lose data or secrets (`unsafe`). They do not affect
  * the exit code.
@@ -22,7 +23,7 @@ interface Health {
   readonly live: boolean
   /** Whether the node does not lag and the strong read succeeded. It is null with `--live`, which tests neither. */
   readonly serving: boolean | null
-  /** The node's name. `node`, `role`, `term` and `leader` are null if the node refuses to give its status. */
+  /** The node's name. This field and the next three are null if the node refuses to give its status. */
   readonly node: string | null
   readonly role: Status['role'] | null
   readonly term: number | null
@@ -88,14 +89,14 @@ const healthOf = ({ node, role, term, leader, unsafe }: Status, serving: boolean
 })
 
 /**
- * Returns an error if the node lags, which means that it is seconds behind in storing writes. The read alone would miss
- * this, because a single node whose disk hangs may still answer reads.
+ * Returns an error if the node lags. The read alone would miss this, because a single node whose disk hangs may still
+ * answer reads.
  */
 const lagOf = ({ readiness, waitsFor }: Status): ConcordError | undefined =>
   readiness === 'lagging' ? new ConcordError('NOT_READY', `it waits for ${waitsFor}`) : undefined
 
 /**
- * Makes the strong read. Returns its error if that means that the cluster is unavailable, and undefined on success.
+ * Makes the strong read. Returns undefined if it succeeds, and its error if the cluster is unavailable.
  *
  * @throws any other error, such as `UNAUTHORIZED`.
  */

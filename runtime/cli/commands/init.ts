@@ -4,8 +4,8 @@
  * never overwrites a file.
  *
  * The config turns on the plugins that `--plugins` names. There may also be a data directory already, for example from
- * an application that has called `open()` without a config file. A node needs the plugins whose state is in that
- * directory, so the config turns on the built-in ones among them too.
+ * an application that has called `open()` without a config file. A node needs every plugin that has stored state in
+ * that directory. So the config also turns those plugins on, if they are built in.
  */
 import fs, { constants, existsSync } from 'node:fs'
 import { copyFile, mkdir, readFile, writeFile } from 'node:fs/promises'
@@ -142,8 +142,7 @@ const FILES = {
 type Template = keyof typeof FILES
 
 /**
- * Runs `concord init --template NAME`. It copies the template's files from docs/deploy in Concord's package. Concord's
- * tests start nodes with the same files.
+ * Runs `concord init --template NAME`. It copies the template's files from docs/deploy in Concord's package.
  *
  * The copies go into the subdirectory `deploy`. Each template has a config file, which would otherwise end up beside
  * the application's own config file.
