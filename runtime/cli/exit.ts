@@ -61,7 +61,7 @@ export async function outputFlushed(): Promise<void> {
     if (stream.writableLength > 0) await new Promise((resolve) => void stream.write('', resolve))
 }
 
-/** Turns `exitSoon` off. This is for the verb of an application's plugin, whose work may go on after it returns. */
+/** Turns `exitSoon` off, for a verb from a plugin that is not built in. Its work may go on after it has returned. */
 export function waitForRemainingWork(): void {
   waitsForWork = true
 }

@@ -22,8 +22,8 @@ import type { Parsed } from './watch/watch.ts'
 /** The steps that a standalone verb shares with ordinary verbs. The caller supplies them. */
 interface Steps {
   /**
-   * Protects a store that the command line has only guessed, for lack of a usable config. If the verb replaces or
-   * deletes data in bulk, this rejects unless a person at the terminal accepts the guess.
+   * Asks for confirmation if the verb replaces or deletes data in bulk, and the store is only a guess because the
+   * config did not load. Rejects unless a person at the terminal accepts the guess.
    */
   readonly guardStore: () => Promise<void>
   /** Calls the verb's `run` on the node. */
@@ -38,7 +38,7 @@ interface Steps {
  *
  * @param parsed the verb's arguments and options.
  * @param behind the child program and its arguments, which the user wrote after `--`.
- * @returns the exit code. If printing yields 0 and the verb has run a child program, this is the program's exit code.
+ * @returns the exit code from `print`. If that is 0 and the verb has run a child program, the program's exit code.
  */
 export async function runStandalone(
   cli: Cli,
@@ -64,9 +64,10 @@ export async function runStandalone(
     clock: systemPorts.clock,
     hint: (text) => cli.hint(text),
     async confirm({ target, isForced = false } = {}) {
-      // A `target` names something other than the selected store, such as a directory of backups, so the store needs no
-      // guard. With `isForced`, the user is told what will change but is not asked to confirm it.
+      // With a `target`, such as a directory of backups, the verb changes that target and not the store. It then does
+      // not matter whether the store is a guess.
       if (target === undefined) await guardStore()
+      // With `isForced`, tell the user what will change, but do not ask.
       if (isForced) await announceChange(cli, target)
       else if (verb.confirm !== undefined) await confirmChange(cli, verb.confirm, target)
     },
@@ -105,8 +106,9 @@ export async function runStandalone(
 
 /** Returns true if the error says that no node of the store was reached on this machine. Rethrows any other error. */
 function isStopped(error: unknown): true {
-  // `CANNOT_CONNECT` has several causes. The error has the detail `exists` if no node was reached through the data
-  // directory, or if no local process has the store in PostgreSQL open. The value of the detail does not matter here.
+  // `CANNOT_CONNECT` has several causes. Only these two set `details.exists`, whether to true or to false:
+  // - No node was reached through the data directory.
+  // - The store is in PostgreSQL, and no local process has it open.
   if (ConcordError.is(error) && error.code === 'CANNOT_CONNECT' && error.details?.['exists'] !== undefined)
     return true
   throw error

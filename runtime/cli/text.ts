@@ -31,7 +31,7 @@ const styled =
 export const bold = styled('bold')
 export const red = styled('red')
 
-/** Formats a value as one line of JSON. It also escapes the unusual characters at which some programs split lines. */
+/** Formats a value as one line of JSON. Also escapes characters such as U+2028, at which some programs split lines. */
 export const jsonLine = (value: unknown): string => escapeLine(JSON.stringify(toJson(value)))
 
 /**

@@ -102,11 +102,11 @@ export async function create(cli: Cli, name: string): Promise<void> {
     { created: dir, files: Object.keys(files) },
     () => `wrote ${Object.keys(files).join(', ')} in ${dir}`,
   )
-  // The next steps depend on whether Node.js already finds concord-kv from the new directory, as inside an application.
-  // - If it does, the tests run at once. Packing still needs the compiler, which is installed with `--legacy-peer-deps`
-  //   so that npm does not add a second copy of concord-kv. The plugin would add its types to that second copy, where
-  //   the application would not see them.
-  // - If it does not, concord-kv must be installed first. `--no-save` keeps npm from replacing the version range in
+  // Choose the next steps by whether Node.js finds concord-kv from the new directory, as it does in an application.
+  // - Found: the tests can run at once, but packing needs the compiler. `--legacy-peer-deps` keeps npm from installing
+  //   a second concord-kv along with the compiler. The plugin would add its types to that second copy, where the
+  //   application would not see them.
+  // - Not found: concord-kv must be installed first. `--no-save` keeps npm from replacing the version range in
   //   `peerDependencies`.
   const isInstalled = installCommand(dir) === undefined
   const steps = [
@@ -132,14 +132,15 @@ export async function create(cli: Cli, name: string): Promise<void> {
  */
 export async function retire(cli: Cli, name: string): Promise<void> {
   const question = `remove the plugin ${JSON.stringify(name)} from the replicated state?`
-  // The first call asks only if the command had to guess the store. The user is not asked twice.
+  // The user is asked only once: by `confirmGuessedStore` if the config did not load and the store is a guess, and
+  // otherwise by `confirmChange`.
   await confirmGuessedStore(cli, question)
   await confirmChange(cli, question)
   await withNode(cli, async (node) => {
     const done = await node.cluster.retire(name)
     const { retired, revision, pending } = done
-    // Ask for a snapshot explicitly. A node of an earlier version takes none by itself when it retires a plugin, and
-    // does not know whether it needs one. COMPAT(wire, 1d2f6fa6)
+    // Nodes of earlier versions take no snapshot when they retire a plugin, and cannot tell whether they need one. So
+    // always ask for a snapshot. COMPAT(wire, 1d2f6fa6)
     await takeSnapshot(cli, node)
     cli.show({ plugin: name, ...done }, () =>
       retired ? `retired ${name} at revision ${revision}` : `${name} had no slice in the state`,

@@ -70,9 +70,9 @@ export async function issue(cli: Cli, name: string, flags: Flags): Promise<void>
 }
 
 /**
- * Issues a certificate, and checks that it verifies against the authority, as peers will do. The check is needed
- * because the user may have put an authority from another tool into the directory. x509.ts names the issuer by its
- * common name alone, and writes only ECDSA signatures, which does not fit most such authorities.
+ * Issues a certificate, and verifies it against the authority, as the other nodes will. This can fail if the user has
+ * put an authority from another tool into the directory. Most of those need more than x509.ts supports, which is an
+ * issuer that has only a common name, and an ECDSA signature.
  *
  * @throws `USAGE` - the authority is unreadable or has expired, or the certificate does not verify.
  */

@@ -10,7 +10,7 @@
  * `{ a: 2 }`, and then the rest `{ kvs: [], more: true }`.
  */
 
-/** The most text that a document may have outside of the array. */
+/** The maximum length of a document's text outside of the array. */
 const MAX_REST_CHARACTERS = 1024 * 1024
 /** Finds the next quote, brace or bracket. These are the "marks" that `#addMark` handles. */
 const STRUCTURE = /["{}[\]]/g
@@ -38,7 +38,7 @@ export class JsonItems {
 
   /**
    * @param field the property of the document that holds the array. Undefined if the document itself is the array.
-   * @param maxCharacters the most text that one object of the array may have.
+   * @param maxCharacters the maximum length of the text of one object in the array.
    */
   constructor(field: string | undefined, maxCharacters: number) {
     this.#field = field === undefined ? undefined : new RegExp(`"${field}"\\s*:\\s*\\[$`)

@@ -40,7 +40,7 @@ export async function slicesAt(cli: Cli, dir: string): Promise<readonly Slice[]>
 
 /** The contents of a data directory, and its problems. */
 export interface Examined extends DirectoryContents {
-  /** The result of building the state. Undefined if that was not requested, the log is unreadable, or it threw. */
+  /** The result of building the state. Undefined if building was not requested or threw, or the log is unreadable. */
   readonly loaded: Loaded | undefined
 }
 

@@ -24,7 +24,7 @@ interface Report {
   readonly clusterId: string
   readonly snapshots: readonly { readonly file: string; readonly index: number; readonly bytes: number }[]
   readonly log: LogReport | null
-  /** If the log is damaged, this gives the index of the last readable entry in each segment. Otherwise it is empty. */
+  /** For a damaged log, the index of the last readable entry in each segment. Empty if the log is intact. */
   readonly readable: readonly { readonly file: string; readonly lastIndex: number }[]
   /**
    * Whether acknowledged writes may be missing at the end of the log. That can happen if the machine went down while
@@ -103,11 +103,10 @@ function reportOf({ image: { entries }, segments, last, usedTo, cleanStop }: Rea
   }
 }
 
-/**
- * Returns the exit code with which a node would fail for the most severe problem. `worst` lists the most severe first.
- */
+/** Returns the exit code with which a node would fail for the most severe problem. */
 function exitCodeFor({ problems }: Report): number {
   const codes = problems.map(({ code }) => nodeExitCodeOf(new ConcordError(code as ErrorCode, '')))
+  // The most severe comes first.
   const worst = [NODE_EXIT.storage, NODE_EXIT.corrupted, EXIT.unexpected, NODE_EXIT.config]
   return worst.find((code) => codes.includes(code)) ?? EXIT.unexpected
 }

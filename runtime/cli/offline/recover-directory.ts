@@ -47,9 +47,11 @@ const buildingDir = (dir: string): string => join(dir, 'recovering')
 const beforeDir = (dir: string, clusterId: string): string => join(dir, `before-${clusterId}`)
 
 /**
- * Returns the index, term and times of the last log entry in the directory, and the cluster's members at that point. If
- * no entry follows the newest snapshot, they come from the snapshot. Without a snapshot either, they come from
- * `founding`, the record of how the cluster was created.
+ * Returns the index, term and times of the last log entry in the directory, and the cluster's members at that point.
+ * The values come from the first of these that exists:
+ * 1. The log entries after the newest snapshot.
+ * 2. The newest snapshot.
+ * 3. `founding`, the part of the identity that says how the cluster was created.
  */
 export function endOfLog({ content, snapshots, log }: Examined): SnapshotMeta {
   const newest = snapshots.at(-1)
@@ -90,8 +92,11 @@ export async function recoverDirectory(dir: string, examined: Examined): Promise
 
 /**
  * Fills the empty `storage` with the identity of a new cluster, a snapshot of `machine`, and a log that begins after
- * the snapshot. `old` is the end of the old log. From the old Raft state it keeps `term`, the number of the latest
- * election, and `wallMark`, which relates this machine's clock to the cluster's time.
+ * the snapshot.
+ *
+ * @param old the end of the old log.
+ * @param term the number of the latest election, carried over from the old directory.
+ * @param wallMark relates this machine's clock to the cluster's time. It is carried over too.
  */
 async function write(
   storage: FileStorage,
@@ -155,15 +160,16 @@ export async function resumeRecovery(
     // If `recovering/` has no identity either, `dir` is not a data directory, so touch nothing in it.
     return (await exists(identityPath(building))) ? swap(dir, await slices()) : undefined
   }
-  // The identity is in place, so no swap is under way. Delete any `recovering/` that an interrupted attempt has left,
-  // either before its swap began or after its last rename.
+  // `identity.json` is in place, so a swap has either not begun or done its last rename. In both cases, a `recovering/`
+  // that an interrupted attempt has left is no longer needed.
   await retryWhileBusy(() => rm(building, { recursive: true, force: true }))
   return undefined
 }
 
 /**
  * Returns the renames of a swap, in order. The first takes `identity.json` away and the last puts the new one in place,
- * so that no node starts in between. `latestIdentityPath` is a second file, which has the identity's latest changes.
+ * so that no node starts in between. The file at `latestIdentityPath` holds later changes to `identity.json`, so it
+ * moves too.
  */
 export function steps(dir: string, before: string): readonly (readonly [from: string, to: string])[] {
   const building = buildingDir(dir)

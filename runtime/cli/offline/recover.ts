@@ -52,9 +52,9 @@ const AFTERWARDS =
  */
 async function recoverLocked(cli: Cli, dir: string, unasked: boolean): Promise<Recovered> {
   const examined = await examine(dir, () => slicesAt(cli, dir))
-  // Any problem in the directory stops the recovery, with one exception. A node may have been barred from starting
-  // (`DIVERGED`) merely because its history differs from that of its cluster. Its data is then intact, and can begin a
-  // new cluster.
+  // Any problem in the directory stops the recovery, except `DIVERGED` together with `hasOtherHistory`. Such a node was
+  // barred from starting only because its history differs from its cluster's. Its data is intact, and can begin a new
+  // cluster.
   const isIntact = examined.content?.identity.hasOtherHistory === true
   const problem = examined.problems.find(({ code }) => !(isIntact && code === 'DIVERGED'))
   if (problem !== undefined) throw problem

@@ -30,8 +30,8 @@ import { CliError, COMMAND } from '../failure.ts'
 import { endOfLog } from './recover-directory.ts'
 
 /**
- * The plugins that listen on a port, or need a plugin that does. They are turned off where possible, so that clients do
- * not mistake this short-lived node for one that is in service.
+ * The plugins that listen on a port, or depend on a plugin that listens. They are turned off where possible, so that
+ * clients do not mistake this short-lived node for one that is in service.
  */
 const SERVERS = ['console', 'http', 'prometheus']
 /** How long the node may take to become ready. It must first apply its log, which can be large. */
@@ -52,9 +52,8 @@ export async function startAlone(cli: Cli, plugin: string, isDryRun: boolean): P
   if (config.storage === 'memory')
     throw new CliError('USAGE', "the config has storage: 'memory'", '--data DIR')
   refuseDataWithPostgres(cli, config)
-  // Refuse CONCORD_DATA_DIR together with PostgreSQL. `concord start` merely ignores the variable in that case. But
-  // here the user has confirmed a change to the directory that the variable names, and we would change the database
-  // instead.
+  // The check above refuses only the flag `--data`. Unlike `concord start`, also refuse CONCORD_DATA_DIR. The user has
+  // confirmed a change to the directory in that variable, but we would change the database instead.
   if (cli.data !== undefined && postgresIn(config) !== undefined) {
     const why = 'CONCORD_DATA_DIR names a directory, but the config has storage.postgres. Nothing was changed'
     throw new CliError('USAGE', why, 'unset the variable to change the database, or name another config')
@@ -106,8 +105,8 @@ async function run(config: ResolvedConfig, plugin: string, cleanUp: () => Promis
 
 /**
  * Loads the node's config with `plugin` turned on, and with the `SERVERS` turned off unless another plugin requires
- * them. The first load shows which plugins are on. The second load overrides variables such as `CONCORD_PLUGINS_HTTP`
- * to switch them.
+ * them. The config is loaded twice: first to see which plugins are on, and then with variables such as
+ * `CONCORD_PLUGINS_HTTP=false` that turn plugins on or off.
  */
 async function configFor(cli: Cli, plugin: string): Promise<ResolvedConfig> {
   const { definitions } = await configOfNode(cli)
@@ -119,8 +118,9 @@ async function configFor(cli: Cli, plugin: string): Promise<ResolvedConfig> {
   const config = await configOfNode(cli, switches)
   const { backup } = config.plugins
   if (!backup) return config
-  // Turn off the extra backups that follow changes of keys. If the command is a restore, such a backup would save the
-  // state from before the restore. It could also cause the deletion of the backup that is to be restored.
+  // Turn off `afterChangeMs`, with which the plugin `backup` makes extra backups when keys have changed. During a
+  // restore, an extra backup would save the state from before the restore. And because only the newest extra backups
+  // are kept, it could cause the deletion of the backup that is to be restored.
   return { ...config, plugins: { ...config.plugins, backup: { ...backup, afterChangeMs: undefined } } }
 }
 

@@ -21,11 +21,13 @@ const MAX_WAITING_CHARS = 16 * 1024 * 1024
  */
 export interface Batch {
   /**
-   * The store's change counter. The stream has got this far, and can resume from here unless it is inside a snapshot.
+   * The value of the store's change counter that the stream has reached. The stream can resume from this value, unless
+   * the batch is in the middle of a snapshot.
    */
   readonly revision: number
   /**
-   * Identifies the store's history up to `revision`. A node can check by it that a resumed watch saw the same history.
+   * A fingerprint of the store's history up to `revision`. A resumed watch sends it back, so that the node can check
+   * that its own history is the same.
    */
   readonly mark?: string | undefined
   readonly changes?: readonly { readonly key?: unknown; readonly type?: unknown }[] | undefined
@@ -39,7 +41,7 @@ export interface Batch {
   readonly snapshot?: 'begin' | 'part' | 'end' | undefined
   /** For how long the node has had no leader. Set only in heartbeats, which are periodic records without changes. */
   readonly leaderlessMs?: number | undefined
-  /** For how long the client has had no connection to a node. It is 0 in the first record after a reported outage. */
+  /** For how long the client has had no connection to a node. The first record after a reported outage has 0 here. */
   readonly disconnectedMs?: number | undefined
   readonly disconnectReason?: string | undefined
 }
@@ -57,7 +59,7 @@ export class Batches {
   readonly #waiting: Line[] = []
   #chars = 0
   #isReading = false
-  /** Set when the watch has ended, which always counts as an error. */
+  /** Set when the watch has ended. A watch should run for ever, so even a normal end is stored as an error. */
   #end: { readonly error: unknown } | undefined
   /** Wakes a `take` that is waiting for more batches. */
   #wake: (() => void) | undefined
