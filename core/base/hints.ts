@@ -104,7 +104,7 @@ export function didYouMeanOption(name: string, known: Iterable<string>): string 
   const option = same ?? closestTo(name, options)
   if (option === undefined) return ''
   // Add "in seconds" if the caller probably had another unit in mind. There are two such cases:
-  // - `name` is another store's name for `ttl`. Many of these, such as `px` and `exat`, do not mean seconds.
+  // - `name` is another name for `ttl`. Many such names stand for milliseconds (`px`) or for a point in time (`exat`).
   // - `name` is the option followed by `Ms`.
   const isOtherUnit = (option === 'ttl' && same !== undefined) || name === `${option}Ms`
   return ` Did you mean ${JSON.stringify(option)}${isOtherUnit ? ', in seconds' : ''}?`

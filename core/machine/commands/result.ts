@@ -29,7 +29,7 @@ export interface RecordView {
   readonly expiresAt: number
 }
 
-/** One changed key, as hooks such as `applied` are told of it. A `touch` changes only the time of expiry. */
+/** One changed key, as hooks such as `applied` are told of it. A `touch` keeps the value and sets a new expiry. */
 export interface Change {
   readonly space: number
   readonly type: 'put' | 'touch' | 'delete' | 'expire'
