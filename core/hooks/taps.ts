@@ -37,8 +37,8 @@ export function wrapAuthorize(tap: Tap): (request: CallRequest) => void {
       const returned = fn(request)
       // The log stores the actor as text, but a plugin without types may set a user's numeric id, or null for none.
       const actor: unknown = request.actor
-      if (actor === null || typeof actor === 'number' || typeof actor === 'bigint')
-        request.actor = actor?.toString()
+      if (typeof actor === 'number' || typeof actor === 'bigint') request.actor = `${actor}`
+      else if (actor === null) request.actor = undefined
       if (request.visible !== earlier) request.visible = narrowed(tap, earlier, request.visible)
       if (earlierPrefixes !== undefined && request.visiblePrefixes !== earlierPrefixes)
         request.visiblePrefixes = sharedPrefixes(earlierPrefixes, request.visiblePrefixes ?? [''])

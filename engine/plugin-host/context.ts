@@ -235,8 +235,11 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
     },
     // Convert a `URL` object and leave out a missing URL, because the other members refuse this member's whole state
     // unless each URL is a text.
-    reachedAt: (url: string | URL | undefined) =>
-      void (url ? host.urls.set(name, String(url)) : host.urls.delete(name)),
+    reachedAt(url: string | URL | undefined) {
+      const text = url instanceof URL ? url.href : url
+      if (typeof text === 'string' && text !== '') host.urls.set(name, text)
+      else host.urls.delete(name)
+    },
     routes: routesOf(plugin, host),
     metrics: host.metrics.forPlugin({
       name,

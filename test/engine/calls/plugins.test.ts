@@ -435,11 +435,12 @@ test('a report that cannot be sent to a client does not fail the status', async 
   const db = await open(
     withSetup((ctx) => ctx.reports(() => ({ lastError })), { storage: { dir }, log: { level: 'silent' } }),
   )
-  await using client = await connect(dir)
+  const client = await connect(dir)
   try {
     assert.match(JSON.stringify((await client.status()).reports), /"counter":{"trouble":".*lastError/)
     assert.deepEqual((await db.status()).reports, { counter: { lastError } })
   } finally {
+    await client.close()
     await db.close()
   }
 })
