@@ -52,7 +52,7 @@ export function explain(config: ResolvedConfig, path: string): Explanation {
     path,
     value: shown(config),
     source: sourceOf(config.sources, path) ?? 'default',
-    // Secrets are found by their place in a config, so `treeOf` builds a config that holds only the default.
+    // `markedInConfig` needs a config, not a single value. So `treeOf` puts the default into an otherwise empty config.
     default: redact(
       option.default,
       markedInConfig(treeOf(option.keys, option.default), config.definitions, 'x-secret'),
@@ -72,7 +72,7 @@ export function explain(config: ResolvedConfig, path: string): Explanation {
 /** Returns the paths of all options of this config: Concord's own options, and those of the plugins that are on. */
 export const optionPaths = (config: ResolvedConfig): string[] => known(config).options.map(({ path }) => path)
 
-/** Returns the whole config for printing. Secrets are hidden, and code is represented by its name. */
+/** Returns the whole config for printing. Secrets are hidden, and the plugins in `use` appear only by name. */
 export function printable(config: ResolvedConfig): Record<string, unknown> {
   const { file, mode, baseDir, use, plugins } = config
   const core = Object.keys(configSchema.properties).map((name) => [name, valueAt(config, [name])])
@@ -82,8 +82,8 @@ export function printable(config: ResolvedConfig): Record<string, unknown> {
 }
 
 /**
- * Returns the layers and the list of options from which a config was resolved. They are remembered for that very
- * object, so a copy of the config is refused.
+ * Returns the layers and the list of options from which a config was resolved. `originOf` looks them up by object
+ * identity, so this throws for a copy of the config.
  */
 function known(config: ResolvedConfig) {
   const origin = originOf(config)

@@ -60,10 +60,11 @@ export function restartReasonOf(config: Restartable, error: unknown): string | u
 /**
  * Returns how long an idle process may wait between two polls of PostgreSQL.
  *
- * With the plugin `auth`, a process refuses access tokens after `staleMs` without contact, because it may have missed
- * that a token was revoked. A poll counts as contact. The limit is half of `staleMs`, which leaves the other half for
- * the poll to be answered. There is no limit if the plugin is off, or if `staleReads` tells it to keep accepting
- * tokens.
+ * The limit comes from the plugin `auth`. It refuses access tokens after `staleMs` without contact with PostgreSQL,
+ * because a token may have been revoked meanwhile. So an idle process polls after half of `staleMs` at the latest,
+ * which leaves the other half for the answer.
+ *
+ * There is no limit if `auth` is off, or if its option `staleReads` keeps tokens accepted without contact.
  */
 export function longestPollMs(
   plugins: Readonly<Record<string, Readonly<Record<string, unknown>> | false>>,
@@ -92,8 +93,9 @@ export function describeStore({ url, schema, name }: PostgresConfig): string {
 }
 
 /**
- * Returns a string that identifies the store, and that does not depend on the password. It includes the user and the
- * URL's parameter `options`, because a hosted connection pooler may choose the database by either of them.
+ * Returns a string that identifies the store, without the password. Host, port and database name are not enough for
+ * that, because a hosted connection pooler may choose the database by the user, or by the URL's parameter `options`. So
+ * the string includes those two as well.
  */
 export function storeKeyOf(postgres: PostgresConfig): string {
   return JSON.stringify([serverOf(postgres.url), postgres.schema, postgres.name])

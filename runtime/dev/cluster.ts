@@ -15,9 +15,13 @@ import { Mesh } from './mesh.ts'
 import type { DevConsole, DevNode, Facts, FromNode } from './messages.ts'
 
 /**
- * A node is `starting` until it first reports its status. The process is gone in three states: `killed` after `kill`,
- * `stopped` before the first start and after `close`, and `ended` if it has exited without being told to. The state
- * `killed` is set as soon as the signal is sent, so the process may exist for a moment longer.
+ * The state of a node's process:
+ * - `starting`: it has not reported its status yet. Its first report makes it `running`.
+ * - `paused`: `pause()` has suspended it.
+ * - `killed`: `kill()` has sent the signal. The process may exist for a moment longer.
+ * - `stopping`: `close()` has asked it to stop.
+ * - `stopped`: it has not been started yet, or has exited after `close()`.
+ * - `ended`: it has exited without being told to.
  */
 export type NodeState = 'starting' | 'running' | 'paused' | 'killed' | 'stopping' | 'stopped' | 'ended'
 
@@ -27,9 +31,7 @@ export interface NodeView {
   readonly state: NodeState
   readonly isCutOff: boolean
   readonly pid: number | undefined
-  /**
-   * The status that the current process has reported last, such as its Raft role, its term and who it takes for leader.
-   */
+  /** The latest status report of the current process, with its Raft role, its term and the leader's name. */
   readonly facts: Facts | undefined
   /** The ports on which its plugins listen, by the name of the plugin. */
   readonly ports: Readonly<Record<string, number>>
@@ -94,9 +96,9 @@ export class DevCluster {
   }
 
   /**
-   * The node that reports being the leader, with its Raft term. Undefined unless more than half of all nodes are
-   * running and name this leader in this term. So a cut-off node that still takes itself for the leader is not returned
-   * once the others have moved on.
+   * The current leader and its Raft term, or undefined if there is none. A node counts as the leader only if a majority
+   * of all nodes are running and report it as the leader of that term. This excludes a cut-off node that still believes
+   * it leads, after the others have elected a new leader.
    */
   get leader(): { readonly name: string; readonly term: number } | undefined {
     const running = this.nodes.filter(({ state }) => state === 'running')

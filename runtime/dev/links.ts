@@ -169,9 +169,11 @@ export class Link {
   }
 
   /**
-   * Starts or stops listening, to match the link's state. A link has to stop listening to refuse connections, because
-   * the system accepts connections by itself on a port that has a listener. Stopping happens at once. Starting is
-   * asynchronous, so it waits for the previous call, to keep two calls from both starting a server.
+   * Starts or stops listening, to match `#wantsToListen`. Closing the listener is the only way to refuse connections,
+   * because the operating system accepts them by itself while there is one.
+   *
+   * Stopping happens at once. Starting is asynchronous, so it first waits for the previous call of this method.
+   * Otherwise two calls could each start a server.
    */
   #settle(): Promise<void> {
     if (!this.#wantsToListen) this.#stopListening()
@@ -244,9 +246,10 @@ export class Link {
   /**
    * Handles the closing of one of a connection's two sockets. The second argument is the pipe that reads from it.
    *
-   * After a regular close, that pipe first delivers the bytes that it still holds, and then ends the other socket.
-   * After any other close, the other socket is reset at once. A silent link must not give the failure away, so it
-   * leaves that reset to `#wake`. Once both sockets are closed, `#reset` is called to forget the connection.
+   * - After a regular close, that pipe delivers the bytes that it still holds, and then ends the other socket.
+   * - After a failure, the other socket is reset at once. During a silence the other node must not learn of the
+   *   failure, so `#wake` does the reset when the silence is over.
+   * - When both sockets are closed, `#reset` forgets the connection.
    */
   #closed(connection: Connection, { hasEnded }: Pipe, hasFailed: boolean): void {
     connection.isBroken ||= hasFailed || !hasEnded

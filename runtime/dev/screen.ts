@@ -5,11 +5,11 @@
  * live table of the nodes stays below them. A terminal can only do that by redrawing. For each update, `Screen` erases
  * the table, prints the new message if there is one, and prints the table again. It also reads key presses.
  *
- * The functions after `Screen` describe the nodes: as a message, as JSON, and as the table. They get a `NodeView`,
- * which is what the command knows about a node. Its `state` describes the node's process, such as `running` or
- * `paused`. Its `facts` are the node's latest report about itself, and are undefined before the first report and after
- * the process has exited. They include the node's role, such as leader or follower, and its term, which is a number
- * that rises with each election of a leader.
+ * The functions after `Screen` describe the nodes: as a message, as JSON, and as the table. They read these fields of a
+ * node's `NodeView`:
+ * - `state` describes the node's process, such as `running` or `paused`.
+ * - `facts` is the node's latest report about itself. It includes the node's role, such as leader or follower, and its
+ *   term, a number that rises with each election. It is undefined before the first report and after the process exits.
  */
 import type { ReadStream, WriteStream } from 'node:tty'
 import type { DevCluster, NodeView } from './cluster.ts'

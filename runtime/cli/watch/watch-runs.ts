@@ -49,7 +49,7 @@ export class WatchRuns {
   readonly #cli: Cli
   readonly #options: WatchRunsOptions
   readonly #stop = new AbortController()
-  /** The mark of each batch. It is kept here because it may have been removed from the batch itself. */
+  /** The mark of each batch, for the state file. `#marked` removes it from the batch itself unless `showsMarks`. */
   readonly #marks = new WeakMap<Batch, string>()
   #run: CommandRun | undefined
   /** The first signal that this process has received. */
@@ -195,8 +195,8 @@ export class WatchRuns {
 }
 
 /**
- * Returns the environment variables that describe a run. The key and the type are empty unless it has exactly one
- * change.
+ * Returns the environment variables that describe a run to the command. CONCORD_WATCH_KEY and CONCORD_WATCH_TYPE are
+ * empty unless the run has exactly one change.
  */
 function variablesOf(lines: readonly Line[]): Record<string, string> {
   const changes = lines.flatMap(({ batch }) => batch.changes ?? [])
@@ -216,7 +216,8 @@ function variablesOf(lines: readonly Line[]): Record<string, string> {
  */
 function hasChanges({ batch: { changes, messages, isMissed, snapshot, leaderlessMs } }: Line): boolean {
   const items = changes ?? messages
-  // A record with neither list causes a run unless it is a heartbeat, which we recognize by the field `leaderlessMs`.
+  // A batch without `changes` or `messages` causes a run, unless it is a heartbeat (a periodic sign of life). Only
+  // heartbeats have `leaderlessMs`.
   if (items === undefined) return leaderlessMs === undefined
   return items.length > 0 || snapshot !== undefined || isMissed === true
 }

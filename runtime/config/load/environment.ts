@@ -6,13 +6,14 @@
  * `{ log: { level: 'debug' } }`. The text is converted to the option's type. Text that does not fit the type stays
  * text, and validation reports it later.
  *
- * Some groups of options, called sections, are off while the config lacks them. Variables can turn on such a section,
- * such as `cluster.tls`, if they supply all its required options. But a variable that is left over in a shell must not
- * change which data a node uses, so variables cannot turn on `cluster` or `storage.postgres`. Nor does the variable of
- * a plugin's option turn on the plugin, which has a separate switch for that. Such variables only cause a warning.
+ * Some features are off unless the config has their section, which is a group of options such as `cluster.tls`.
+ * Variables can turn such a section on, if they supply all its required options.
  *
- * An unknown `CONCORD_*` name causes a warning too, unless it belongs to the command line or Kubernetes has injected
- * it.
+ * The following variables have no effect, and cause a warning:
+ * - Variables of `cluster` or `storage.postgres`, if the config lacks that section. A variable that is left over in a
+ *   shell must not change which data a node uses.
+ * - Variables of the options of a plugin that is off. The plugin is turned on by a separate variable (`pluginSwitch`).
+ * - Unknown `CONCORD_*` names, unless they belong to the command line or Kubernetes has injected them.
  *
  * Concord derives from a project in Elixir, called "the original" here. Some variables are also read under the name
  * that they have in the original. For example, CONCORD_API_PORT stands in for CONCORD_HTTP_LISTEN_PORT.
@@ -36,7 +37,7 @@ import { readJson } from '../../../core/codec/tagged-json.ts'
 
 export type Environment = Readonly<Record<string, string | undefined>>
 
-/** Read by the command line, never by the config. */
+/** The variables that only the command line reads. They set no option of the config. */
 export const CLI_VARIABLES = [
   'CONCORD_CACERT',
   'CONCORD_CONFIG',
@@ -58,15 +59,15 @@ const ofService =
   /^CONCORD_(?:\w+_)?(?:SERVICE_HOST|SERVICE_PORT(?:_\w+)?|PORT_\d+_(?:TCP|UDP|SCTP)(?:_(?:ADDR|PORT|PROTO))?)$/
 
 /**
- * Whether Kubernetes has injected this variable. Besides the names above, it sets names such as CONCORD_HTTP_PORT,
- * which a user could also have meant as an option. These are recognized by a value such as tcp://10.0.0.1:4000.
+ * Whether Kubernetes has injected this variable. Most such variables match `ofService`. A name such as
+ * CONCORD_HTTP_PORT could also come from the user, so it counts only if its value looks like tcp://10.0.0.1:4000.
  */
 const isOfKubernetes = (name: string, value: string | undefined) =>
   ofService.test(name) || (name.endsWith('_PORT') && /^(?:tcp|udp|sctp):/.test(value ?? ''))
 
 export interface EnvironmentLayers {
   readonly layers: readonly ConfigLayer[]
-  /** Problems of values that are invalid JSON or have duplicate fields. */
+  /** One problem for each variable whose value is invalid JSON or has a field twice. */
   readonly problems: readonly Problem[]
   readonly warnings: readonly string[]
 }
@@ -125,9 +126,9 @@ export function environmentLayers(
 }
 
 /**
- * Returns the names under which an option's variable is set: first our name, which takes precedence, and then the
- * original's. An empty variable counts as unset, because Compose files and shells turn a missing variable into an empty
- * string.
+ * Returns the variables that are set for this option. There can be two: Concord's own variable, which comes first and
+ * takes precedence, and the variable of the original. An empty variable counts as unset, because Compose files and
+ * shells turn a missing variable into an empty string.
  */
 function variablesSet(env: Environment, { variable }: Option): string[] {
   if (variable === undefined) return []
@@ -142,12 +143,13 @@ function variablesSet(env: Environment, { variable }: Option): string[] {
  */
 type Lacking = (section: Section) => string[]
 
-/** With or without these sections a node has different data, so only the config turns them on. */
+/** The sections that decide which data a node uses. Only the config can turn them on, never a variable. */
 const CHOOSE_THE_STORE: ReadonlySet<string> = new Set(['cluster', 'storage.postgres'])
 
 /**
- * For a section, the options that cannot be combined with it. If one of them is set, variables do not turn the section
- * on. The variables of these options are read before those of the section, so they are already in the layers by then.
+ * Maps a section to the options that cannot be combined with it. For example, if `cluster.secret` is set, variables do
+ * not turn on `cluster.tls`. This also works if a variable has set the secret, because the variables of the listed
+ * options are read before the variables of the section.
  */
 const ALTERNATIVES: ReadonlyMap<string, readonly string[]> = new Map([
   ['cluster.tls', ['cluster.secret']],
@@ -166,10 +168,10 @@ function whyIgnored(
 }
 
 /**
- * Returns why a section is off and variables cannot turn it on. Returns undefined if its variables may be used.
+ * Returns the reason why the variables of a section have no effect, or undefined if they may be used.
  *
- * `section.outer` is the section around it. An `optional` section is off while it is absent. Any other section is off
- * if another value replaces it, as in `storage: 'memory'`, or if the section around it is off.
+ * A section is either `optional`, like `cluster.tls`, which is off while it is absent. Or it is like `storage`, which
+ * is off if another value ('memory') replaces its object. Both kinds are off while the section around them is off.
  */
 function whyOff(section: Section | undefined, values: Tree, lacking: Lacking): string | undefined {
   if (section === undefined) return undefined
@@ -177,11 +179,13 @@ function whyOff(section: Section | undefined, values: Tree, lacking: Lacking): s
   // `true` turns a section on with its defaults, as in `storage.postgres.tls: true`.
   if (isPlainObject(found) || (found === true && !section.optional)) return undefined
   const path = section.keys.join('.')
+  // Another value replaces the section, as in `storage: 'memory'`.
   if (found !== undefined) return `${path} is ${JSON.stringify(found)}`
   // The section is absent. See whether variables may create it.
   if (CHOOSE_THE_STORE.has(path)) return `the config has no "${path}"`
   const ofOuter = whyOff(section.outer, values, lacking)
   if (ofOuter !== undefined || !section.optional) return ofOuter
+  // Variables may create an optional section if nothing conflicts with it, and they supply all its required options.
   const instead = ALTERNATIVES.get(path)?.find((other) => valueAt(values, other.split('.')) !== undefined)
   if (instead !== undefined) return `${instead} is set`
   const [missing] = lacking(section)
@@ -192,8 +196,8 @@ function whyOff(section: Section | undefined, values: Tree, lacking: Lacking): s
 class Unconvertible extends Error {}
 
 /**
- * Whether a free-text value, such as a secret, has quotes or spaces around it, which is probably a mistake. Paths are
- * left out here, because they are checked later together with the paths in the config file.
+ * Whether a free-text value, such as a secret, has quotes or spaces around it, which is probably a mistake. Always
+ * false for a file path, because a later check covers the paths from all layers.
  */
 const isOddText = (text: string, { enum: words, ...schema }: Schema): boolean =>
   (schema.type === 'string' || isSecretOrList(schema)) &&
@@ -207,7 +211,7 @@ const isSecretOrList = (schema: Schema): boolean =>
 
 /** Converts text to a type that the option accepts; text that fits none of them stays text. */
 function convert(given: string, schema: Schema): unknown {
-  // One secret may contain commas, spaces and brackets, so only JSON makes a list.
+  // A single secret may contain commas, spaces and brackets. So only a JSON array of strings is read as a list.
   if (isSecretOrList(schema) && !/^\s*\[\s*".*"\s*]\s*$/s.test(given)) return given
   const text = schema.type === 'string' && schema.enum === undefined ? given : given.trim()
   const types = new Set([schema, ...(schema.anyOf ?? schema.oneOf ?? [])].flatMap((one) => one.type ?? []))
@@ -303,7 +307,7 @@ export function unknownVariables(
   const all = new Set<string>([...options.flatMap(({ variable }) => variable ?? []), ...CLI_VARIABLES])
   const stray = strayVariables(env, (name) => all.has(name))
   const warnings = stray.flatMap((name) => {
-    // If this is a name from the original, find our name for it. If our name is in use, the variable is read after all.
+    // A variable of the original needs no warning if it stands in for a known variable of Concord (`ours`).
     const ours = [...ORIGINAL_NAMES].find(([, original]) => original === name)?.[0]
     if (ours !== undefined && all.has(ours)) return []
     const ofOriginal = noCounterpart(name)
@@ -347,5 +351,7 @@ export function ownsVariable(plugin: string, variable: string): boolean {
   return variable.startsWith(`CONCORD_PLUGINS_${word}_`) || variable.startsWith(`CONCORD_${word}_`)
 }
 
-/** Names that a Kubernetes Service called `concord` would set, with unrelated values. */
+/**
+ * Whether Kubernetes may set this variable for a Service named `concord`. Its value would not be meant as an option.
+ */
 export const isInjectedByKubernetes = (variable: string) => /^CONCORD_(?:PORT|SERVICE)(?:_|$)/.test(variable)

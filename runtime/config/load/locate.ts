@@ -21,7 +21,10 @@ import { listed } from '../options.ts'
 import { isPlainObject } from './layers.ts'
 
 const STEM = 'concord.config'
-/** Config formats of other tools, and the extension that Windows editors add to a name when extensions are hidden. */
+/**
+ * Extensions that Concord does not read. They are config formats of other tools, except `txt`, which Windows editors
+ * may append to a name unnoticed.
+ */
 const UNREAD = ['jsonc', 'json5', 'hjson', 'toml', 'ini', 'xml', 'tsx', 'jsx', 'txt']
 /** Names that people may try instead of `concord.config`, such as `concord-config`, `concord.cfg` and `.concordrc`. */
 const OTHER_STEMS = /^\.?concord(?:[-_. ]?(?:configs?|configuration|conf|cfg)|[-_.]?rc)$/
@@ -145,8 +148,8 @@ function ambiguous(dir: string, found: readonly string[]): ConcordError {
  */
 function misnamed(name: string, readable: readonly string[]): string | undefined {
   const { stem, formats } = split(name.toLowerCase(), [...readable, ...UNREAD])
-  // Without a known extension, only two exact names count. Similar names can have other uses: `concord-config` may be a
-  // program, and `concord.conf` may belong to another server.
+  // A name without a known extension counts only if it is exactly `concord.config` or `.concordrc`. Similar names can
+  // have other uses: `concord-config` may be a program, and `concord.conf` may belong to another server.
   const isMeant = formats.length > 0 ? looksLikeStem(stem) : stem === STEM || stem === '.concordrc'
   if (!isMeant) return undefined
   const format = formats.find((one) => readable.includes(one))
@@ -173,9 +176,10 @@ function split(name: string, known: readonly string[]): { stem: string; formats:
 }
 
 /**
- * Whether a name without its extensions looks like an attempt at `concord.config`. It must match `OTHER_STEMS`, or have
- * at most one typing error and be no longer than the right name. Longer names, such as `concorde.config` and
- * `concord.config2`, are taken to be deliberate.
+ * Whether a name without its extensions looks like an attempt at `concord.config`. That is so in two cases:
+ * - It matches `OTHER_STEMS`.
+ * - It has at most one typing error, as in `concord.confg`, and is no longer than the right name. A longer name, such
+ *   as `concorde.config` or `concord.config2`, is taken to be deliberate.
  */
 const looksLikeStem = (stem: string): boolean =>
   OTHER_STEMS.test(stem) || (stem.length <= STEM.length && typingErrors(stem, STEM) <= 1)

@@ -30,8 +30,8 @@ import { realFileAdvice } from './real-file.ts'
 export interface Candidate {
   readonly name: string
   /**
-   * The names of the options that the plugin adds to the store's calls, such as `db.get`. If the plugin is off and a
-   * call uses such an option, the error can then name the plugin. Undefined if they are unknown without its code.
+   * The names of the options that the plugin adds to calls such as `db.get()`. If a call uses such an option while the
+   * plugin is off, this list lets the error name the plugin. Undefined if only the plugin's code has the names.
    */
   readonly callOptions?: readonly string[] | undefined
   /**
@@ -51,7 +51,10 @@ export interface Candidate {
   readonly load: () => Promise<AnyDefinition>
 }
 
-/** Makes the candidate for a built-in plugin. `builtin` is a function that imports it, with facts about it attached. */
+/**
+ * Makes the candidate for a built-in plugin. `builtin` is a function that imports the plugin. Its properties list the
+ * plugin's operations, methods and call options.
+ */
 export function builtinPlugin(name: string, builtin: BuiltinPlugin): Candidate {
   const source = 'built in'
   const load = async () => named(name, source, await importing(name, source, builtin))
@@ -148,9 +151,10 @@ const areOperationNames = (found: unknown): found is OperationNames =>
   )
 
 /**
- * Returns the URL of the module that `specifier` names. It uses `require.resolve`, because `import.meta.resolve` would
- * search from this file instead of from `from`. As a result, it cannot find a package whose `exports` have only the
- * condition "import".
+ * Returns the URL of the module that `specifier` names, searching from the file or directory `from`.
+ *
+ * `import.meta.resolve` would search from this file, so `require.resolve` is used instead. Its drawback is that it
+ * cannot find a package whose `exports` have only the condition "import".
  */
 function locate(specifier: string, place: string, from: string): string {
   try {
@@ -216,9 +220,10 @@ function notImported(name: string, source: string, error: unknown): ConcordError
 }
 
 /**
- * Finds the definition among the exports of a module. The default export is preferred. In a module that was compiled to
- * CommonJS, that export is at `default.default`. Otherwise, exactly one definition must be among the named exports and
- * the fields of the default export. If not, the result is undefined.
+ * Finds the definition among the exports of a module. Returns the first of these that exists, or else undefined:
+ * - The default export, if it is a definition.
+ * - `default.default`, which is the default export of a module that was compiled to CommonJS.
+ * - The only definition among the named exports and the fields of the default export.
  */
 function definitionIn(module: object): object | undefined {
   const main = (module as { default?: unknown }).default

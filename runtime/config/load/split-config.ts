@@ -1,5 +1,5 @@
 /**
- * Takes apart the fields of a config that the schema of Concord's own options does not cover, and checks their shape:
+ * Handles the three top-level fields of a config that Concord's JSON Schema does not validate:
  * - `env` has one section of options for each "mode". For example, `env.production` overrides the top-level options
  *   when the mode is production.
  * - `use` lists the plugins that are available besides the built-in ones. It is passed on unchecked.
@@ -65,8 +65,8 @@ export interface Switched {
   readonly off: readonly string[]
   readonly problems: readonly Problem[]
   /**
-   * One problem for each name under `plugins` that no available plugin has. They are kept apart because the caller
-   * drops them if an entry of `use` has failed, which may be why the name is unknown.
+   * One problem for each unknown name under `plugins`. If an entry of `use` has failed to load, that may be why a name
+   * is unknown. The caller then drops these problems, so they are kept apart from `problems`.
    */
   readonly unknown: readonly Problem[]
 }

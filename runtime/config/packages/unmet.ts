@@ -24,8 +24,10 @@ import { installedPackage, isNotFound } from './installed.ts'
 import { addCommand, packageManagerOf } from './package-manager.ts'
 
 /**
- * The parts of the config that matter here. `definitions` has the plugin objects of the plugins that are on, and
- * `plugins` has their options. `use` names the plugins that the application supplies, which are not built in.
+ * The parts of the config that matter here:
+ * - `definitions` has the plugin object of each plugin that is on.
+ * - `plugins` has the options of each plugin.
+ * - `use` names the plugins that the application supplies, which are not built in.
  */
 type Plugins = Pick<ResolvedConfig, 'definitions' | 'plugins' | 'use' | 'baseDir' | 'storage'>
 
@@ -43,11 +45,12 @@ export interface UnmetPackage extends NeededPackage {
  * Returns the unmet needs of the storage and of the plugins that are on. An installed package whose version cannot be
  * read counts as fitting.
  *
- * The packages of the storage and of built-in plugins are looked for from where Concord is installed. Those of other
- * plugins are looked for from the config's directory first. Concord's location is tried second, because the config may
- * lie outside the application.
+ * Where a package is looked for depends on what needs it:
+ * - For the storage or a built-in plugin, the search starts where Concord is installed.
+ * - For a plugin in `use`, it starts in the config's directory. If that fails, it starts again where Concord is
+ *   installed, because the config may lie outside the application.
  *
- * @param from the file that stands for Concord's location.
+ * @param from a file in Concord's installation, where the search starts.
  * @throws `PLUGIN_INVALID` - `packages` of a plugin has thrown, or has returned something other than packages.
  */
 export function unmetPackages(config: Plugins, from: string = import.meta.url): UnmetPackage[] {
@@ -153,8 +156,8 @@ export async function preloadPackages(config: Plugins): Promise<void> {
 }
 
 /**
- * Whether Concord runs from a bundle, which shows in this file no longer having its own name. (In a CommonJS bundle,
- * `import.meta.url` is undefined, which fails the pattern too.) A bundle may contain its packages, so those on the disk
- * say nothing about those in use.
+ * Whether Concord runs from a bundle. A bundle may contain its packages, so looking for them on the disk is of no use.
+ *
+ * In a bundle, `import.meta.url` does not end in this file's name. It names the bundle, or is undefined in CommonJS.
  */
 const isBundled = (): boolean => !/\/packages\/unmet\.[jt]s(?:\?|$)/.test(import.meta.url)

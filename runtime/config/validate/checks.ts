@@ -55,7 +55,7 @@ export function checkTogether(
   const problems: Problem[] = []
   const wrong = (path: string, message: string) =>
     problems.push({ path: placeOf(path, sourceOf(sources, path)), message })
-  // Like `wrong`, but marks the problem as one that may only be due to an environment variable that is not set.
+  // Like `wrong`, for a problem that an environment variable could solve, such as a missing secret. See `asUnset`.
   const unset = (path: string, message: string) =>
     problems.push(asUnset({ path: placeOf(path, sourceOf(sources, path)), message }))
   const { raft, snapshot, limits, cluster } = config
@@ -100,8 +100,8 @@ export function checkTogether(
   // A cluster is created by its "founders". Either `members` lists them by name and address, or `expect` gives their
   // number, and they find each other through `discovery`.
   const isOfSeveral = Object.keys(cluster.members ?? {}).length > 1 || (cluster.expect ?? 1) > 1
-  // An "instance" is one of several copies of an application that all have the same config. Its name and address come
-  // from its machine, so the config need not state them.
+  // This node is an "instance" if a plugin manages the members and the config does not list them. All instances run
+  // with the same config. Each takes its name and address from its machine, so the config need not state them.
   const isInstance = isManaged && cluster.members === undefined
   if (isOfSeveral && !isInstance && !sources.has('node.id')) {
     const names = Object.keys(cluster.members ?? {}).join(', ')
@@ -125,8 +125,8 @@ export function checkTogether(
       `expected dns or multicast${isInstance ? '' : ' with cluster.expect'}, how nodes find each other; found none`,
     )
   }
-  // By default, an instance listens on all interfaces only if it has a secret or TLS. This one has stayed on loopback,
-  // where other machines cannot reach it, so report the missing secret.
+  // If `cluster.listen` is not set, an instance with a secret or TLS listens on all interfaces. An instance with
+  // neither listens on loopback, where other machines cannot reach it. Report that case as a missing secret.
   if (isInstance && !sources.has('cluster.listen') && !isWildcard(cluster.listen)) {
     unset(
       'cluster.secret',
@@ -151,7 +151,8 @@ export function checkTogether(
   for (const { member, other, address } of sharedAddresses(cluster.members ?? {})) {
     wrong(`cluster.members.${member}`, `expected an address of its own, found that of "${other}", ${address}`)
   }
-  // Check the ports of the members and of `cluster.listen`, which gets the name '' here. Only `listen` may have 0.
+  // Check the port of each member, and of `cluster.listen`, which this loop treats as a member named ''. Port 0 is
+  // allowed only in `cluster.listen`.
   for (const [member, address] of Object.entries({ ...cluster.members, '': cluster.listen })) {
     const port = Number(address.slice(address.lastIndexOf(':') + 1))
     const path = member === '' ? 'cluster.listen' : `cluster.members.${member}`
@@ -181,7 +182,7 @@ function randomPorts({ cluster }: CoreConfig, plugins: Readonly<Record<string, T
   return [...ofPeers, ...names.map((name) => `plugins.${name}.port`)]
 }
 
-/** Returns each member whose address is also that of an `other` member before it in the list. */
+/** Finds members with the same address. In each result, `member` repeats the address of the earlier member `other`. */
 function sharedAddresses(
   members: Readonly<Record<string, string>>,
 ): { readonly member: string; readonly other: string; readonly address: string }[] {
@@ -199,15 +200,15 @@ function sharedAddresses(
 const isWildcard = (address: string): boolean =>
   /^(?:0\.0\.0\.0|\[::\]):/.test(address) || address.endsWith(':0')
 
-/** Warnings about valid options that have no effect, or that keep the members of a cluster apart. */
+/** Warns about valid options that have no effect, or that may keep the other members from reaching this node. */
 export function warningsOf(config: CoreConfig, sources: ReadonlyMap<string, Layer>): string[] {
   return [...uselessInterval(config, sources), ...unreachable(config, sources)]
 }
 
 /**
- * Warns if `cluster.listen` was left at its default, which is on loopback, while the other members connect to this node
- * at another address, such as `10.0.0.5:4100`. This is not an error, because a forwarded port may lead from that
- * address to the default one. A single member gets no warning.
+ * Warns if the other members probably cannot reach this node. For example, they connect to `10.0.0.5:4100`, but
+ * `cluster.listen` still has its default, which is on loopback. This is not an error, because port forwarding may
+ * connect the two addresses. A cluster with a single member gets no warning.
  */
 function unreachable({ node, cluster }: CoreConfig, sources: ReadonlyMap<string, Layer>): string[] {
   const address = cluster?.advertise ?? cluster?.members?.[node.id]

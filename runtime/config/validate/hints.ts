@@ -18,15 +18,19 @@ import { isConnectionString } from '../storage.ts'
 const branchesOf = (schema: Schema): readonly Schema[] => [schema, ...(schema.anyOf ?? schema.oneOf ?? [])]
 
 /**
- * Suggests the same value in the type that the schema expects. It knows a number or boolean in place of a string, a
- * string in place of a list, words such as "yes", a number in quotes, a duration such as "5s", and a size such as
- * "2mb". If `secret` is true, the hint does not repeat the value.
+ * Suggests the same value in the type that the schema expects. For example:
+ * - For a string, `1` becomes `"1"`.
+ * - For a list, `"a"` becomes `["a"]`.
+ * - For a boolean, `"yes"` becomes `true`.
+ * - For a number, `"80"` becomes `80`. A duration ("5s") or a size ("2mb") is converted to the option's unit.
+ *
+ * If `secret` is true, the hint does not repeat the value.
  */
 export function rewritten(data: unknown, schema: Schema, secret = false): string {
   const types = branchesOf(schema).flatMap(({ type }) => type ?? [])
   if (typeof data === 'number' || typeof data === 'boolean') {
-    // YAML reads `id: 1` as a number, so suggest quotes. Do not repeat a number that is not a safe integer, because
-    // parsing may have changed its digits.
+    // YAML reads `id: 1` as a number, so suggest quotes. Show a number in the hint only if it is a safe integer.
+    // Parsing may have changed the digits of any other number.
     const isSame = !secret && (typeof data === 'boolean' || Number.isSafeInteger(data))
     if (schema.type !== 'string' || schema.enum !== undefined) return ''
     return isSame ? ` Write "${data}", in quotes.` : ' Put it in quotes.'
@@ -98,8 +102,8 @@ export function inObject(data: unknown, schema: Schema): string {
 }
 
 /**
- * Returns a hint for an instance of a class that was given in place of options, at the path `keys`. The only known case
- * is an application that passes its logger as `log`.
+ * Returns a hint if the user wrote an instance of a class at the path `keys`, where plain options belong. There is a
+ * hint only for `log`, where an application may have passed its logger.
  */
 export const instanceHint = (keys: readonly string[]): string =>
   keys.join('.') === 'log' ? ' A pino logger belongs in log.logger: { log: { logger } }.' : ''

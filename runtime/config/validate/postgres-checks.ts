@@ -56,8 +56,8 @@ export function problemsOfPostgres(
   return Object.entries(messages).flatMap(([path, message]) => {
     if (typeof message !== 'string') return []
     const problem = { path: placeOf(path, sourceOf(sources, path)), message }
-    // An empty URL may come from an environment variable that is not set on this machine. `asUnset` records that, so
-    // that `concord config validate` can tell it from a mistake in the file.
+    // An empty URL may come from a variable that is set only on another machine, such as the production server.
+    // `asUnset` marks the problem, so that `concord config validate` can tell it from a mistake in the file.
     return path === 'storage.postgres.url' && url === '' ? asUnset(problem) : problem
   })
 }

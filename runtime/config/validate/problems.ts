@@ -132,12 +132,11 @@ export function problemsOf(
 /**
  * Keeps the most helpful errors where ajv reports several for one mistake:
  * - An instance of a class, such as a logger, gets an "unknown option" error for each field. Only the first is kept.
- * - A value that is not in an `enum` may also have the wrong type. Only the `enum` error is kept, as it has the
- *   choices.
+ * - A value can fail both `enum` and `type`. Only the `enum` error is kept, because it lists the allowed values.
  * - The error of an `if` is dropped, because it only says that the `then` or `else` has failed.
- * - A value that fits no branch of a union gets errors from each branch, and one from the union itself. If the value is
- *   an object, the errors about its content are kept. So `storage: { fsync: 1 }` is told about `fsync`, and not that it
- *   differs from 'memory'. If there are no such errors, or for any other value, only the union's error is kept.
+ * - A value that fits no branch of a union gets errors from each branch, and one from the union itself. Normally only
+ *   the union's error is kept. But if the value is an object with errors in its content, those errors are kept instead.
+ *   So `storage: { fsync: 1 }` gets an error about `fsync`, and none for differing from 'memory'.
  */
 export function withoutNoise(errors: readonly ErrorObject[]): ErrorObject[] {
   const hasWords = new Set(
@@ -172,8 +171,8 @@ export function withoutNoise(errors: readonly ErrorObject[]): ErrorObject[] {
 }
 
 /**
- * Valid top-level fields that the schema does not list, because they are checked elsewhere. They are added to the names
- * that are suggested for an unknown option. The same is done for `logger` inside `log`.
+ * Top-level fields that are valid although the schema does not list them, because they are checked elsewhere. They are
+ * listed here so that a misspelt `plugin` still gets the suggestion `plugins`.
  */
 const BESIDE_CORE = ['plugins', 'use', 'env']
 
@@ -212,6 +211,7 @@ function messageOf(
       return unknownOption(extraKey(error)!, keys, [
         ...Object.keys(schema.properties ?? {}),
         ...(keys.length === 0 ? BESIDE_CORE : []),
+        // `log.logger` is also valid without being in the schema.
         ...(keys.join() === 'log' ? ['logger'] : []),
       ])
     case 'required':
@@ -263,8 +263,8 @@ function unionMessage(schema: Schema, data: unknown, secret: boolean): string {
 }
 
 /**
- * Returns the message for a missing required option. A secret gets an extra hint. A config usually says something like
- * `secret: process.env.SECRET`, so it looks complete even if the variable is not set.
+ * Returns the message for a missing required option. For a secret, the message adds that a variable may be unset. The
+ * user could easily overlook that cause, because a config with `secret: process.env.SECRET` looks complete.
  */
 function missingOption(name: string, section: Schema): string {
   const missing = `missing required option "${name}"`

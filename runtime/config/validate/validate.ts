@@ -8,8 +8,8 @@
  * The validator of a plugin also fills in the plugin's defaults. Core's validator does not, because ajv ignores
  * defaults inside a union such as `storage`. resolve.ts fills in core's defaults instead.
  *
- * Two inputs serve only the messages. `sources` tells which part of the config or which environment variable has set
- * each option. `marked(…, 'x-secret')` finds the secret values, which a message must not quote.
+ * The parameter `sources` tells which part of the config or which environment variable has set each option, so that a
+ * message can point there. `marked(…, 'x-secret')` finds the secret values, which a message must not quote.
  */
 import type { Ajv2020 } from 'ajv/dist/2020.js'
 import { ConcordError } from '../../../core/errors.ts'
