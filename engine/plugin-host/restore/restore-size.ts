@@ -53,7 +53,7 @@ interface Scope extends Pick<CheckOptions, 'prefix' | 'spaces'> {
   readonly transient: readonly string[]
   /**
    * The object that uploads ("stages") the backup to all members. `storedBytes` is the compressed size of the upload so
-   * far. A dry run has no stager, so `withinQuota` then estimates that size.
+   * far. There is no stager if nothing is staged, as in a dry run. `withinQuota` then estimates that size.
    */
   readonly stager?: Pick<Stager, 'storedBytes'> | undefined
 }

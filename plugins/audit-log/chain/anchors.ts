@@ -37,7 +37,7 @@ export class Anchors {
   readonly #sync: () => Promise<void>
   readonly #dropPredecessor: (() => Promise<void>) | undefined
   #timer: Timer | undefined
-  /** The head that this process anchored last, with the file and the offset at which its entry ends. */
+  /** The head that was anchored last since the node started, with the file and the offset at which its entry ends. */
   #last: LogEnd | undefined
   #isBroken = false
 
@@ -69,7 +69,7 @@ export class Anchors {
     return this.#isBroken
   }
 
-  /** Sequence number of the entry that this process anchored last; undefined if it has not anchored any. */
+  /** Sequence number of the entry that was anchored last. Undefined if none was anchored since the node started. */
   get lastSeq(): number | undefined {
     return this.#last?.head.seq
   }
