@@ -29,7 +29,7 @@ export interface Sources {
   readonly calls: Calls
   /** Number of calls in progress, without those of this plugin. */
   readonly inFlight: number
-  /** Counts of clients' traffic: request and response sizes, refused requests, and why watches ended. */
+  /** Counts of clients' traffic: request and response sizes, refusals because of limits, and why watches ended. */
   readonly clients: Clients
   /** What was counted from the node's events, such as writes to the log and snapshots. */
   readonly events: NodeEvents

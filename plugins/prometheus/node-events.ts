@@ -74,7 +74,7 @@ export class NodeEvents {
   }
 }
 
-/** Maximum number of backup targets (places where backups are stored) with their own series. */
+/** Maximum number of backup targets (places where backups are stored) with their own series. A config has few. */
 const MAX_TARGETS = 20
 
 /** Collects events of other plugins about backups, certificates and the audit log. */

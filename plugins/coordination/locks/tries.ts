@@ -77,7 +77,7 @@ export class Tries {
     const table = this.#table
     const { name, key, permits } = wanted
     // The store's revision (its counter of writes) at this call's first read. Once the table has reached this revision,
-    // the table is fresh enough to refuse the try without another read.
+    // it shows a state that the lock has had during this call. So the try can be refused without another read.
     let firstReadRevision = Infinity
     for (;;) {
       const { queues } = table
