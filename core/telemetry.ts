@@ -144,7 +144,7 @@ export interface TelemetryEvents {
   }
   /**
    * The voters have compared hashes of their data at the log index `index`, and the hashes differ. This is an alarm,
-   * whichever voter is right. `own` is this node's hash, and `hashes` lists each voter's hash.
+   * whichever voter is right. `own` is this node's hash. `hashes` lists the hash of each voter that reported in time.
    */
   'state.differs': {
     readonly index: number

@@ -98,9 +98,9 @@ export class Expiry {
       return
     }
     const keys = this.#collect()
-    // Even without due keys, propose a command if there are expired request ids. The store remembers request ids to
-    // recognize repeated writes, and each log entry removes a few expired ones. A store that refuses writes gets no
-    // other entries, so it needs this empty command to remove them.
+    // Even without due keys, propose a command if expired request ids take memory that writes may need. The store
+    // remembers request ids to recognize repeated writes, and each log entry removes a few expired ones. A store that
+    // refuses writes gets no other entries, so it needs this empty command to remove them.
     if (keys.size === 0 && !this.#node.memory.hasExpiredRequests(this.#policy.dueTime())) return
     this.#underWay = true
     this.#propose(term, [...keys.values()]).then(
