@@ -150,7 +150,7 @@ const tokenBucket: Algorithm = {
     if (used + cost <= 0) return []
     // Tokens that are taken in advance may be used up to `holdMs` later. A nearly full bucket would be full again by
     // then, and a full burst plus those tokens would exceed the limit. So record enough missing tokens that `cost` of
-    // them are still missing after `holdMs`.
+    // them are still missing after `holdMs`. This minimum is capped at `limit`, which is an empty bucket.
     const least = holdMs === 0 ? 0 : Math.min(limit, Math.ceil((limit * holdMs) / windowMs) + 1 + cost)
     return [Math.max(used + cost, least), refilled]
   },

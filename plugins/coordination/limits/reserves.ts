@@ -58,7 +58,7 @@ export interface ReservingCall {
   /** The `db` object through which the call was made. `mayJoin` compares it, and `timeoutMs`, between two calls. */
   readonly store: Store
   readonly timeoutMs: number | undefined
-  /** Whether the call has its own abort signal. Such a call shares no write with other calls. */
+  /** Whether the call has its own abort signal. Such a call neither joins a write nor can be joined. */
   readonly hasSignal: boolean
   /** Returns how many units are left after this result. `SHARE_OF_ROOM` applies to that number. */
   readonly roomOf: (result: LimitResult) => number
