@@ -10,7 +10,7 @@
  * How many reports a reader gets depends on whether it has asked for heartbeats, which are records that arrive every
  * `heartbeatMs` even if nothing changes:
  * - With heartbeats, it gets a report in place of each heartbeat.
- * - Without them, it gets one report when an outage has lasted for 2 s, and no further one until the outage ends.
+ * - Without them, it gets at most one report for each outage, once that outage has lasted for 2 s.
  */
 import { withDeadline } from '../../core/base/time.ts'
 import type { Clock } from '../../engine/ports.ts'

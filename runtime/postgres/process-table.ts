@@ -142,7 +142,8 @@ const LIVENESS = `case
 /**
  * The statement for a heartbeat. It writes the report `$4` into this process's row `$3`, and removes the rows of dead
  * processes. It returns a summary (process-summary.ts) of the remaining rows, as they were before the statement. `$2`
- * is the digest of the previous summary. `$5` is `isAfterOutage`: this process has just failed to reach the database.
+ * is the digest of the previous summary. `$5` is `isAfterOutage`: this process has just seen an outage, in which it
+ * could not reach the database for longer than `HEARTBEAT_MS`.
  *
  * After an outage all rows are old, and the first process to return must not take the others for dead. So silence
  * counts only while the database is known to have been within reach. A row that has been silent for `REMOVE_MS` is

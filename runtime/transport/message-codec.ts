@@ -4,9 +4,9 @@
  * the data to a node that is too far behind.
  *
  * An encoded message consists of a format number (1 byte), a type (1 byte), the term, and the fields of that type. Most
- * numbers are varints, which store seven bits in each byte. Times are 8-byte floats in milliseconds. (`clusterTime` is
- * the time on the cluster's own clock, which each leader takes over from the previous one.) Log entries have the same
- * encoding as in the log (core/codec/entry.ts). core/raft/message.ts explains every field, and
+ * numbers are varints, which store seven bits in each byte. Clock readings are 8-byte floats in milliseconds.
+ * (`clusterTime` is the time on the cluster's own clock, which each leader takes over from the previous one.) Log
+ * entries have the same encoding as in the log (core/codec/entry.ts). core/raft/message.ts explains every field, and
  * docs/internals/wire-format.md describes the format.
  *
  * A malformed message must not crash a node (H96 in docs/internals/hazards.md). So reading checks what can be checked
