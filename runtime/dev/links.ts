@@ -247,7 +247,7 @@ export class Link {
    * Handles the closing of one of a connection's two sockets. The second argument is the pipe that reads from it.
    *
    * - After a regular close, that pipe delivers the bytes that it still holds, and then ends the other socket.
-   * - After a failure, the other socket is reset at once. During a silence the other node must not learn of the
+   * - After any other close, the other socket is reset at once. During a silence the other node must not learn of the
    *   failure, so `#wake` does the reset when the silence is over.
    * - When both sockets are closed, `#reset` forgets the connection.
    */

@@ -19,7 +19,7 @@ import { type CallContext, type Entry, type Value, asStale, packed, unpacked } f
 import type { Found, NewItem, SharedCache } from './shared-cache.ts'
 
 export interface StoredEntry extends Entry {
-  /** The `startedAt` of the build that has rendered the entry. It is 0 for an image, or if the time is unknown. */
+  /** The `startedAt` of the build whose server stored the entry. It is 0 for an image, or if the time is unknown. */
   readonly builtAt: number
   /** When the request that stored the entry began, in ms since 1970. */
   readonly requestedAt: number

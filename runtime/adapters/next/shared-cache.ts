@@ -30,7 +30,7 @@ import { Revalidations } from './revalidations.ts'
 
 /**
  * The upper bound on the tickets that are remembered for `ticketAt`. If more arrive during one render, `ticketAt` no
- * longer finds a ticket from before that render, and the render's result is not stored.
+ * longer finds a ticket from before that render, and a result that needs this ticket is not stored.
  */
 const MAX_TICKETS = 10_000
 /**

@@ -4,8 +4,8 @@
  * never overwrites a file.
  *
  * The config turns on the plugins that `--plugins` names. There may also be a data directory already, for example from
- * an application that has called `open()` without a config file. A node needs every plugin that has stored state in
- * that directory. So the config also turns those plugins on, if they are built in.
+ * an application that has called `open()` without a config file. The data in that directory may need certain plugins
+ * (see data-plugins.ts). So the config also turns those plugins on, if they are built in.
  */
 import fs, { constants, existsSync } from 'node:fs'
 import { copyFile, mkdir, readFile, writeFile } from 'node:fs/promises'

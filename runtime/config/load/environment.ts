@@ -37,7 +37,7 @@ import { readJson } from '../../../core/codec/tagged-json.ts'
 
 export type Environment = Readonly<Record<string, string | undefined>>
 
-/** The variables that only the command line reads. They set no option of the config. */
+/** The variables of the command line. They set no option of the config. `loadConfig` reads CONCORD_CONFIG too. */
 export const CLI_VARIABLES = [
   'CONCORD_CACERT',
   'CONCORD_CONFIG',
