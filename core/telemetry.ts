@@ -41,13 +41,14 @@ interface KeyWrite extends Ended {
   readonly key: string
 }
 
+/**
+ * A call of `putIf` or `deleteIf`. The two fields tell which kind of condition the caller gave. Both are false for the
+ * other kinds, `ifRevision` and `ifAbsent`.
+ */
 interface ConditionalWrite extends KeyWrite {
   /** Whether the call has the option `condition`, a function that decides whether to write. */
   readonly hasCondition: boolean
-  /**
-   * Whether the call has the option `expected`, the value that the key must have. If both fields are false, the call
-   * requires a certain revision, or that the key is absent.
-   */
+  /** Whether the call has the option `expected`, the value that the key must have. */
   readonly hasExpected: boolean
 }
 

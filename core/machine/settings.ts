@@ -29,13 +29,14 @@ export const SLICE_TTL_VERSION = 6
 export const SEVERAL_GUARDS_VERSION = 7
 
 /**
- * The newest apply version that this build supports. Each version adds something:
- * - 2: restores of backups;
- * - 3: restores that continue the revisions of another cluster;
- * - 4: Buffers;
- * - 5: restores of the keys of slices that observe changes of the users' keys;
- * - 6: guards, and TTLs in slices;
- * - 7: several guards in one command.
+ * The newest apply version that this build supports. This is what each version has added:
+ * - 2: A backup can be restored.
+ * - 3: A restore can raise the revision (the store's counter of writes), to go on from where another cluster stopped.
+ * - 4: A `Buffer` keeps its type.
+ * - 5: A restore can replace the keys of a slice that observes changes of the users' keys. Before, such a slice always
+ *   kept its keys, and saw the restore as a series of changes.
+ * - 6: A command may have a guard, and a slice may give its keys a TTL.
+ * - 7: A command may have several guards.
  */
 export const APPLY_VERSION = 7
 

@@ -56,12 +56,12 @@ export interface LogRoom {
    */
   readonly commandBytes: number
   /**
-   * The space for entries that cannot simply be refused, such as those that the leader has already accepted. On a full
-   * volume they may use the reserve, which is a small spare segment. They must leave only enough space to record a term
-   * and a vote.
+   * The space for entries that cannot simply be refused, such as those that the leader has already accepted.
    *
-   * Normally this is `Infinity`. It is finite only while the volume is full or a snapshot is short of space. Even with
-   * `Infinity`, an append may have to wait until the next segment has been created.
+   * - Normally it is `Infinity`, although an append may still have to wait until the next segment has been created.
+   * - While a snapshot is short of space, it can be finite.
+   * - On a full volume it is finite. It then counts on the reserve, a small segment that was set aside in advance.
+   *   A little of the reserve is held back, so that the node can still record a term and a vote.
    */
   readonly entryBytes: number
 }

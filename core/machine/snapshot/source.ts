@@ -4,12 +4,14 @@
  *
  * The snapshot must still show the state of one moment. So the source begins by opening a view of each space (a
  * separate set of keys, such as the users' keys). When a key changes before the view has reached it, the view keeps its
- * old version. The view hands each key to the source through `slot` if it is unchanged, or else through `kept`.
+ * old version. The view hands each key to the source by calling one of the source's methods: `slot` for an unchanged
+ * key, and `kept` for an old version.
  *
  * The output is a sequence of frames, each preceded by its length: a head, frames of records, and an end (format.ts). A
- * record is one key with its value and metadata. Values are stored in encoded form, so their bytes are just copied into
- * the frame. A value larger than `FRAME_BYTES` is not copied. It is returned over several steps, as subarrays of its
- * stored bytes.
+ * record is one key with its value and metadata.
+ *
+ * Values are stored in encoded form, so their bytes are normally just copied into the frame. A value larger than
+ * `FRAME_BYTES` is instead returned in pieces over several steps. The pieces are subarrays of its stored bytes.
  */
 import { Writer } from '../../codec/bytes.ts'
 import { writeStored } from '../../codec/index.ts'
@@ -20,11 +22,12 @@ import { END, FORMAT, FRAME_BYTES, HEAD, LENGTH_BYTES, MAGIC, RECORDS } from './
 import { type RawRecord, aboutAt, writeAt } from '../keyspace/values.ts'
 import { type RecordSink, type View, openAll } from '../keyspace/view.ts'
 
-/**
- * A view is asked for `READ_KEYS` keys at a time, and at most `READS_PER_STEP` times in one step. A limit on bytes
- * alone would not keep a step short, because the view skips keys that are newer than it, and there may be many.
- */
+/** How many keys a view is asked for in one read. */
 const READ_KEYS = 64
+/**
+ * The maximum number of reads in one step. A limit on bytes alone would not keep a step short: the view skips the keys
+ * that were created after the snapshot began, which takes time but produces no bytes.
+ */
 const READS_PER_STEP = 128
 const DEFAULT_LIMIT_BYTES = 256 * 1024 * 1024
 /**
@@ -90,9 +93,11 @@ export class SnapshotSource implements RecordSink {
   }
 
   /**
-   * Returns about `maxBytes` further bytes of the snapshot, or undefined after its end. The result is empty if this
-   * step found only keys that are newer than the snapshot. It is valid until the next call. Takes about 1 us per
-   * record.
+   * Runs one step, which takes about 1 microsecond per record. Returns one of the following:
+   *
+   * - About `maxBytes` further bytes of the snapshot. They are valid only until the next call.
+   * - An empty array, if the step found only keys that are newer than the snapshot. Call again.
+   * - Undefined, if the snapshot has ended.
    *
    * Throws `SNAPSHOT_TOO_OLD` if the old versions have exceeded `limitBytes`. Start again then, and read faster.
    */
@@ -135,7 +140,7 @@ export class SnapshotSource implements RecordSink {
     this.#stage = 'records'
   }
 
-  /** Writes up to one frame of the current space's records. If that space is finished, moves on to the next space. */
+  /** Writes up to one frame of the current space's records. */
   #writeRecords(writer: Writer, maxBytes: number): void {
     const part = this.#parts[0]
     if (part === undefined) {
@@ -146,10 +151,11 @@ export class SnapshotSource implements RecordSink {
     this.#frameEnd = writer.length + maxBytes
     while (this.hasRoom && this.#readsLeft-- > 0) {
       if (part.view.read(READ_KEYS, this) !== undefined) continue
+      // The view has no more keys, so the next frame belongs to the next space.
       this.#parts.shift()
       break
     }
-    // Fill in the frame's length, unless `#writeLarge` has already done so for a value that is returned in pieces.
+    // Fill in the frame's length. If `#large` is set, `#writeLarge` has done that already.
     if (this.#frame >= 0 && this.#large === undefined) endFrame(writer, this.#frame)
   }
 
@@ -195,10 +201,7 @@ export class SnapshotSource implements RecordSink {
     this.#count++
   }
 
-  /**
-   * Writes a value from a byte array, followed by its record's metadata. A value larger than `FRAME_BYTES` is not
-   * written, but put in `#large`. The following steps return it in pieces, so that only the consumer copies it.
-   */
+  /** Writes a value that is stored as a byte array, followed by its record's metadata. */
   #writeLarge(bytes: Uint8Array, numbers: Numbers): void {
     const writer = this.#writer
     if (bytes.length <= FRAME_BYTES) {
@@ -206,6 +209,8 @@ export class SnapshotSource implements RecordSink {
       writeNumbers(writer, numbers)
       return
     }
+    // The value is larger than a frame. Put it in `#large`, from where the following steps return it in pieces. That
+    // way, only the caller copies it.
     const tail = new Writer(MAX_NUMBERS_BYTES)
     writeNumbers(tail, numbers)
     this.#large = { bytes, at: 0, tail: tail.take() }

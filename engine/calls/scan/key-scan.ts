@@ -3,7 +3,8 @@
  *
  * A scan must show the store at one moment, and yet must not block the event loop. So it reads from a view, which keeps
  * the old version of any key that changes before the scan reaches it. It works in steps of a few milliseconds
- * (scan-step.ts). A step passes records to the plugin's function `pick`, and the results of one step form a page.
+ * (scan-step.ts). A step passes records (keys with their values) to the plugin's function `pick`. The results of one
+ * step form a page, and the "reader" is the code that iterates over the pages.
  *
  * A scan has three phases:
  *
@@ -57,15 +58,17 @@ export class KeyScan<T> implements Scan<T> {
   #admitted: Admitted | undefined
   /** Drops the view if the reader abandons the scan. Used only if the range has `releaseIdle`. */
   #idle: IdleRelease | undefined
-  /** How much of `range.memory` the last page holds. */
+  /** How many bytes of the read budget the most recent page holds. */
   #pageBytes = 0
+  /** How many steps `#checkIndex` has taken without reaching a verdict. */
   #checkSteps = 0
   /** Becomes false if the check of the index (`#checkIndex`) fails, or takes too many steps. */
   #mayUseIndex = true
   revision: Revision | undefined
   clusterTime: number | undefined
   /**
-   * For a scan with `range.index` or `range.last`: `all` if it covers every matching key, `more` if it leaves some out.
+   * `all` if the scan covers every matching key, and `more` if it leaves some out. It is set only if the scan uses an
+   * index or has `range.last`.
    */
   found: Scan<T>['found']
 
@@ -122,12 +125,14 @@ export class KeyScan<T> implements Scan<T> {
     const { view, step } = begun
     try {
       for (;;) {
-        // Wait for room in the read budget only if the last step stopped at a record that did not fit. A small result
-        // must not wait, because that could deadlock: another stream may hold the budget while its reader waits for
-        // this result.
+        // `needsBudget` means that the previous step stopped at a record that did not fit into the read budget. Wait
+        // for room only then. Making a small result wait could deadlock: an application may hold the budget with
+        // another stream, and not read on there until it has this result.
         const { needsBudget } = step
         const room = needsBudget ? memory?.wait(PAGE_BYTES) : undefined
         if (room !== undefined) await room
+        // Whether the step may fill a whole page without asking the budget for each record. It may if the scan has just
+        // been granted that room, if the room is free anyway, or if the scan does not count against the budget.
         const hasBudget = needsBudget || (memory as ReadMemory | undefined)?.hasRoom(PAGE_BYTES) !== false
         this.#admitted = admission.recheck(this.#admitted!)
         const before = memory?.bytes ?? 0
@@ -135,8 +140,9 @@ export class KeyScan<T> implements Scan<T> {
         if (page.length > 0) this.#pageBytes = (memory?.bytes ?? 0) - before
         // Close the view before the last page is yielded, so that a slow or absent reader does not keep it open.
         if (step.isLast) view.close()
-        // A client in another process fetches results in pages, and seems idle while it works through one. So mark its
-        // view as read in pages, and start no idle timer.
+        // An idle reader may have abandoned the scan, and `IdleRelease` then drops the view to free memory. But a
+        // client in another process (`isReadInPages`) also looks idle while it works through the results that it has
+        // fetched. So start no idle timer for such a client, and flag its view as one to keep (see open-readers.ts).
         const seemsIdleInUse = (memory as ReadMemory | undefined)?.isReadInPages === true
         if (seemsIdleInUse) view.markReadInPages()
         else if (releaseIdle === true && !step.isLast) this.#idle ??= new IdleRelease(clock, view, log)
@@ -259,12 +265,15 @@ export class KeyScan<T> implements Scan<T> {
   }
 
   /**
-   * Returns the entries of the index whose fields are in the requested ranges (`members`). Returns undefined if there
-   * are too many to collect, and the scan then does without the index.
+   * Searches the index, and returns the matching index entries, each of which stands for a key. Returns undefined if
+   * there are too many to collect. The scan then does without the index.
    */
   #lookUp(index: FieldIndex): FoundEntries | undefined {
+    // `members` lists the wanted values of the indexed fields, such as an age from 18 to 30. `some`, if given, limits
+    // the search to about `some.max` matches.
     const { members, some } = this.#range.index!
     const { last } = this.#range
+    // The index is a sorted list. Translate the wanted values into the sections of that list that contain them.
     const ranges = indexRanges(index.definition, members, this.#range)
     // With `last`, ask for one extra entry, to learn whether there are more.
     const found = last === undefined ? index.find({ ranges, some }) : index.findLast(ranges, last + 1)

@@ -164,15 +164,16 @@ export class RestartingWriter {
     this.#startedMs = Infinity
     this.#timer = this.#clock.after(this.#backoff.next(), () => this.#begin())
 
-    // If `#resumption` is still set, the ended thread never confirmed the batches that it took over. Drop these
-    // batches, and count their entries as lost. (`revisions` has one element per entry.)
+    // The ended thread may itself have been a replacement. If `#resumption` is still set, it never confirmed the
+    // batches that it took over, and they are not passed on again. Count their entries (one per item of `revisions`).
     const lost = this.#resumption?.batches.reduce((sum, { revisions }) => sum + revisions.length, 0) ?? 0
     const unwritten = this.#unwritten
     this.#unwritten = []
-    // The thread also logs its own removals of files. Find an upper bound for such entries since the last confirmation:
-    // - Removal by size (`maxBytes` or `prune`) writes one entry per file, and the number of files is unknown here. The
+    // The next thread must know how many of the log's unconfirmed entries may come from no batch (`ownEntries`). The
+    // ended thread wrote such entries when it removed old log files. `removals` is an upper bound for their number:
+    // - With `maxBytes` or after a `prune` message, it wrote one entry for each of an unknown number of files. The
     //   bound is Infinity, so the next thread skips nothing.
-    // - Removal of expired files writes at most one entry per `cleanup` message.
+    // - Otherwise it removed only expired files, and wrote at most one entry per `cleanup` message.
     const removals =
       this.#start.maxBytes !== undefined || unwritten.some(({ kind }) => kind === 'prune')
         ? Infinity
@@ -184,6 +185,7 @@ export class RestartingWriter {
       batches: unwritten.flatMap((message) => (message.kind === 'entries' ? [message.batch] : [])),
     }
     if (lost > 0) this.#callbacks.onLost(lost)
+    // Answer in place of the ended thread. An answer must say where the log ends, so repeat the last known position.
     const { head = START, file, bytes = 0 } = this.#last ?? {}
     const error = { message: `the thread that writes the log ended: ${why}`, code: undefined }
     // The extra answer with `NO_MESSAGE_ID` reports the failure even if no message is unanswered.

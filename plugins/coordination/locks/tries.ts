@@ -79,24 +79,30 @@ export class Tries {
     // The store's revision (its counter of writes) at this call's first read. Once the table has reached this revision,
     // it shows a state that the lock has had during this call. So the try can be refused without another read.
     let firstReadRevision = Infinity
+    // Each pass decides from the table, or else reads or waits and then looks again. `break` goes on to `place`.
     for (;;) {
       const { queues } = table
       const queue = queues?.get(name)
       // How many more callers could take the lock without waiting. Undefined while the table is loading.
       const room = queues === undefined ? undefined : (queue?.roomFor(permits) ?? permits)
       const writing = this.#writing.get(name)
-      // Go on to `place` if the ticket exists already, or if there is room beyond what other tries are about to take.
+      // Go on if the caller's ticket exists already, or if the other tries at this node leave room for it.
       if (queue?.get(key) !== undefined || (room ?? 0) > (writing?.count ?? 0)) break
+      // The lock is full, and the table is recent enough to be believed.
       if (room === 0 && table.revision >= firstReadRevision) return undefined
       // The table may show blockers that are gone, or lack the caller's own ticket. So read the store if the lock looks
       // full, or if this call has not read it yet.
       if (room === 0 || firstReadRevision === Infinity) {
         const blockers = room === 0 ? queue!.blockersOf(permits) : []
         const { revision, own, confirmed } = await this.#read(call, key, blockers)
+        // An earlier attempt of this call has written the ticket.
         if (own !== undefined) break
+        // All blockers still exist, so the lock really is full.
         if (room === 0 && confirmed !== undefined) return undefined
         firstReadRevision = Math.min(firstReadRevision, revision)
-      } else if (room === undefined) await table.until(key, () => table.queues, call)
+      }
+      // The table is still loading. Wait until it has its queues.
+      else if (room === undefined) await table.until(key, () => table.queues, call)
       // The lock has room, but other tries are about to take all of it. Wait until one of them has ended.
       else await writing!.oneEnded.promise
     }
