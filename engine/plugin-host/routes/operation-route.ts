@@ -213,6 +213,10 @@ async function handle(
     !inQuery.has('guard')
   )
     throw invalidOption('guard', query['guard'], 'none, because this route cannot check it')
+  // Refuse a dry run that the operation does not offer, because the call would really write.
+  const wantsDryRun = !['false', '0'].includes(String(query['dryRun'] ?? false))
+  if (wantsDryRun && operation.effect !== 'read' && !inQuery.has('dryRun'))
+    throw invalidOption('dryRun', query['dryRun'], 'none, because this route has no dry run')
   for (const [field, declared] of Object.entries(operation.input ?? {})) {
     if (found[field] === undefined || (found[field] === null && mayBeNull(declared))) continue
     // A field that can hold any value arrives as JSON with tags for types such as Date. `fromJson` decodes the tags.

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { api } from '../../support/http-api.ts'
+import { temporary } from '../../support/node.ts'
 
 test('routes without query fields ignore unknown parameters', async (t) => {
   const { db, call } = await api(t, {}, { plugins: { auth: true, query: true } })
@@ -35,4 +36,27 @@ test('a strict operation refuses an unknown parameter', async (t) => {
   assert.equal(status, 400)
   assert.match(text, /query: there is no .{1,3}dryrun/)
   assert.equal(await db.get('tmp/a'), 1)
+})
+
+test('a cleanup of backups refuses an unknown parameter, and deletes nothing', async (t) => {
+  const { db, call } = await api(t, {}, { plugins: { backup: { dir: await temporary(t) } } })
+  await db.backup.create()
+  await db.backup.create()
+  for (const unknown of ['dryRun=true', 'keep_days=90']) {
+    const { status, text } = await call('POST', `/api/v1/backups/cleanup?keepCount=1&${unknown}`)
+    assert.equal(status, 400, text)
+  }
+  assert.equal((await db.backup.list()).length, 2)
+  const { removed } = await db.backup.cleanup({ keepCount: 1, keepDays: undefined, cluster: undefined })
+  assert.equal(removed.length, 1)
+})
+
+test('a route that writes and has no dry run refuses dryRun', async (t) => {
+  const { db, call } = await api(t, {}, { plugins: { query: true } })
+  await db.indexes.create({ name: 'email', prefix: 'user/', path: 'email' })
+  const { status, text } = await call('DELETE', '/api/v1/indexes/email?dryRun=true')
+  assert.equal(status, 400, text)
+  assert.match(text, /dryRun: found .*true.*, expected none/)
+  assert.equal((await db.indexes.list()).length, 1)
+  assert.equal((await call('DELETE', '/api/v1/indexes/email?dryRun=false')).status, 200)
 })
