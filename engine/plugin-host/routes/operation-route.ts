@@ -177,6 +177,9 @@ function durationsOrNull(input: Fields, { properties }: JsonSchema, inBody: read
   return Object.fromEntries(optional.map((field) => [field, { ...schemas[field], type: ['number', 'null'] }]))
 }
 
+/** The values of the query parameter `dryRun` that ask for a real call. */
+const NO_DRY_RUN: readonly unknown[] = [false, 'false', 0, '0']
+
 /**
  * Serves one request.
  *
@@ -214,7 +217,7 @@ async function handle(
   )
     throw invalidOption('guard', query['guard'], 'none, because this route cannot check it')
   // Refuse a dry run that the operation does not offer, because the call would really write.
-  const wantsDryRun = !['false', '0'].includes(String(query['dryRun'] ?? false))
+  const wantsDryRun = !NO_DRY_RUN.includes(query['dryRun'] ?? false)
   if (wantsDryRun && operation.effect !== 'read' && !inQuery.has('dryRun'))
     throw invalidOption('dryRun', query['dryRun'], 'none, because this route has no dry run')
   for (const [field, declared] of Object.entries(operation.input ?? {})) {
