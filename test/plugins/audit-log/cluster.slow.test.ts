@@ -5,8 +5,11 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { test } from 'node:test'
 import { testCluster } from '../../../runtime/testing/index.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { until } from '../../support/until.ts'
 import { all, entriesOf, inWords } from './log.ts'
+
+holdTimeDuringRealWork()
 
 test('each node logs its own calls, and all nodes log the members of the cluster', async () => {
   const options = { plainKeys: true }
@@ -18,8 +21,7 @@ test('each node logs its own calls, and all nodes log the members of the cluster
       assert.deepEqual(inWords(await entriesOf(db), 'operation', 'key', 'node'), [`put by ${name} ${name}`])
       const members = await all(db.audit.query({ operation: 'audit.members', limit: 1 }))
       assert.equal((members[0]?.metadata?.['voters'] as string[]).length, 3)
-      // The call reads the real disk, while simulated time runs on as fast as it can. So its deadline must not matter.
-      dirs.push((await db.audit.stats({ timeoutMs: 86_400_000 })).dir)
+      dirs.push((await db.audit.stats()).dir)
     }
     assert.equal(new Set(dirs).size, 3)
     const leader = await t.leader()

@@ -8,6 +8,7 @@ import { testCluster } from '../../../runtime/testing/index.ts'
 import { commands } from '../../support/cli/command.ts'
 import { rolesOf } from '../../support/local-cluster.ts'
 import { temporary } from '../../support/node.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { until } from '../../support/until.ts'
 import { withHeader } from './edit-backup.ts'
 import { memoryPlace } from './memory-place.ts'
@@ -22,6 +23,8 @@ import {
   orderAt,
   printed,
 } from './operator.ts'
+
+holdTimeDuringRealWork()
 
 interface Wait {
   /** Default: only `a`. */
@@ -246,28 +249,24 @@ test('a waiting node goes on after each remedy that it names', { concurrency: 6 
 
 for (const remedy of ['move its data directory aside', 'stop all instances of that cluster']) {
   test(`a node that finds another cluster in DNS goes on after "${remedy}"`, async (t) => {
-    const long = { timeoutMs: 2 ** 31 - 1 }
     const place = memoryPlace()
     const plugins = { autopilot: true, auth: AUTH, backup: { place: () => place } }
     const cluster = await testCluster({ nodes: 0, discovery: { expect: 1 }, config: { plugins } })
     t.after(() => cluster.close())
     const { db: first } = await cluster.start('a')
-    await first.ready(long)
+    await first.ready()
     await first.put('order', 'open')
-    await first.backup.create(long)
+    await first.backup.create()
     await first.put('order', 'paid')
     cluster.crash('a')
-    await (await cluster.start('second')).db.ready(long)
+    await (await cluster.start('second')).db.ready()
     let { db } = await cluster.start('a')
-    await cluster.until(
-      async () => (await db.status(long)).waitsFor?.includes(remedy) === true,
-      long.timeoutMs,
-    )
+    await cluster.until(async () => (await db.status()).waitsFor?.includes(remedy) === true)
     const isEmptied = remedy.startsWith('move')
     await cluster.stop(isEmptied ? 'a' : 'second')
     cluster.remove(isEmptied ? 'a' : 'second')
     if (isEmptied) ({ db } = await cluster.start('a'))
-    await db.ready(long)
+    await db.ready()
     assert.equal(await db.get('order'), isEmptied ? 'open' : 'paid')
   })
 }

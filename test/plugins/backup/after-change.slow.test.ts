@@ -6,10 +6,11 @@ import { type TestContext, test } from 'node:test'
 import type { BackupOptions } from '../../../plugins/backup/options.ts'
 import type { BackupPlace } from '../../../plugins/backup/targets/place.ts'
 import { type TestCluster, type TestNode, testCluster } from '../../../runtime/testing/index.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { type MemoryPlace, memoryPlace } from './memory-place.ts'
 
-/** Simulated time runs on while files are read, so only the test's own time limit counts. */
-const LONG = { timeoutMs: 2 ** 31 - 1 }
+holdTimeDuringRealWork()
+
 const GAUGE = 'concord_backup_unsaved_age_seconds'
 
 interface Report {
@@ -50,7 +51,7 @@ class Fleet {
   /** Returns the leader. */
   async found(options: BackupOptions = {}): Promise<TestNode> {
     const nodes = await Promise.all(Array.from({ length: this.#size }, () => this.start(options)))
-    for (const { db } of nodes) await db.ready(LONG)
+    for (const { db } of nodes) await db.ready()
     return this.cluster.leader()
   }
 
@@ -181,7 +182,7 @@ test('lost clusters leave a bounded number of files, and requested backups and c
   const fleet = await Fleet.of(t)
   let node = await fleet.found()
   await fleet.save(node, 0)
-  const { name } = await node.db.backup.create(LONG)
+  const { name } = await node.db.backup.create()
   fleet.place.files.set('copy.backup', fleet.place.files.get(fleet.recent[0]!)!)
   for (let loss = 0; loss < 5; loss++) {
     await fleet.lose()
@@ -260,10 +261,10 @@ test('the deletion of a key that only a requested backup has is saved', async (t
   const fleet = await Fleet.of(t)
   const node = await fleet.found({ afterChangeMs: 300_000 })
   // The first one creates the space of the plugin, which is a change too.
-  await node.db.backup.create(LONG)
+  await node.db.backup.create()
   await fleet.save(node, 1)
   await node.db.put('brief', 1)
-  await node.db.backup.create(LONG)
+  await node.db.backup.create()
   await node.db.delete('brief')
   await fleet.saved(node)
   await fleet.lose()
@@ -280,7 +281,7 @@ test('a restore, a change of a plugin and a write to a full store are saved', as
     await fleet.saved(node)
   }
   await fleet.save(node, 1, 2)
-  await node.db.backup.restore({ name: fleet.recent.at(-2)!, ...LONG })
+  await node.db.backup.restore({ name: fleet.recent.at(-2)! })
   await replace()
   assert.equal(await node.db.get('a'), 1)
   const limit = { limit: 5, window: 86_400 }
@@ -341,16 +342,16 @@ test('retention does not count recent backups, and deletes them only with a late
   const fleet = await Fleet.of(t)
   const node = await fleet.found()
   const { backup } = node.db
-  await backup.create(LONG)
+  await backup.create()
   await fleet.save(node, 1, 2, 3)
-  assert.deepEqual((await backup.cleanup({ keepCount: 1, ...LONG })).removed, [])
-  await backup.create(LONG)
+  assert.deepEqual((await backup.cleanup({ keepCount: 1 })).removed, [])
+  await backup.create()
   await fleet.save(node, 4)
   const newest = fleet.recent.at(-1)
-  const { name } = await backup.create(LONG)
-  await backup.cleanup({ keepCount: 1, ...LONG })
+  const { name } = await backup.create()
+  await backup.cleanup({ keepCount: 1 })
   assert.deepEqual(
-    (await backup.list(LONG)).map((info) => info.name),
+    (await backup.list()).map((info) => info.name),
     [name, newest],
   )
 })
@@ -364,7 +365,7 @@ test('a backup that is deleted during a listing is left out', async (t) => {
   await fleet.save(node, 5)
   t.mock.method(fleet.place, 'list', async () => stale, { times: 1 })
   assert.deepEqual(
-    (await node.db.backup.list(LONG)).map(({ problem }) => problem),
+    (await node.db.backup.list()).map(({ problem }) => problem),
     [null, null],
   )
 })

@@ -10,9 +10,12 @@ import { type Concord, connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { commands } from '../../support/cli/command.ts'
 import { atEnd, temporary } from '../../support/node.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { until } from '../../support/until.ts'
 import { memoryPlace } from './memory-place.ts'
 import { type Application, TOKEN, applicationOf, commandIn, messageOf, orderAt } from './operator.ts'
+
+holdTimeDuringRealWork()
 
 const application = async (t: TestContext): Promise<Application> =>
   applicationOf(t, commands(t, await temporary(t)))
@@ -127,7 +130,6 @@ test('a client that has not written to the data directory chooses only as an adm
 })
 
 test('all members of a running cluster report a fork until it is ended, without a request to the backup destination', async (t) => {
-  const long = { timeoutMs: 2 ** 31 - 1 }
   const start = async (nodes: number, seed: number) => {
     const place = memoryPlace()
     const cluster = await testCluster({
@@ -137,8 +139,8 @@ test('all members of a running cluster report a fork until it is ended, without 
     })
     t.after(() => cluster.close())
     const { db } = await cluster.leader()
-    await db.put('order', seed, long)
-    await db.backup.create(long)
+    await db.put('order', seed)
+    await db.backup.create()
     return { place, cluster, db }
   }
   const stray = await start(1, 1)
@@ -149,7 +151,7 @@ test('all members of a running cluster report a fork until it is ended, without 
   await cluster.advance(10_000)
   await allReport(0)
   for (const [name, bytes] of stray.place.files) place.files.set(name, bytes)
-  await db.backup.cleanup(long)
+  await db.backup.cleanup()
   await allReport(1)
 
   const list = t.mock.method(place, 'list')

@@ -14,8 +14,11 @@ import { testCluster } from '../../../runtime/testing/index.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { ManualClock } from '../../support/clock.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { memoryPlace } from './memory-place.ts'
 import { ownTemporary } from './own-temporary.ts'
+
+holdTimeDuringRealWork()
 
 ownTemporary()
 

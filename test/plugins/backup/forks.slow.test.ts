@@ -10,11 +10,11 @@ import { SimulatedDns } from '../../../runtime/testing/dns.ts'
 import { commands } from '../../support/cli/command.ts'
 import { localCluster } from '../../support/local-cluster.ts'
 import { temporary } from '../../support/node.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { until } from '../../support/until.ts'
 import { memoryPlace } from './memory-place.ts'
 
-/** Simulated time runs on while files are read, so only the test's own time limit counts. */
-const LONG = { timeoutMs: 2 ** 31 - 1 }
+holdTimeDuringRealWork()
 
 /** Clusters in simulated time, which `expect` instances found. The instance `a` has made a backup in which the order is open. */
 async function fleetOf(t: TestContext, expect = 1) {
@@ -29,10 +29,10 @@ async function fleetOf(t: TestContext, expect = 1) {
   const waits = async (db: Concord, reason: RegExp): Promise<string> => {
     let text = ''
     await cluster.until(async () => {
-      const { ready, waitsFor } = await db.status(LONG)
+      const { ready, waitsFor } = await db.status()
       assert.equal(ready, false)
       return reason.test((text = waitsFor ?? ''))
-    }, LONG.timeoutMs)
+    })
     return text
   }
   const retire = async (name: string): Promise<void> => {
@@ -40,8 +40,8 @@ async function fleetOf(t: TestContext, expect = 1) {
     cluster.remove(name)
   }
   const [first] = await Promise.all(['a', 'b', 'c'].slice(0, expect).map((name) => start(name)))
-  await first!.put('order', 'open', LONG)
-  await first!.backup.create(LONG)
+  await first!.put('order', 'open')
+  await first!.backup.create()
   const firstId = (await first!.status()).clusterId
   const forgetMarks = (): void => {
     for (const name of place.files.keys()) if (!name.endsWith('.backup')) place.files.delete(name)
@@ -53,12 +53,12 @@ test('a second cluster that has written nothing is not restored in place of the 
   const { cluster, start, retire } = await fleetOf(t)
   cluster.crash('a')
   const second = await start('second')
-  assert.equal(await second.get('order', LONG), 'open')
-  await second.backup.create(LONG)
+  assert.equal(await second.get('order'), 'open')
+  await second.backup.create()
   await retire('second')
-  await (await start('a')).put('order', 'paid', LONG)
+  await (await start('a')).put('order', 'paid')
   await retire('a')
-  assert.equal(await (await start('next')).get('order', LONG), 'paid')
+  assert.equal(await (await start('next')).get('order'), 'paid')
 })
 
 for (const side of ['first', 'second']) {
@@ -66,16 +66,16 @@ for (const side of ['first', 'second']) {
     const { cluster, place, start, waits, retire, firstId } = await fleetOf(t)
     cluster.crash('a')
     const second = await start('second')
-    await second.put('order', 'second', LONG)
+    await second.put('order', 'second')
     const secondId = (await second.status()).clusterId
     cluster.partition(['a'], ['second'])
     const first = await start('a')
-    await first.put('order', 'first', LONG)
+    await first.put('order', 'first')
     await retire('a')
     cluster.heal()
     const ofFirst = [...place.files.keys()]
-    await second.backup.create(LONG)
-    assert.deepEqual((await second.backup.cleanup({ keepCount: 1, ...LONG })).removed, [])
+    await second.backup.create()
+    assert.deepEqual((await second.backup.cleanup({ keepCount: 1 })).removed, [])
     assert.ok(ofFirst.every((name) => !name.endsWith('.backup') || place.files.has(name)))
     await retire('second')
 
@@ -83,9 +83,9 @@ for (const side of ['first', 'second']) {
     const reason = await waits(next, /has forked.*npx concord-kv backup choose /)
     assert.ok(reason.includes(firstId) && reason.includes(secondId), reason)
     await cluster.settle(next.plugin('backup').choose(side === 'first' ? firstId : secondId))
-    assert.equal(await next.get('order', LONG), side)
+    assert.equal(await next.get('order'), side)
     await retire('next')
-    assert.equal(await (await start('last')).get('order', LONG), side)
+    assert.equal(await (await start('last')).get('order'), side)
   })
 }
 
@@ -93,7 +93,7 @@ test('a sole voter waits beside the writes of a later cluster, and continues onc
   const { cluster, start, waits, retire, first, firstId } = await fleetOf(t)
   await first.put('order', 'paid')
   cluster.crash('a')
-  await (await start('second')).put('order', 'cancelled', LONG)
+  await (await start('second')).put('order', 'cancelled')
   await retire('second')
   const back = await start('a')
   const reason = await waits(back, new RegExp(`has forked.*backup choose ${firstId} --over `))
@@ -108,17 +108,17 @@ test('a sole voter waits beside the writes of a later cluster, and continues onc
     message: /which has continued it/,
   })
   await cluster.settle(back.plugin('backup').choose(firstId, secondId))
-  assert.equal(await back.get('order', LONG), 'paid')
+  assert.equal(await back.get('order'), 'paid')
 })
 
 test('a last voter that returns after all marks have expired gives way to the later cluster', async (t) => {
   const { cluster, start, retire, forgetMarks, firstId } = await fleetOf(t)
   await cluster.stop('a')
-  await (await start('second')).put('order', 'paid', LONG)
+  await (await start('second')).put('order', 'paid')
   await retire('second')
   forgetMarks()
   const back = await start('a')
-  await back.ready(LONG)
+  await back.ready()
   assert.equal(await back.get('order'), 'paid')
   assert.notEqual((await back.status()).clusterId, firstId)
 })
@@ -130,7 +130,7 @@ test('a voter that starts while the place fails waits, and goes on by itself', a
   const back = await start('a')
   await waits(back, /to show that its data is current: .*access denied/)
   list.mock.restore()
-  assert.equal(await back.get('order', LONG), 'open')
+  assert.equal(await back.get('order'), 'open')
 })
 
 test('a cluster that has kept a running member elects a leader while the place never answers', async (t) => {
@@ -153,8 +153,8 @@ test('a member that has kept running elects no leader once the place shows a lat
   const names = ['x', 'y', 'z']
   const [second] = await Promise.all(names.map((name) => start(name)))
   cluster.partition(['a'], names)
-  await second!.put('order', 'paid', LONG)
-  await second!.backup.create(LONG)
+  await second!.put('order', 'paid')
+  await second!.backup.create()
   for (const name of names) cluster.remove(name)
   cluster.heal()
   dns.list('a')
@@ -181,34 +181,34 @@ test('a voter waits only for an unreadable backup that is later than its data', 
   const back = await start('a')
   await waits(back, /its data is current: concord_backup_2100.*access denied/)
   place.files.delete(dated(2100))
-  assert.equal(await back.get('order', LONG), 'paid')
+  assert.equal(await back.get('order'), 'paid')
 })
 
 test('a member that lacks the writes of the newest backup votes for one that has them', async (t) => {
   const { cluster, start, first } = await fleetOf(t, 3)
   cluster.crash('c')
-  await first.put('order', 'paid', LONG)
-  await first.backup.create(LONG)
+  await first.put('order', 'paid')
+  await first.backup.create()
   for (const name of ['a', 'b']) cluster.crash(name)
   const [behind] = await Promise.all([start('c'), start('a')])
-  await behind.ready(LONG)
+  await behind.ready()
   assert.equal(await behind.get('order'), 'paid')
 })
 
 test('a damaged backup that was passed over does not count as a fork', async (t) => {
   const { cluster, place, start, retire, first } = await fleetOf(t)
   await first.put('order', 'paid')
-  const bytes = place.files.get((await first.backup.create(LONG)).name)!
+  const bytes = place.files.get((await first.backup.create()).name)!
   bytes[bytes.indexOf('\n') + 10]! ^= 1
   cluster.remove('a')
-  await (await start('second')).put('order', 'cancelled', LONG)
+  await (await start('second')).put('order', 'cancelled')
   await retire('second')
   const next = await start('next')
   await cluster.until(async () => {
-    const { ready, waitsFor } = await next.status(LONG)
+    const { ready, waitsFor } = await next.status()
     assert.doesNotMatch(waitsFor ?? '', /forked/)
     return ready
-  }, LONG.timeoutMs)
+  })
   assert.equal(await next.get('order'), 'cancelled')
 })
 
@@ -223,10 +223,10 @@ test('the disk of a cluster that stopped before its restore gives way without an
   await waits(await start('empty'), /to be restored.*access denied/)
   await cluster.stop('empty')
   refusal.mock.restore()
-  await (await start('second')).put('order', 'paid', LONG)
+  await (await start('second')).put('order', 'paid')
   await retire('second')
   const back = await start('empty')
-  await back.ready(LONG)
+  await back.ready()
   assert.equal(await back.get('order'), 'paid')
 })
 
@@ -240,7 +240,7 @@ test('a drill restores the newest backup, and changes nothing in the place', asy
     keepCount: 1,
     keepDays: 0,
   })
-  assert.equal(await drill.get('order', LONG), 'open')
+  assert.equal(await drill.get('order'), 'open')
   assert.deepEqual(Object.keys((await drill.status()).reports['backup']!), [
     'place',
     'isDrill',
@@ -248,10 +248,10 @@ test('a drill restores the newest backup, and changes nothing in the place', asy
   ])
   await drill.put('order', 'tried')
   await cluster.advance(3000)
-  await assert.rejects(drill.backup.create(LONG), { message: /read-only during a restore drill/ })
+  await assert.rejects(drill.backup.create(), { message: /read-only during a restore drill/ })
   await retire('drill')
   assert.deepEqual([...place.files.keys()], before)
-  assert.equal(await (await start('a')).get('order', LONG), 'open')
+  assert.equal(await (await start('a')).get('order'), 'open')
 })
 
 /** One voter with real files, whose place is a directory. It has made a backup in which the order is open. */

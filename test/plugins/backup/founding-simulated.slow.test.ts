@@ -9,10 +9,11 @@ import { readBackup } from '../../../plugins/backup/format/read-file.ts'
 import type { BackupOptions } from '../../../plugins/backup/options.ts'
 import type { Config } from '../../../runtime/config/index.ts'
 import { type TestCluster, type TestNode, testCluster } from '../../../runtime/testing/index.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { type MemoryPlace, memoryPlace, savedIn } from './memory-place.ts'
 
-/** Simulated time runs on while files are read, so only the test's own time limit counts. */
-const LONG = { timeoutMs: 2 ** 31 - 1 }
+holdTimeDuringRealWork()
+
 const SHORT = { timeoutMs: 100 }
 
 type Plugins = NonNullable<Config['plugins']>
@@ -44,7 +45,7 @@ class Fleet {
 
   async found(plugins = this.plugins(), token?: string): Promise<TestNode> {
     const node = await this.start(plugins)
-    await node.db.ready(LONG)
+    await node.db.ready()
     await this.until(
       async () =>
         !(await node.db.status(token === undefined ? {} : { token })).unsafe
@@ -60,7 +61,7 @@ class Fleet {
   }
 
   until(condition: () => boolean | Promise<boolean>): Promise<void> {
-    return this.cluster.until(condition, LONG.timeoutMs)
+    return this.cluster.until(condition)
   }
 
   waitsFor({ db }: TestNode, reason: RegExp): Promise<void> {
@@ -73,7 +74,7 @@ class Fleet {
     const names: string[] = []
     for (const value of values) {
       await db.put('a', value)
-      names.push((await db.backup.create(LONG)).name)
+      names.push((await db.backup.create()).name)
     }
     await this.lose()
     return names
@@ -97,7 +98,7 @@ test('a new cluster restores the newest backup before its first call, and says h
   const fleet = await Fleet.of(t)
   const [, name] = await fleet.lostWith([1, 2])
   const node = await fleet.start()
-  const early = [node.db.get('a', { consistency: 'eventual', ...LONG }), node.db.put('b', 1, LONG)]
+  const early = [node.db.get('a', { consistency: 'eventual' }), node.db.put('b', 1)]
   assert.throws(() => node.db.local.get('a'), { code: 'NOT_READY' })
   assert.equal(await early[0], 2)
   await early[1]
@@ -126,7 +127,7 @@ test('tokens come back, and the bootstrap token of the config does not get in fi
   const first = await fleet.found(fleet.plugins({}, { auth: { embedded: 'trusted' } }))
   const { token } = await fleet.cluster.settle(first.db.plugin('auth').bootstrap())
   await first.db.put('a', 1)
-  await first.db.backup.create(LONG)
+  await first.db.backup.create()
   await fleet.lose()
   const other = token.replace(/.{8}$/, 'abcdefgh')
   const { db } = await fleet.found(fleet.plugins({}, { auth: { bootstrapToken: other } }), token)
@@ -141,7 +142,7 @@ test('all members wait while the place cannot be read, say why, and go on by the
   const plugins = fleet.plugins({}, { 'event-stream': true, coordination: true })
   const [{ db }] = await Promise.all([fleet.found(), fleet.found()])
   await db.put('a', 1)
-  await db.backup.create(LONG)
+  await db.backup.create()
   await fleet.lose()
   const list = t.mock.method(fleet.place, 'list', () => Promise.reject(new Error('access denied')))
   const nodes = await Promise.all([fleet.start(plugins), fleet.start(plugins)])
@@ -190,7 +191,7 @@ test('a backup that turns out to be archived is waited for only if it is the new
   const node = await fleet.start()
   await fleet.waitsFor(node, /in an archive tier/)
   archived = names[0]
-  assert.equal(await node.db.get('a', LONG), 2)
+  assert.equal(await node.db.get('a'), 2)
 })
 
 test('a cluster that has only damaged backups waits until it is told to start empty', async (t) => {
@@ -203,7 +204,7 @@ test('a cluster that has only damaged backups waits until it is told to start em
   const names = savedIn(fleet.place).map((file) => file.replace(/^concord_end_.*\./, ''))
   assert.deepEqual(names, [name, 'ended'])
   await fleet.cluster.start(node.name, {}, { plugins: fleet.plugins({ atFounding: 'empty' }) })
-  assert.equal(await node.db.get('a', LONG), undefined)
+  assert.equal(await node.db.get('a'), undefined)
   assert.match((await node.db.status()).unsafe.join('\n'), /a new cluster starts empty/)
 })
 
@@ -239,7 +240,7 @@ test('a cluster that restarts with its disk, or turns its backups on, restores n
     await node.db.delete('a')
     fleet.cluster.crash(node.name)
     await fleet.cluster.start(node.name, {}, { plugins: fleet.plugins() })
-    assert.equal(await node.db.get('a', LONG), undefined)
+    assert.equal(await node.db.get('a'), undefined)
     await fleet.lose()
   }
 })
@@ -251,8 +252,8 @@ test('retention deletes the backups of the clusters that were restored, and of n
   const [second] = await fleet.lostWith([2])
   const { db } = await fleet.found()
   assert.equal(await db.get('a'), 2)
-  const { name } = await db.backup.create(LONG)
-  assert.deepEqual((await db.backup.cleanup({ keepCount: 1, ...LONG })).removed, [second, first])
+  const { name } = await db.backup.create()
+  assert.deepEqual((await db.backup.cleanup({ keepCount: 1 })).removed, [second, first])
   assert.deepEqual(savedIn(fleet.place), [abandoned, name])
 })
 
@@ -262,7 +263,7 @@ async function leaderThat(step: string, t: TestContext): Promise<[Fleet, TestNod
   const { cluster, place } = fleet
   const [{ db }] = await Promise.all([fleet.found(), fleet.found(), fleet.found()])
   await db.put('a', 1)
-  await db.backup.create(LONG)
+  await db.backup.create()
   await fleet.lose()
   const list = t.mock.method(place, 'list', () => Promise.reject(new Error('not yet')))
   const nodes = await Promise.all([fleet.start(), fleet.start(), fleet.start()])
@@ -284,25 +285,25 @@ async function leaderThat(step: string, t: TestContext): Promise<[Fleet, TestNod
 test('retention keeps all backups of a restored cluster that has backed up since, because that one still runs', async (t) => {
   const fleet = await Fleet.of(t)
   const former = await fleet.found()
-  await former.db.backup.create(LONG)
+  await former.db.backup.create()
   fleet.cluster.crash(former.name)
   const { db, name } = await fleet.found()
   await fleet.cluster.advance(2000)
   // It would wait if it found the new cluster.
   fleet.cluster.partition([former.name], [name])
   await fleet.cluster.start(former.name, {}, { plugins: fleet.plugins() })
-  await former.db.ready(LONG)
-  await former.db.backup.create(LONG)
+  await former.db.ready()
+  await former.db.backup.create()
   await fleet.cluster.advance(2000)
-  await db.backup.create(LONG)
-  assert.deepEqual((await db.backup.cleanup({ keepCount: 1, ...LONG })).removed, [])
+  await db.backup.create()
+  assert.deepEqual((await db.backup.cleanup({ keepCount: 1 })).removed, [])
 })
 
 for (const step of ['reads the backup', 'has staged it', 'has restored it']) {
   test(`the restore survives the death of a leader that ${step}`, async (t) => {
     const [{ cluster }, leader] = await leaderThat(step, t)
     cluster.remove(leader.name)
-    for (const node of cluster.nodes) assert.equal(await node.db.get('a', LONG), 1)
+    for (const node of cluster.nodes) assert.equal(await node.db.get('a'), 1)
     assert.notEqual(await foundedFrom(cluster.nodes[0]!), undefined)
   })
 }
@@ -311,11 +312,11 @@ test('a leader that was paused in its restore does not replace later writes', as
   const [{ cluster }, leader] = await leaderThat('has staged it', t)
   cluster.pause(leader.name)
   const { db } = cluster.nodes.find(({ name }) => name !== leader.name)!
-  assert.equal(await db.get('a', LONG), 1)
+  assert.equal(await db.get('a'), 1)
   await db.put('a', 2)
   cluster.resume(leader.name)
   await cluster.advance(3000)
-  assert.equal(await db.get('a', LONG), 2)
+  assert.equal(await db.get('a'), 2)
 })
 
 test('H108: a restore that arrives after another one has succeeded is refused', async (t) => {
@@ -352,7 +353,7 @@ test('H108: a restore that arrives after another one has succeeded is refused', 
     {},
     { use: [keeper], plugins: { autopilot: true, keeper: true } as Plugins },
   )
-  await db.put('a', 2, LONG)
+  await db.put('a', 2)
   resumed.resolve()
   assert.equal(await fleet.cluster.settle(late), 'RIGHTS_CHANGED')
   assert.equal(await db.get('a'), 2)

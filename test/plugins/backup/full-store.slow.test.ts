@@ -4,11 +4,12 @@ import { type TestContext, test } from 'node:test'
 
 import type { Concord, Config } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { memoryPlace } from './memory-place.ts'
 
+holdTimeDuringRealWork()
+
 const MiB = 1024 * 1024
-/** Simulated time runs on while files are read, so only the test's own time limit counts. */
-const LONG = { timeoutMs: 2 ** 31 - 1 }
 const FULL = { code: 'MEMORY_FULL' }
 
 interface Stopped {
@@ -39,15 +40,15 @@ async function stopFull(t: TestContext, limits: Config['limits'] = {}): Promise<
   const cluster = await testCluster({ nodes: 0, discovery: { expect: 1 }, config: { plugins } })
   t.after(() => cluster.close())
   const { db } = await cluster.start('old', {}, { limits })
-  for (const size of [100_000, 1000]) await untilFull((at) => db.put(`${size}/${at}`, 'x'.repeat(size), LONG))
+  for (const size of [100_000, 1000]) await untilFull((at) => db.put(`${size}/${at}`, 'x'.repeat(size)))
   for (let at = 0; at < 200; at++) await db.limit(`${at}`.padEnd(500), { limit: 5, window: 86_400 })
   const { keys, memory } = await db.status()
   assert.ok(memory.usedBytes > 1.02 * memory.quotaBytes)
   let name: string | undefined
   await cluster.until(async () => {
-    name = (await db.backup.list(LONG)).find((info) => info.keys === keys)?.name
+    name = (await db.backup.list()).find((info) => info.keys === keys)?.name
     return name !== undefined
-  }, LONG.timeoutMs)
+  })
   await db.put('1000/0', 'last')
   await cluster.stop('old')
   cluster.remove('old')
@@ -61,7 +62,7 @@ async function found(cluster: TestCluster, name: string, limits: Config['limits'
     const { ready, waitsFor } = await db.status()
     if (waitsFor?.includes('to be restored:') === true) throw new Error(waitsFor)
     return ready
-  }, LONG.timeoutMs)
+  })
   return db
 }
 
@@ -71,7 +72,7 @@ test('a full store makes its backups, and returns under a lower quota, which ref
   assert.deepEqual([(await db.status()).keys, await db.get('1000/0')], [keys, 'last'])
   await assert.rejects(db.put('more', 1), FULL)
   await db.delete('100000/0')
-  await assert.rejects(db.backup.restore({ name, ...LONG }), FULL)
+  await assert.rejects(db.backup.restore({ name }), FULL)
 })
 
 test('a store that has filled its container returns in an equal one, and not in a smaller one', async (t) => {

@@ -7,9 +7,12 @@ import { Keyring } from '../../../plugins/backup/format/keyring.ts'
 import { readBackup } from '../../../plugins/backup/format/read-file.ts'
 import { Stream } from '../../../runtime/testing/prng.ts'
 import { type TestCluster, type TestNode, testCluster } from '../../../runtime/testing/index.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { seeds } from '../../support/seeds.ts'
 import { memoryPlace } from './memory-place.ts'
 import { ownTemporary } from './own-temporary.ts'
+
+holdTimeDuringRealWork()
 
 ownTemporary()
 

@@ -8,13 +8,14 @@ import type { BackupOptions } from '../../../plugins/backup/options.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { localCluster } from '../../support/local-cluster.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { rounds } from '../../support/repeats.ts'
 import { until as eventually } from '../../support/until.ts'
 import { withHeader } from './edit-backup.ts'
 import { memoryPlace } from './memory-place.ts'
 
-/** Simulated time runs on while files are read, so only the test's own time limit counts. */
-const LONG = { timeoutMs: 2 ** 31 - 1 }
+holdTimeDuringRealWork()
+
 const refuse = (): Promise<never> => Promise.reject(new Error('access denied'))
 
 /** Clusters of one instance each, in simulated time. */
@@ -22,7 +23,7 @@ async function fleetOf(t: TestContext) {
   const place = memoryPlace()
   const cluster = await testCluster({ nodes: 0, discovery: { expect: 1 } })
   t.after(() => cluster.close())
-  const until = (condition: () => boolean | Promise<boolean>) => cluster.until(condition, LONG.timeoutMs)
+  const until = (condition: () => boolean | Promise<boolean>) => cluster.until(condition)
   const start = async (name: string, backup: BackupOptions = {}): Promise<Concord> =>
     (
       await cluster.start(
@@ -35,19 +36,16 @@ async function fleetOf(t: TestContext) {
   const outcome = async (db: Concord): Promise<string> => {
     let reason: string | undefined
     await until(async () => {
-      const { ready, waitsFor } = await db.status(LONG)
+      const { ready, waitsFor } = await db.status()
       reason = /to be restored: |has forked/.test(waitsFor ?? '') ? waitsFor! : undefined
       return ready || reason !== undefined
     })
-    return reason ?? `${await db.get<string>('order', LONG)}`
+    return reason ?? `${await db.get<string>('order')}`
   }
-  /**
-   * Resolves when the cluster is ready, and the record of its founding is stored. A founder waits only ten simulated
-   * seconds for that record, and these can pass while the record goes through a temporary file on the real disk.
-   */
+  /** Resolves when the cluster is ready, and the record of its founding is stored. */
   const recorded = async (db: Concord): Promise<Concord> => {
     await until(async () => {
-      const { ready, unsafe } = await db.status(LONG)
+      const { ready, unsafe } = await db.status()
       return ready && !unsafe.join().includes('is not recorded')
     })
     return db
@@ -61,8 +59,8 @@ async function fleetOf(t: TestContext) {
     const db = await recorded(await start(orders[0]!, backup))
     const names: string[] = []
     for (const order of orders) {
-      await db.put('order', order, LONG)
-      names.push((await db.backup.create(LONG)).name)
+      await db.put('order', order)
+      names.push((await db.backup.create()).name)
     }
     cluster.remove(orders[0]!)
     return names
@@ -133,12 +131,12 @@ test('a history that began at a wrong destination supersedes nothing, also after
 
 test('an upload holds up no restart, and is neither restored nor ignored by a founder that has nothing else', async (t) => {
   const { place, cluster, start, outcome, lostWith, files, upload } = await fleetOf(t)
-  await (await start('moved')).put('order', 'paid', LONG)
+  await (await start('moved')).put('order', 'paid')
   cluster.crash('moved')
   const there = memoryPlace()
   const [name] = await lostWith(['open'], { place: () => there })
   const moved = await start('moved')
-  await moved.ready(LONG)
+  await moved.ready()
   await upload(moved, name!, there.files.get(name!)!)
   cluster.crash('moved')
   assert.equal(await outcome(await start('moved')), 'paid')
@@ -147,14 +145,14 @@ test('an upload holds up no restart, and is neither restored nor ignored by a fo
   assert.match(await outcome(next), /was uploaded.*backup restore concord_backup_/)
   // As if the backup had been copied there.
   place.files.delete(files('upload')[0]!)
-  assert.equal(await next.get('order', LONG), 'open')
+  assert.equal(await next.get('order'), 'open')
 })
 
 for (const order of ['paid', 'open']) {
   test(`a founder waits for the only backup of the former cluster until ${order === 'paid' ? 'it is back' : 'its marks are deleted'}`, async (t) => {
     const { place, start, recorded, outcome, retire, lostWith, files } = await fleetOf(t)
     await lostWith(['open'])
-    await (await recorded(await start('second'))).put('order', 'paid', LONG)
+    await (await recorded(await start('second'))).put('order', 'paid')
     await retire('second')
     const last = files('backup').at(-1)!
     const bytes = place.files.get(last)!
@@ -164,15 +162,15 @@ for (const order of ['paid', 'open']) {
     assert.ok(reason.includes(last), reason)
     if (order === 'paid') place.files.set(last, bytes)
     else for (const name of /delete (.+) to accept/.exec(reason)![1]!.split(', ')) place.files.delete(name)
-    assert.equal(await next.get('order', LONG), order)
+    assert.equal(await next.get('order'), order)
   })
 }
 
 test('a backup that its own cluster gets back by an upload is restored', async (t) => {
   const { place, cluster, start, recorded, outcome, upload } = await fleetOf(t)
   const db = await recorded(await start('first'))
-  await db.put('order', 'paid', LONG)
-  const { name } = await db.backup.create(LONG)
+  await db.put('order', 'paid')
+  const { name } = await db.backup.create()
   const bytes = place.files.get(name)!
   place.files.delete(name)
   await upload(db, name, bytes)
@@ -222,8 +220,8 @@ for (const step of ['header', 'download', 'drill']) {
 test('a founder waits if the chosen cluster has no backup, and restores the other once that is chosen', async (t) => {
   const { place, cluster, start, outcome, lostWith } = await fleetOf(t)
   const old = await start('old')
-  await old.ready(LONG)
-  const { name } = await old.backup.create(LONG)
+  await old.ready()
+  const { name } = await old.backup.create()
   await old.put('order', 'open')
   cluster.crash('old')
   await lostWith(['paid'])
@@ -237,7 +235,7 @@ test('a founder waits if the chosen cluster has no backup, and restores the othe
   cluster.remove('old')
   const next = await start('next')
   assert.match(await outcome(next), /which has no backup/)
-  assert.equal(await (await chooseAsPrinted(next)).get('order', LONG), 'paid')
+  assert.equal(await (await chooseAsPrinted(next)).get('order'), 'paid')
 })
 
 test('retention deletes a backup from more than 100 foundings ago, although all between are gone', async (t) => {
@@ -253,7 +251,7 @@ test('retention deletes a backup from more than 100 foundings ago, although all 
     return { ...header, formerClusters: [...skipped, ...header.formerClusters!], ancestry }
   }
   for (let life = 0; life < lives; life++) {
-    await (await start(`n${life}`, { keepCount: 1, keepDays: 0 })).put('life', life, LONG)
+    await (await start(`n${life}`, { keepCount: 1, keepDays: 0 })).put('life', life)
     await retire(`n${life}`)
     const name = files('backup').at(-1)!
     if (life === 0) place.files.set(name, withHeader(place.files.get(name)!, withSkipped))
@@ -262,7 +260,7 @@ test('retention deletes a backup from more than 100 foundings ago, although all 
   for (const name of files('backup').slice(1, -1)) place.files.delete(name)
   const last = await start('last')
   assert.equal(await outcome(last), 'paid')
-  assert.ok((await last.backup.cleanup({ keepCount: 1, ...LONG })).removed.includes(first!))
+  assert.ok((await last.backup.cleanup({ keepCount: 1 })).removed.includes(first!))
   assert.equal(files('backup').length, 1)
   await until(() => files('founding').length === 1)
 })
@@ -270,17 +268,17 @@ test('retention deletes a backup from more than 100 foundings ago, although all 
 test('the retention of a cluster that was given up keeps the backup that the chosen one has restored', async (t) => {
   const { cluster, start, files } = await fleetOf(t)
   const old = await start('old')
-  await old.ready(LONG)
-  const { name } = await old.backup.create(LONG)
+  await old.ready()
+  const { name } = await old.backup.create()
   cluster.crash('old')
   const second = await start('second')
-  await second.put('order', 'paid', LONG)
+  await second.put('order', 'paid')
   cluster.partition(['old'], ['second'])
   const back = await start('old')
-  await back.put('order', 'open', LONG)
-  for (const db of [back, back, second]) await db.backup.create(LONG)
+  await back.put('order', 'open')
+  for (const db of [back, back, second]) await db.backup.create()
   await cluster.settle(second.plugin('backup').choose((await second.status()).clusterId))
-  assert.equal((await back.backup.cleanup({ keepCount: 1, ...LONG })).removed.length, 1)
+  assert.equal((await back.backup.cleanup({ keepCount: 1 })).removed.length, 1)
   assert.ok(files('backup').includes(name))
 })
 
@@ -291,7 +289,7 @@ async function threeInLine(t: TestContext) {
   await lostWith(['open'])
   await lostWith(['paid'])
   const third = await recorded(await start('third'))
-  const [second, first] = await third.backup.list(LONG)
+  const [second, first] = await third.backup.list()
   const chooseOn = (db: Concord) =>
     cluster.settle(db.plugin('backup').choose(first!.cluster!, second!.cluster!))
   return { ...fleet, third, chooseOn }
@@ -300,7 +298,7 @@ async function threeInLine(t: TestContext) {
 test('retention keeps the backup of the chosen cluster while its own continues only one that was given up', async (t) => {
   const { cluster, start, outcome, third, chooseOn } = await threeInLine(t)
   await chooseOn(third)
-  await third.backup.cleanup({ keepCount: 1, ...LONG })
+  await third.backup.cleanup({ keepCount: 1 })
   cluster.remove('third')
   assert.equal(await outcome(await start('next')), 'open')
 })
@@ -309,14 +307,14 @@ test('a choice also gives up a successor of the other side that has no backup ye
   const { cluster, start, outcome, third, chooseOn } = await threeInLine(t)
   await chooseOn(third)
   await chooseOn(third)
-  await third.backup.create(LONG)
-  await third.backup.cleanup({ keepCount: 1, ...LONG })
+  await third.backup.create()
+  await third.backup.cleanup({ keepCount: 1 })
   cluster.remove('third')
   const fourth = await start('fourth')
   assert.equal(await outcome(fourth), 'open')
   await chooseOn(fourth)
-  await fourth.put('order', 'sent', LONG)
-  await fourth.backup.create(LONG)
+  await fourth.put('order', 'sent')
+  await fourth.backup.create()
   cluster.remove('fourth')
   assert.equal(await outcome(await start('fifth')), 'sent')
 })
@@ -328,7 +326,7 @@ test('a repeated choice still gives up a cluster without a backup whose record i
   assert.notDeepEqual(files('founding'), [])
   for (const name of files('founding')) place.files.delete(name)
   await chooseOn(third)
-  await third.backup.create(LONG)
+  await third.backup.create()
   cluster.remove('third')
   assert.equal(await outcome(await start('next')), 'open')
 })
@@ -336,23 +334,23 @@ test('a repeated choice still gives up a cluster without a backup whose record i
 for (const end of ['a later cluster has a backup', 'its mark is deleted']) {
   test(`retention keeps a former cluster's last backup from after the restore until ${end}`, async (t) => {
     const { place, cluster, start, outcome, retire, files } = await fleetOf(t)
-    const cleanUp = (db: Concord) => db.backup.cleanup({ keepCount: 1, ...LONG })
-    await (await start('old')).put('order', 'open', LONG)
+    const cleanUp = (db: Concord) => db.backup.cleanup({ keepCount: 1 })
+    await (await start('old')).put('order', 'open')
     await cluster.stop('old')
     // The second cluster begins at a copy of the destination, so the old one continues, and stops again without a write.
     const copy = memoryPlace()
     for (const [name, bytes] of place.files) copy.files.set(name, bytes)
     let db = await start('second', { place: () => copy })
-    await db.put('order', 'paid', LONG)
-    const { name: own } = await db.backup.create(LONG)
+    await db.put('order', 'paid')
+    const { name: own } = await db.backup.create()
     cluster.crash('second')
     assert.equal(await outcome(await start('old')), 'open')
     await retire('old')
     const last = files('backup').at(-1)!
     place.files.set(own, copy.files.get(own)!)
     db = await start('second')
-    await db.ready(LONG)
-    let newest = await db.backup.create(LONG)
+    await db.ready()
+    let newest = await db.backup.create()
     // The third cluster has no backup, so the fourth restores that of the second too.
     for (const next of ['third', 'fourth']) {
       await cleanUp(db)
@@ -362,7 +360,7 @@ for (const end of ['a later cluster has a backup', 'its mark is deleted']) {
     }
     assert.deepEqual(files('backup'), [last, newest.name])
     if (end === 'its mark is deleted') for (const name of files('end')) place.files.delete(name)
-    else newest = await db.backup.create(LONG)
+    else newest = await db.backup.create()
     await cleanUp(db)
     assert.deepEqual(files('backup'), [newest.name])
   })
@@ -372,14 +370,14 @@ test('a disk that started empty at a wrong destination waits at the right one', 
   const { cluster, start, outcome, lostWith } = await fleetOf(t)
   await lostWith(['paid'])
   const wrong = memoryPlace()
-  await (await start('stray', { place: () => wrong })).put('order', 'stray', LONG)
+  await (await start('stray', { place: () => wrong })).put('order', 'stray')
   await cluster.stop('stray')
   assert.match(await outcome(await start('stray')), /has forked/)
 })
 
 test('a founder waits for the marked backup that a lost cluster had restored, until the named file is deleted', async (t) => {
   const { place, start, recorded, outcome, lostWith, retire, files } = await fleetOf(t)
-  await (await recorded(await start('first'))).put('order', 'open', LONG)
+  await (await recorded(await start('first'))).put('order', 'open')
   await retire('first')
   const earlier = files('founding')
   await lostWith(['paid'])
@@ -387,7 +385,7 @@ test('a founder waits for the marked backup that a lost cluster had restored, un
   const next = await start('next')
   const [, record] = /missing.* delete (\S+) to accept/.exec(await outcome(next))!
   place.files.delete(record!)
-  assert.equal(await next.get('order', LONG), undefined)
+  assert.equal(await next.get('order'), undefined)
 })
 
 test('with afterChangeMs and no schedule, a cluster reports the history that appears after its start', async (t) => {
@@ -395,12 +393,12 @@ test('with afterChangeMs and no schedule, a cluster reports the history that app
   const real = memoryPlace()
   await lostWith(['paid'], { place: () => real })
   const db = await start('early', { afterChangeMs: 1000 })
-  await db.put('order', 'stray', LONG)
+  await db.put('order', 'stray')
   await until(() => files('backup').length > 0)
   await cluster.advance(300_000)
   for (const [name, bytes] of real.files) place.files.set(name, bytes)
   await until(async () => {
-    await db.increment('writes', LONG)
+    await db.increment('writes')
     return (await db.status()).unsafe.join().includes('has forked')
   })
 })

@@ -12,10 +12,13 @@ import { type TestNode, testCluster } from '../../../runtime/testing/index.ts'
 import { commands } from '../../support/cli/command.ts'
 import { localCluster } from '../../support/local-cluster.ts'
 import { temporary } from '../../support/node.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { until } from '../../support/until.ts'
 import { kindsIn, memoryPlace } from './memory-place.ts'
 
-/** Simulated time runs on while files are read, so only the test's own time limit counts. */
+holdTimeDuringRealWork()
+
+/** For calls on real nodes that wait for a founding or a delayed upload. */
 const LONG = { timeoutMs: 2 ** 31 - 1 }
 
 test('an orderly stop of all instances loses no acknowledged write', async (t) => {
@@ -29,7 +32,7 @@ test('an orderly stop of all instances loses no acknowledged write', async (t) =
   t.after(() => cluster.close())
   const start = async (name: string): Promise<TestNode> => {
     const node = await cluster.start(name)
-    await node.db.ready(LONG)
+    await node.db.ready()
     return node
   }
   const nodes = await Promise.all(['a', 'b', 'c'].map(start))

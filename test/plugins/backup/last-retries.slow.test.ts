@@ -9,10 +9,11 @@ import { type Closed, type Config, open } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { SECRET, addresses, localCluster } from '../../support/local-cluster.ts'
 import { atEnd, temporary } from '../../support/node.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { type MemoryPlace, kindsIn, memoryPlace } from './memory-place.ts'
 
-/** Simulated time runs on while files are read, so only the test's own time limit counts. */
-const LONG = { timeoutMs: 2 ** 31 - 1 }
+holdTimeDuringRealWork()
+
 const SAVED: Closed = { reason: 'closed', keptVote: 'noSuccessor' }
 
 interface Stop {
@@ -44,8 +45,8 @@ async function stopWith(t: TestContext, before: MemoryPlace['before']): Promise<
   const cluster = await testCluster({ nodes: 1, discovery: true, config })
   t.after(() => cluster.close())
   const { db } = cluster.node('n1')
-  await db.put('order', 'paid', LONG)
-  await cluster.until(() => place.files.size > 0, LONG.timeoutMs)
+  await db.put('order', 'paid')
+  await cluster.until(() => place.files.size > 0)
   place.before = before
   const { closed } = db
   await cluster.stop('n1')
@@ -54,7 +55,7 @@ async function stopWith(t: TestContext, before: MemoryPlace['before']): Promise<
     closed: await closed,
     kinds: kindsIn(place),
     logged,
-    restored: async () => (await cluster.start('empty')).db.get('order', LONG),
+    restored: async () => (await cluster.start('empty')).db.get('order'),
   }
 }
 

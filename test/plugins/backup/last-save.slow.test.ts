@@ -4,10 +4,11 @@ import { test } from 'node:test'
 
 import { ConcordError } from '../../../core/errors.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { kindsIn, memoryPlace } from './memory-place.ts'
 
-/** Simulated time runs on while files are read, so only the test's own time limit counts. */
-const LONG = { timeoutMs: 2 ** 31 - 1 }
+holdTimeDuringRealWork()
+
 /** The time of the last backup is real, so it must suffice on a loaded machine. */
 const pluginTimeoutMs = 120_000
 
@@ -17,7 +18,7 @@ test('a leader that closes beside other voters saves a backup, and marks no end'
   const cluster = await testCluster({ config: { plugins, pluginTimeoutMs, shutdownMs: 50 } })
   t.after(() => cluster.close())
   const { name, db } = await cluster.leader()
-  await db.put('order', 'paid', LONG)
+  await db.put('order', 'paid')
   // Cut the leader off until it has given up the handover, but not until it steps down.
   cluster.partition([name])
   await Promise.all([cluster.stop(name), cluster.advance(200).then(() => cluster.heal())])
@@ -30,17 +31,17 @@ test('the last backup has a write that a learner has forwarded just before the l
   const cluster = await testCluster({ nodes: 1, discovery: true, config: { plugins, pluginTimeoutMs } })
   t.after(() => cluster.close())
   const { db } = await cluster.start('learner')
-  await db.put('order', 'paid', LONG)
+  await db.put('order', 'paid')
   await db.cluster.demote('learner')
   cluster.slowDisk('n1', 300)
-  const written = db.put('order', 'sent', LONG)
+  const written = db.put('order', 'sent')
   // Keep the last voter running until the write is acknowledged.
   place.before = async () => void (await written)
   await cluster.advance(10)
   await Promise.all([written, cluster.stop('n1')])
   for (const name of ['n1', 'learner']) cluster.remove(name)
   const restored = await cluster.start('empty')
-  assert.equal(await restored.db.get('order', LONG), 'sent')
+  assert.equal(await restored.db.get('order'), 'sent')
 })
 
 test('an older backup is not restored in place of a newer one that is archived', async (t) => {
@@ -49,8 +50,8 @@ test('an older backup is not restored in place of a newer one that is archived',
   const cluster = await testCluster({ nodes: 1, discovery: true, config: { plugins, pluginTimeoutMs } })
   t.after(() => cluster.close())
   const { backup } = cluster.node('n1').db
-  await backup.create(LONG)
-  const newer = await backup.create(LONG)
+  await backup.create()
+  const newer = await backup.create()
   cluster.remove('n1')
   const plain = { ...place }
   place.list = async () => (await plain.list()).map((file, modifiedMs) => ({ ...file, modifiedMs }))
@@ -60,8 +61,8 @@ test('an older backup is not restored in place of a newer one that is archived',
   }
   const { db } = await cluster.start('empty')
   await cluster.until(async () => {
-    const { ready, waitsFor } = await db.status(LONG)
+    const { ready, waitsFor } = await db.status()
     assert.equal(ready, false)
     return /in an archive tier/.test(waitsFor ?? '')
-  }, LONG.timeoutMs)
+  })
 })

@@ -4,8 +4,11 @@ import assert from 'node:assert/strict'
 import { suite, test } from 'node:test'
 
 import { testCluster } from '../../../runtime/testing/index.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { memoryPlace } from './memory-place.ts'
 import { ownTemporary } from './own-temporary.ts'
+
+holdTimeDuringRealWork()
 
 ownTemporary()
 

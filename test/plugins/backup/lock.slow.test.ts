@@ -8,8 +8,11 @@ import { setImmediate as turn } from 'node:timers/promises'
 import { withBackupLock } from '../../../plugins/backup/lock.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { ManualClock } from '../../support/clock.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { memoryPlace } from './memory-place.ts'
 import { ownTemporary } from './own-temporary.ts'
+
+holdTimeDuringRealWork()
 
 ownTemporary()
 

@@ -3,11 +3,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
 import { testCluster } from '../../../runtime/testing/index.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { until } from '../../support/until.ts'
 import { memoryPlace } from './memory-place.ts'
 
-/** Simulated time runs on while files are read, so only the test's own time limit counts. */
-const LONG = { timeoutMs: 2 ** 31 - 1 }
+holdTimeDuringRealWork()
 
 for (const lacked of ['plugin', 'option'])
   test(`one follower makes the backups after a change while the leader lacks the ${lacked}`, async (t) => {
@@ -22,7 +22,7 @@ for (const lacked of ['plugin', 'option'])
     const followers = cluster.nodes.map(({ name }) => name).filter((name) => name !== leader)
     const start = async (name: string): Promise<void> => {
       const node = await cluster.start(name, {}, { plugins: { backup: { ...backup, afterChangeMs: 1000 } } })
-      await node.db.ready(LONG)
+      await node.db.ready()
     }
     /** Changes a key, and returns the members that have saved the change. */
     const writers = async (reader: string): Promise<string[]> => {
@@ -31,7 +31,7 @@ for (const lacked of ['plugin', 'option'])
       let names: string[] = []
       await until('the change is saved', async () => {
         await cluster.advance(2000)
-        const all = await cluster.node(reader).db.backup.list(LONG)
+        const all = await cluster.node(reader).db.backup.list()
         names = all.filter((one) => one.revision! >= revision).map(({ node }) => node!)
         return names.length > 0
       })

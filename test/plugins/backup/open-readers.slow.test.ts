@@ -6,8 +6,11 @@ import { suite, test, type TestContext } from 'node:test'
 import type { Concord } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 import { gc } from '../../support/garbage.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { memoryPlace } from './memory-place.ts'
 import { ownTemporary } from './own-temporary.ts'
+
+holdTimeDuringRealWork()
 
 ownTemporary()
 
@@ -53,7 +56,6 @@ suite('iterators that were open before a restore', () => {
       const { cluster, db, name } = await filled(t, valueBytes)
       const idle = read(db)
       await idle.next()
-      // Measured before the restore: simulated time passes while that waits for its threads, more of it on a busy machine.
       const before = await usedBytes()
       await db.backup.restore({ name })
       await cluster.advance(70_000)

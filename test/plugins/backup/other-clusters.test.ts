@@ -4,8 +4,11 @@ import { type TestContext, suite, test } from 'node:test'
 
 import type { Store } from '../../../engine/plugin.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { type MemoryPlace, memoryPlace } from './memory-place.ts'
 import { ownTemporary } from './own-temporary.ts'
+
+holdTimeDuringRealWork()
 
 ownTemporary()
 

@@ -7,9 +7,12 @@ import type { Concord, Config, Store, WatchOptions } from '../../../runtime/inde
 import { HEAD_BYTES, readBlockHead, readHeader } from '../../../runtime/storage/file/change-file.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { fileNode, memoryNode, temporary, atEnd } from '../../support/node.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { until } from '../../support/until.ts'
 import { untilEnd } from '../event-stream/store.ts'
 import { memoryPlace } from './memory-place.ts'
+
+holdTimeDuringRealWork()
 
 async function configOf(t: TestContext): Promise<Config> {
   return { plugins: { backup: { dir: await temporary(t) }, 'event-stream': true, coordination: true } }
@@ -149,7 +152,7 @@ test('a restore that is larger than the change log, and from another cluster, le
 test('followers pass the restore, also one that fetches the changes after a snapshot', async (t) => {
   const place = memoryPlace()
   const plugins = { backup: { place: () => place }, 'event-stream': true }
-  const cluster = await testCluster({ config: { plugins, snapshot: { keepBytes: 0 }, timeoutMs: 2e9 } })
+  const cluster = await testCluster({ config: { plugins, snapshot: { keepBytes: 0 } } })
   t.after(() => cluster.close())
   const leader = await cluster.leader()
   const [up, down] = cluster.nodes.filter(({ name }) => name !== leader.name)

@@ -6,10 +6,11 @@ import { type TestContext, test } from 'node:test'
 import type { BackupOptions } from '../../../plugins/backup/options.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { type MemoryPlace, memoryPlace } from './memory-place.ts'
 
-/** Simulated time runs on while files are read, so only the test's own time limit counts. */
-const LONG = { timeoutMs: 2 ** 31 - 1 }
+holdTimeDuringRealWork()
+
 const autopilot = { promoteAfterMs: 0 }
 const refuse = (): Promise<never> => Promise.reject(new Error('access denied'))
 
@@ -29,7 +30,7 @@ class Stopped {
     t.after(() => all.cluster.close())
     await all.start('a', 'b', 'c')
     all.clusterId = await all.serve(undefined, 'a', 'b', 'c')
-    await all.db('a').backup.create(LONG)
+    await all.db('a').backup.create()
     await all.db('a').put('order', 'paid')
     await all.stop('a', 'b', 'c')
     return all
@@ -52,12 +53,12 @@ class Stopped {
   }
 
   until(condition: () => boolean | Promise<boolean>): Promise<void> {
-    return this.cluster.until(condition, LONG.timeoutMs)
+    return this.cluster.until(condition)
   }
 
   waitsFor(name: string, reason: RegExp): Promise<void> {
     return this.until(async () => {
-      const { ready, waitsFor } = await this.db(name).status(LONG)
+      const { ready, waitsFor } = await this.db(name).status()
       assert.equal(ready, false)
       return reason.test(waitsFor ?? '')
     })
@@ -67,7 +68,7 @@ class Stopped {
   async serve(order: string | undefined, ...names: string[]): Promise<string> {
     const ids = new Set<string>()
     for (const name of names) {
-      await this.until(async () => (await this.db(name).status(LONG)).ready)
+      await this.until(async () => (await this.db(name).status()).ready)
       assert.equal(await this.db(name).get('order'), order)
       ids.add((await this.db(name).status()).clusterId)
     }
@@ -105,8 +106,9 @@ test('instances found anew from an encrypted last backup twice, and the first la
   await all.start(...others)
   const reasons: string[] = []
   all.db(others[0]!).on('restart', ({ reason }) => reasons.push(reason))
-  const ready = all.db(others[0]!).ready(LONG)
-  const watch = all.db(others[0]!).watch({ prefix: 'order', snapshot: true, ...LONG })
+  const untilFounded = { timeoutMs: 120_000 }
+  const ready = all.db(others[0]!).ready(untilFounded)
+  const watch = all.db(others[0]!).watch({ prefix: 'order', snapshot: true, ...untilFounded })
   const watched = watch[Symbol.asyncIterator]().next()
   assert.notEqual(await all.serve('paid', ...others), all.clusterId)
   await ready
@@ -116,7 +118,7 @@ test('instances found anew from an encrypted last backup twice, and the first la
   await all.stop(...others)
   await all.start(...all.others, 'empty')
   await all.serve('sent', ...all.others, 'empty')
-  await all.db('empty').backup.cleanup({ keepCount: 1, ...LONG })
+  await all.db('empty').backup.cleanup({ keepCount: 1 })
   assert.equal(all.files('.backup').length, 1)
   await all.start(last)
   await all.serve('sent', last, 'empty')
@@ -138,7 +140,7 @@ test('empty instances found no cluster while DNS may not yet list a last voter t
   assert.equal((await all.db('d').status()).clusterId, '')
   all.cluster.partition([all.last], ['d', 'e'])
   await all.start(all.last)
-  await all.db(all.last).put('order', 'sent', LONG)
+  await all.db(all.last).put('order', 'sent')
   all.cluster.crash(all.last)
   all.cluster.heal()
   release()
@@ -183,7 +185,7 @@ test('the last voter takes the end back before it serves, also in a place that r
   await all.waitsFor(all.last, /to record that this last voter continues.*access denied/)
   await assert.rejects(all.db(all.last).put('order', 'early'), { code: 'NO_LEADER' })
   write.mock.restore()
-  await all.db(all.last).put('order', 'sent', LONG)
+  await all.db(all.last).put('order', 'sent')
   all.cluster.remove(all.last)
   await all.start(...all.others)
   for (const name of all.others) await all.waitsFor(name, /voter.*no backup is marked as the end/)
@@ -208,7 +210,7 @@ test('a claim that arrives after the last voter has continued changes nothing', 
   const release = await all.hold('.claimed')
   all.cluster.partition([all.last], all.others)
   await all.start(all.last)
-  await all.db(all.last).put('order', 'sent', LONG)
+  await all.db(all.last).put('order', 'sent')
   release()
   await all.until(async () => {
     assert.deepEqual(all.files('.replaced'), [])
@@ -226,9 +228,9 @@ test('a mark is void if a later log or a later backup shows that the last voter 
     const running = evidence === 'log' ? ['a', 'b', 'c'] : [all.last]
     all.backup = { atFounding: 'empty' }
     await all.start(...running)
-    await all.db(all.last).put('order', 'sent', LONG)
+    await all.db(all.last).put('order', 'sent')
     await all.serve('sent', ...running)
-    if (evidence === 'backup') await all.db(all.last).backup.create(LONG)
+    if (evidence === 'backup') await all.db(all.last).backup.create()
     for (const name of running) all.cluster.crash(name)
     all.backup = {}
     await all.start(all.others[0]!, 'empty')
@@ -242,7 +244,7 @@ test('no instance gives up its data for a damaged last backup', async (t) => {
   await all.start(...all.others)
   await all.until(async () => {
     assert.deepEqual(all.files('.claimed'), [])
-    const states = await Promise.all(all.others.map((name) => all.db(name).status(LONG)))
+    const states = await Promise.all(all.others.map((name) => all.db(name).status()))
     return states.every(
       ({ ready, waitsFor }) => !ready && /its last backup.*is of no use/.test(waitsFor ?? ''),
     )
@@ -301,7 +303,7 @@ test('the last voter keeps its data if empty instances have restored an older ba
   assert.equal((await all.db(last).status()).clusterId, all.clusterId)
   await all.stop(last)
   await all.start('f', 'g')
-  await all.db('f').put('order', 'open', LONG)
+  await all.db('f').put('order', 'open')
   await all.stop('f', 'g')
   await all.start(last)
   await all.waitsFor(last, /has forked|cluster\.expect/)
@@ -330,7 +332,7 @@ test('former instances join a cluster that was founded while the place refused w
 test('empty instances also wait for a last voter that has continued if the place fails when they start', async (t) => {
   const all = await Stopped.of(t)
   await all.start(all.last)
-  await all.db(all.last).put('order', 'sent', LONG)
+  await all.db(all.last).put('order', 'sent')
   all.cluster.crash(all.last)
   const list = t.mock.method(all.place, 'list', refuse)
   await all.start('d', 'e')

@@ -6,10 +6,11 @@ import { definePlugin } from '../../../engine/plugin.ts'
 import type { Config } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { memoryPlace } from './memory-place.ts'
 
-/** Simulated time runs on while files are read. */
-const LONG_MS = 2 ** 31 - 1
+holdTimeDuringRealWork()
+
 const KiB = 1024
 
 const notesOf = (isTransient: boolean) =>
@@ -33,7 +34,7 @@ const configOf = (backup: object, plugin?: typeof transient): Config => ({
 
 async function threeNodes(t: TestContext, backup: object = {}) {
   const place = memoryPlace()
-  const config = { ...configOf({ place: () => place, ...backup }, transient), timeoutMs: LONG_MS }
+  const config = configOf({ place: () => place, ...backup }, transient)
   const cluster = await testCluster({ config })
   t.after(() => cluster.close())
   return { cluster, place, leader: await cluster.leader() }
@@ -59,12 +60,12 @@ test('a write to the space causes no backup after a change', async (t) => {
   const isSaved = (): boolean => leader.metric('concord_backup_unsaved_age_seconds') === 0
   await leader.db.plugin(transient).put('a', 'creates the space')
   await cluster.advance(2100)
-  await cluster.until(isSaved, LONG_MS)
+  await cluster.until(isSaved)
   const files = [...place.files.keys()]
   assert.notDeepEqual(files, [])
   await leader.db.plugin(transient).put('a', 'changed')
   await cluster.advance(3000)
-  await cluster.until(isSaved, LONG_MS)
+  await cluster.until(isSaved)
   assert.deepEqual([...place.files.keys()], files)
 })
 

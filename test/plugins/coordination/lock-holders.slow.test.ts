@@ -9,8 +9,11 @@ import type { HeldLock, LockInfo } from '../../../plugins/coordination/index.ts'
 import { lock as lockIn } from '../../../plugins/coordination/locks/lock.ts'
 import type { Config } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { MemoryPlace } from '../../system/rights/fixture.ts'
 import { coordinated, track } from './lock-fixture.ts'
+
+holdTimeDuringRealWork()
 
 const ttl = 3600
 
@@ -74,7 +77,7 @@ describe('a holder that is removed', () => {
     const { cluster, leader } = await coordinated(t, 1, { backup: { place: () => place } })
     const { db } = leader
     const [inside, outside] = await Promise.all(['a', 'b'].map((name) => db.lock(name, { ttl: 86_400 })))
-    const { backup } = db.with({ timeoutMs: 2e9 })
+    const { backup } = db
     const { name } = await backup.create()
     await backup.restore({ name, prefix: 'locks/a/' })
     await cluster.until(() => inside!.signal.aborted, 500)

@@ -5,8 +5,11 @@ import { once } from 'node:events'
 import { describe, test } from 'node:test'
 import type { LockOptions } from '../../../plugins/coordination/index.ts'
 import { memoryNode } from '../../support/node.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { MemoryPlace } from '../../system/rights/fixture.ts'
 import { coordinated, track } from './lock-fixture.ts'
+
+holdTimeDuringRealWork()
 
 describe('a lock', () => {
   test('takes two commands without contention, and leaves no key', async (t) => {
@@ -375,8 +378,7 @@ describe('under faults', () => {
     const lock = await db.lock('job', { ttl: 3 })
     const waiter = track(db.lock('job', { ttl: 3 }))
     await cluster.advance(20)
-    // Simulated time passes quickly while a backup waits for its file.
-    const { backup } = db.with({ timeoutMs: 2e9 })
+    const { backup } = db
     await backup.restore({ name: (await backup.create()).name })
     await cluster.until(() => waiter.isDone && lock.signal.aborted, 3500)
     assert.match(lock.signal.reason.message, /replaced by a restore/)

@@ -8,9 +8,12 @@ import { ConcordError, type Permission, sleep, type Store, Timetable } from '../
 import type { ScheduledRun } from '../../../plugins/coordination/index.ts'
 import { isNoted, joined, type Span } from '../../../plugins/coordination/schedules/record.ts'
 import { schedule } from '../../../plugins/coordination/schedules/schedule.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { MemoryPlace } from '../../system/rights/fixture.ts'
 import { track } from './lock-fixture.ts'
 import { fleet, logging, only, SECONDLY, upTo } from './schedule-fixture.ts'
+
+holdTimeDuringRealWork()
 
 const YEAR_MS = 365 * 86_400_000
 
@@ -234,7 +237,7 @@ test('a run hears at once that its key is deleted or restored, also with a token
   await cluster.until(() => errors.length > 0, 100)
   await cluster.advance(1000)
   assert.deepEqual([starts, errors], [[1, 2], ['LOCK_LOST']])
-  const { backup } = db.with({ timeoutMs: 2e9 })
+  const { backup } = db
   const { name } = await backup.create()
   await backup.restore({ name })
   await cluster.until(() => errors.length > 1, 500)

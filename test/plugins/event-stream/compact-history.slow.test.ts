@@ -10,8 +10,11 @@ import type { Config, Store } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 import { keeper, plainOf, readTo } from '../../engine/change-log/node.ts'
 import { fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { memoryPlace } from '../backup/memory-place.ts'
 import { untilEnd } from './store.ts'
+
+holdTimeDuringRealWork()
 
 const key = 'config/database'
 const SECRET = 'hunter2'
@@ -145,7 +148,7 @@ test('a watch resumes after the last change that it has seen, however often the 
 for (const way of ['the log', 'a snapshot', 'a snapshot after a restore']) {
   test(`a member that was down serves nothing of it, and catches up by ${way}`, async (t) => {
     const place = memoryPlace()
-    const config = { plugins: { ...plugins, backup: { place: () => place } }, timeoutMs: 2e9 }
+    const config = { plugins: { ...plugins, backup: { place: () => place } } }
     const { cluster, db, follower, other } = await threeNodes(t, config)
     await db.put('first', 1)
     await db.compactHistory()

@@ -4,7 +4,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import type { TestNode } from '../../../runtime/testing/index.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { type Metric, read, seriesIn, valueOf } from './page.ts'
+
+holdTimeDuringRealWork()
 
 test('every member exports every series, and all others show a lost one', async (t) => {
   const plugins = { prometheus: { listen: false } } as const

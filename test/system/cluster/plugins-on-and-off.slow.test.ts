@@ -7,11 +7,12 @@ import { builtins } from '../../../plugins/index.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { temporary } from '../../support/node.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
+
+holdTimeDuringRealWork()
 
 const TOKEN = `sk_concord_${'t'.repeat(43)}`
 const TEXT = 'text that compresses well '.repeat(200)
-/** Simulated time runs on while a plugin waits for its real files. */
-const TIMEOUT_MS = 1_000_000_000
 
 interface Usage {
   /** The options of the member with this directory. Default `true`. */
@@ -105,7 +106,7 @@ for (const plugin of Object.keys(builtins)) {
     const { options = () => true, besides, use } = USAGES[plugin]!
     const dir = await temporary(t)
     const plugins: Record<string, unknown> = { ...besides, [plugin]: false }
-    const cluster = await testCluster({ config: { plugins, timeoutMs: TIMEOUT_MS } })
+    const cluster = await testCluster({ config: { plugins } })
     t.after(() => cluster.close())
     const isOn = new Set<string>()
     const storeOf = (name: string) => {

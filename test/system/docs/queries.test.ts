@@ -6,7 +6,10 @@ import { fileURLToPath } from 'node:url'
 import { families } from '../../../plugins/prometheus/families.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { generate } from '../../../scripts/generate-dashboard.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { memoryPlace } from '../../plugins/backup/memory-place.ts'
+
+holdTimeDuringRealWork()
 
 const root = fileURLToPath(new URL('../../..', import.meta.url))
 const read = (path: string): string => readFileSync(`${root}${path}`, 'utf8')

@@ -6,6 +6,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { operations } from './operations.ts'
 import { medianAlone, runBeside } from './traffic.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
+
+holdTimeDuringRealWork()
 
 /** The median put beside an operation, as a multiple of the median put alone. */
 const MAX_SLOWDOWN = 2

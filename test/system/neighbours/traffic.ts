@@ -41,8 +41,6 @@ const PUTS_PER_GET = 4
 const READ_KEY = 'neighbour'
 /** The default timeout of a call. */
 const TIMEOUT_MS = 5000
-/** Simulated time runs on, and fast, while a plugin waits for a real file. */
-const FILE_TIMEOUTS = { timeoutMs: 2e9, pluginTimeoutMs: 2e9 }
 
 type Rate = Omit<Load, 'hasSilentMember'>
 
@@ -69,7 +67,6 @@ function loadsOf({ standsAlone, maxCalls = Infinity }: TestedOperation): Load[] 
 function configOf({ plugin, plugins, use = [] }: Partial<TestedOperation>): Config {
   const place = new MemoryPlace()
   return {
-    ...((plugin === 'backup' || plugin === 'audit-log') && FILE_TIMEOUTS),
     use,
     plugins: {
       ...(plugin !== undefined && { [plugin]: true }),

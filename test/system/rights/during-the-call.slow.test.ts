@@ -4,6 +4,9 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { configWith, fill, LOSSES, simulated, stateOf } from './fixture.ts'
 import { assertAllFail, calls, type ExampleCall, outcomeOf, resultOf } from './operations.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
+
+holdTimeDuringRealWork()
 
 const refusable = (code: string): ExampleCall[] =>
   calls.filter(({ needs }) => code === 'UNAUTHORIZED' || needs.length > 0)
@@ -73,9 +76,11 @@ describe('during the call', () => {
     for (let entry = 0; entry < 5; entry++) await follower.db.audit.log({ operation: 'login' })
 
     /** Opens all streams at the follower, and reads one record of each. */
-    const openAll = async (token: string, some = streams) => {
+    const openAll = async (token: string) => {
       const store = follower.db.with({ token })
-      const opened = new Map(some.map((call) => [call, call.start(store, fixture) as AsyncIterator<unknown>]))
+      const opened = new Map(
+        streams.map((call) => [call, call.start(store, fixture) as AsyncIterator<unknown>]),
+      )
       for (const stream of opened.values()) await stream.next()
       return opened
     }
@@ -90,11 +95,7 @@ describe('during the call', () => {
     for (const loss of LOSSES) {
       await t.test(`when its token is ${loss.name}`, async () => {
         const { token, lose } = await loss.issue(db, 1)
-        // The audit log reads real files, which takes any amount of simulated time: a TTL could end before that.
-        const opened = await openAll(
-          token,
-          streams.filter(({ of }) => loss.name !== 'expired' || of?.plugin !== 'audit-log'),
-        )
+        const opened = await openAll(token)
         await lose()
         await untilRefused(token)
         await cluster.advance(1000)

@@ -65,7 +65,7 @@ export class MemoryPlace implements BackupPlace {
 export const configWith = (place = new MemoryPlace(), more: Config['plugins'] = {}) =>
   ({
     log: { level: 'silent' },
-    // A simulated clock runs on, and fast, while a plugin waits for a real file.
+    // These tests check permissions, so no deadline may end a call first.
     timeoutMs: 2e9,
     pluginTimeoutMs: 2e9,
     plugins: {

@@ -7,8 +7,11 @@ import { ConcordError, definePlugin, type Store } from '../../../engine/plugin.t
 import { memoryNode } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { rejection } from '../../support/outcome.ts'
+import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { configWith, fill, putAll, simulated, users } from './fixture.ts'
 import { calls, recordsOf, resultOf } from './operations.ts'
+
+holdTimeDuringRealWork()
 
 const narrowToken = async (db: Store): Promise<string> =>
   (

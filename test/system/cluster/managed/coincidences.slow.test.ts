@@ -4,9 +4,10 @@ import { type TestContext, test } from 'node:test'
 
 import { type TestCluster, type TestClusterOptions, testCluster } from '../../../../runtime/testing/index.ts'
 import { memoryPlace } from '../../../plugins/backup/memory-place.ts'
+import { holdTimeDuringRealWork } from '../../../support/real-work.ts'
 
-/** Simulated time runs on while files are written, so only the test's own time limit counts. */
-const LONG_MS = 2 ** 31 - 1
+holdTimeDuringRealWork()
+
 const PATIENT = { timeoutMs: 30_000 }
 
 async function clusterFor(t: TestContext, options: TestClusterOptions): Promise<TestCluster> {
@@ -52,11 +53,11 @@ test('an instance that starts during the last backup restores it, and does not j
   const place = memoryPlace()
   const config = { plugins: { autopilot: true, backup: { place: () => place } } }
   const cluster = await clusterFor(t, { nodes: 0, discovery: { expect: 1 }, config })
-  await (await cluster.start('old')).db.put('kept', 1, { timeoutMs: LONG_MS })
+  await (await cluster.start('old')).db.put('kept', 1)
   const stored = Promise.withResolvers<void>()
   const storing = t.mock.method(place, 'before', () => stored.promise)
   const stopped = cluster.stop('old')
-  await cluster.until(() => storing.mock.callCount() > 0, LONG_MS)
+  await cluster.until(() => storing.mock.callCount() > 0)
 
   const { db } = await cluster.start('new')
   await cluster.until(async () => {
@@ -67,7 +68,7 @@ test('an instance that starts during the last backup restores it, and does not j
   stored.resolve()
   await stopped
   cluster.remove('old')
-  assert.equal(await db.get('kept', { timeoutMs: LONG_MS }), 1)
+  assert.equal(await db.get('kept'), 1)
 })
 
 test('a node that is removed before it has learned of its admission joins later', async (t) => {
