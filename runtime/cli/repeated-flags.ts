@@ -15,7 +15,7 @@ type Combine = (texts: readonly string[], flag: string) => string
 
 const jsonText = (value: unknown): string => JSON.stringify(toJson(value))
 
-const list: Combine = (texts) => jsonText(texts.flatMap(itemsIn))
+const list: Combine = (texts, flag) => jsonText(texts.flatMap((text) => itemsIn(flag, text)))
 
 const map: Combine = (texts, flag) => {
   const fields = texts.flatMap((text) => {

@@ -11,6 +11,7 @@
  * words of the command line to an input, and calls the operation on the store. So the `concord` program needs no
  * special code for derived verbs, and can run them even against a node of another version.
  */
+import { invalidArgument } from '../../../core/base/arguments.ts'
 import { secondsIn } from '../../../core/base/hints.ts'
 import { parseJsonOrText } from '../../../core/codec/tagged-json.ts'
 import type { ClientCommandCall, CommandArgument, CommandOption, PluginCommand } from './plugin-command.ts'
@@ -164,7 +165,7 @@ function inputOf(fields: readonly (readonly [string, Field])[], call: ClientComm
     const found = call.arguments[kebab(name)] ?? call.options[kebab(name)]
     // An argument that takes all remaining words is an empty list if there are none. That counts as not given.
     const isGiven = Array.isArray(found) ? found.length > 0 : found !== undefined
-    if (isGiven) given[name] = read(field, found)
+    if (isGiven) given[name] = read(kebab(name), field, found)
   }
   return given
 }
@@ -176,11 +177,11 @@ function inputOf(fields: readonly (readonly [string, Field])[], call: ClientComm
  *
  * @throws `INVALID_VALUE` - the text is JSON that Concord refuses, such as an integer that would be rounded.
  */
-function read(field: Field, found: unknown): unknown {
+function read(name: string, field: Field, found: unknown): unknown {
   if (field.type === 'array') {
-    const items = Array.isArray(found) ? (found as unknown[]) : itemsIn(String(found))
+    const items = Array.isArray(found) ? (found as unknown[]) : itemsIn(name, String(found))
     const each: Field = field.items.type === 'object' ? { type: 'value' } : field.items
-    return items.map((item) => read(each, item))
+    return items.map((item) => read(name, each, item))
   }
   if (typeof found !== 'string') return found
   if (field.type === 'number' || field.type === 'integer' || field.type === 'duration') {
@@ -191,8 +192,20 @@ function read(field: Field, found: unknown): unknown {
   return field.type === 'value' ? parseJsonOrText(found) : found
 }
 
-/** Splits the text of a list into its items. Items that contain commas need the JSON form. */
-export function itemsIn(text: string): readonly unknown[] {
+/** Matches `[a,b]`, which is what a shell makes of an unquoted `["a","b"]`. It does not match `[a],[b]`. */
+const UNQUOTED_LIST = /^\[[^[\],]*,[^[\]]*\]$/
+
+/**
+ * Splits the text of a list into its items. Items that contain commas need the JSON form.
+ *
+ * @param name the argument or flag, for the error.
+ * @throws `INVALID_ARGUMENT` - the text is a JSON list that has lost its quotes. Its brackets would become part of the
+ * items, and the range of `delete-where` would then begin before every key that starts with a lower-case letter.
+ */
+export function itemsIn(name: string, text: string): readonly unknown[] {
   const list = text.startsWith('[') ? parseJsonOrText(text) : undefined
-  return Array.isArray(list) ? list : text.split(',')
+  if (Array.isArray(list)) return list
+  if (UNQUOTED_LIST.test(text))
+    throw invalidArgument(name, text, 'a list without brackets, or JSON that is quoted for your shell')
+  return text.split(',')
 }

@@ -39,6 +39,21 @@ test('repeated conditions must all hold, or the deletion is refused', async (t) 
   assert.deepEqual(await resultOf(run, ['list', '--keys-only']), ['n/1', 'n/3', 'n/4'])
 })
 
+test('a JSON list whose quotes the shell has removed is refused, and keys may still have brackets', async (t) => {
+  const cwd = await temporary(t)
+  const db = await fileNode(t, cwd, { plugins: { query: true } })
+  const run = commands(t, cwd)
+  await db.putMany(['[a]', 'orders/1', 'user/1', 'user/7'].map((key) => ({ key, value: 1 })))
+  for (const flags of [['--range', '[user/1,user/5]'], repeated('--range', '[user/1,user/5]', 'a,b')]) {
+    const { code, stderr } = await run(['delete-where', ...flags, '--yes'])
+    assert.match(stderr, /range: found "\[user\/1,user\/5\]", expected .*JSON/)
+    assert.equal(code, 2)
+  }
+  assert.equal(await resultOf(run, ['count', '--range', '[a],[b]']), 1)
+  assert.equal(await resultOf(run, ['count', '--range', '["[user/1","user/5]"]']), 2)
+  assert.equal(await db.count(), 4)
+})
+
 test('repeated guards must all hold', async (t) => {
   const cwd = await temporary(t)
   const db = await fileNode(t, cwd)
