@@ -8,7 +8,8 @@
  *
  * A key is "due" if its TTL has ended but it has not been removed yet. That is judged by `clusterTime`, which comes
  * from the log and so is the same on every node. A slot is the position of a key in its space, or -1 if it is absent. A
- * `SliceRun` stands for one call of the slice's code, and `checkRunning` throws once that call has returned.
+ * `SliceRun` stands for one call of the slice's code, and `checkRunning` throws once that call has returned. A `Run` is
+ * the context in which the command is applied, and `run.machine` is the whole replicated state.
  */
 import { checkFields, invalidArgument } from '../../base/arguments.ts'
 import { MAX_TTL_SECONDS } from '../../base/time.ts'

@@ -7,6 +7,13 @@
  * votes by both, so a node that has lost its data cannot vote as its former self (H44 in docs/internals/hazards.md).
  * Because votes depend on it, a damaged identity is refused and never recreated.
  *
+ * A node can also start over on purpose. It then moves its data to the folder `before-rejoin/`, and begins empty as a
+ * new incarnation (former-data.ts). It does so in two cases, and several fields of `Identity` record which:
+ *
+ * - The cluster has removed the node while it was away. The node joins the same cluster again.
+ * - The cluster has "ended": all its nodes have stopped in an orderly way and for good. A new cluster can then be
+ *   founded from the state that the old one has saved, for example in a backup.
+ *
  * A "run" lasts from one start of a node until it stops. The last run is recorded, so that the next one can tell
  * whether a power failure may have lost acknowledged writes. That can happen in the "relaxed" fsync modes `interval`
  * and `never`, which acknowledge a write before it is on stable storage.
@@ -46,7 +53,8 @@ export interface Identity {
   readonly clusterName?: string | undefined
   /**
    * Set when the node carries on although it may have lost acknowledged log entries, for example because an operator
-   * has accepted the loss. The value is the Raft term of the log's last entry at that moment.
+   * has accepted the loss. It keeps other members from taking the missing entries for a sign that the node was started
+   * on an old copy of its data. The value is the Raft term of the log's last entry at that moment.
    */
   readonly lossTerm?: number | undefined
   /** The id of the run that set `lossTerm`. Entries that were acknowledged in that run are not part of the loss. */
@@ -71,8 +79,9 @@ export interface Identity {
    */
   readonly unaskedClusterId?: string | undefined
   /**
-   * Set if this node was the last voting member, and recorded that its cluster stops for good. The value is the Raft
-   * term at that moment.
+   * When all nodes stop in order, they give up their votes until one voter is left, which records the end of the
+   * cluster. If this node was that voter, this is the Raft term at that moment. As long as the log's last entry has
+   * this term, the node has seen no write since the end.
    */
   readonly endTerm?: number | undefined
   /**
@@ -122,8 +131,9 @@ export interface IdentityFile {
    */
   readonly dirtyRelaxed: boolean
   /**
-   * The identity is stored in two files (identity-files.ts). Only the file `identity` has this field, which is the
-   * checksum that `identity.json` had when `identity` was written.
+   * The identity is stored in two files, `identity` and `identity.json` (identity-files.ts), and this field tells which
+   * is current. Only `identity` has the field. It is the checksum that `identity.json` had when `identity` was written.
+   * If it no longer matches, `identity.json` has been rewritten since, and is the current one.
    */
   readonly follows?: string | undefined
 }
