@@ -4,11 +4,12 @@
  * the build, and values that may be served as stale for a while. It asks this history whether such a value is outdated.
  * Neither evicting items nor clearing the cache changes the history.
  *
- * The cache's replicated state machine, called its "slice", already records each invalidation. It gives each a rising
- * serial number, and notes the revision, which is the store's counter of writes. But the slice records no time, and
- * forgets old invalidations to save room. So nodes copy the invalidations of tags into a hash table in the background,
- * and add the time at which they saw them. The copying uses plain writes, not new commands of the slice, so that a
- * cluster with a history can be rolled back to a release that lacks this feature.
+ * The history is a copy. The original is kept by the plugin's "slice", the code that applies the cache's commands on
+ * every node. The slice records each invalidation with a rising serial number, and with the revision, which is the
+ * store's counter of writes. But it records no time, and forgets old invalidations to save room. So items.ts calls
+ * `update`, which copies the invalidations of tags into a hash table in the background, and adds the time at which it
+ * saw them. `read` consults both the table and the slice. The copying uses plain writes, not new commands of the slice,
+ * so that a cluster with a history can be rolled back to a release that lacks this feature.
  *
  * An invalidation can still get lost: the slice may forget it before it is copied, or a full bucket of the table may
  * drop it. A "floor" stands in for the lost ones. It is a revision and a time, and every tag that may have lost an
@@ -16,11 +17,13 @@
  * rises to 70. Each tag that hashes to this bucket, but is not found in it, now counts as invalidated at 70. That may
  * cause a needless reload, but does not hide an invalidation.
  *
- * A cache gets a history when the reserved tag `HISTORY_TAG` is first invalidated in it. The history is stored in
- * `ctx.space`, the plugin's private keys. (`space.local` is this node's copy of them.) It uses three kinds of key:
+ * Only a cache that asks for a history gets one. It asks by invalidating the reserved tag `HISTORY_TAG`, which the
+ * adapter for Next.js adds to its invalidations. The history is stored in `ctx.space`, the plugin's private keys.
+ * (`space.local` is this node's copy of them.) It uses three kinds of key:
  *
  *   history      The `Head`: how far the copying has got, and the floor of each cache.
- *   missed       Present if the slice did not apply an invalidation that included `HISTORY_TAG`.
+ *   missed       Present if a cache has asked for a history, but the slice did not apply that invalidation. It is
+ *                then recorded nowhere, so a history that begins later must begin with a floor.
  *   h/NUMBER     A `Bucket` of the hash table, which all caches share. It has its own floor, and an `Entry` for each
  *                tag: `[revision, wallMs, softSeconds, hash]`.
  *
@@ -63,8 +66,9 @@ import {
 
 interface Head {
   /**
-   * The slice's epoch at the last copy. The epoch is a number, taken from the clock, that the slice raises to declare
-   * all earlier reads outdated. If the slice now has another epoch, the history may have missed invalidations.
+   * The slice's epoch at the last copy. An epoch is a period of the slice's life, named by the wall time at which it
+   * began. A new one begins when the slice starts without a state, and when budget.ts clears all caches as outdated.
+   * If the slice now has another epoch, the history may have missed invalidations.
    */
   readonly epoch: number
   /** The slice's latest serial number at the last copy. The invalidations up to it have been copied. */

@@ -7,12 +7,15 @@
  * awaiting it. Both calls take a turn. The `put` waits until the operation has "proposed" its write, that is, handed it
  * to the log. The write is "applied" later, and only then do reads see it.
  *
- * A call can also leave the queue before it is done, so that unrelated calls can pass. From then on, only the calls
- * that "overlap" it wait for it. Two calls overlap if one writes a key that the other reads or writes. Two kinds of
- * `Claim` arrange this:
+ * Two calls "overlap" if one writes a key that the other reads or writes. Besides the order of the queue, a call may
+ * have to wait for particular overlapping calls. The earlier call then registers a "hold" on its keys, and the later
+ * call registers a "wait". Both are a `Claim`. A wait is "free" when all holds that overlap it are released. They serve
+ * two purposes:
  *
- * - The earlier call registers a "hold" on its keys.
- * - The later call registers a "wait". The wait becomes "free" when all holds that overlap it are released.
+ * - A call that reads before it writes must see the earlier writes to its keys. Its `unappliedWait` waits for the
+ *   `unappliedHold` of each such write.
+ * - A call can leave the queue before it is done, so that unrelated calls can pass. Overlapping calls still must not:
+ *   their `finishingWait` or `asideWait` waits for its `unproposedHold`.
  *
  * Time is counted in ticks of 50 ms, which pass only while some call is waiting.
  */
@@ -25,8 +28,8 @@ export interface TurnRules {
   /** The call reads before it writes, so it starts only when the earlier writes that overlap it are applied. */
   readonly readsFirst: boolean
   /**
-   * Later calls stop waiting for this call once it has run for a second, because it may itself be waiting for one of
-   * them.
+   * Later calls stop waiting for this call once it has run for a second. Its code may be awaiting one of those later
+   * calls, and without the limit neither could go on.
    */
   readonly hasTimeLimit: boolean
   /**
@@ -34,7 +37,7 @@ export interface TurnRules {
    * may run side by side once their backlog has delayed some call for a second (see `isUnordered`).
    */
   readonly isUndeclared?: true
-  /** The call runs together with the call before it, if that is of the same operation. */
+  /** Consecutive calls of this operation run side by side: each starts as soon as the one before it has started. */
   readonly isGrouped?: true
   /** The call writes nothing, so it never enters the queue, and no later call waits for it. */
   readonly isDryRun?: true
@@ -103,9 +106,9 @@ export class Turn implements Linked<Turn> {
   /** What the blocked call wants to do. Meaningless while `waiting` is undefined. */
   waitsTo: Step = 'start'
   /**
-   * Lets later calls see this call's writes: an overlapping call with `rules.readsFirst` waits for this hold, which is
-   * released when the turn ends. Undefined for a dry run, a transaction function, and a write with a condition on the
-   * value.
+   * Makes later overlapping calls with `rules.readsFirst` wait until this turn ends, so that they read what it has
+   * written. Undefined for a dry run, which writes nothing. Also undefined for a transaction function and for a write
+   * with a condition on the value, because later calls wait only for these to start, not to write.
    */
   unappliedHold: Claim | undefined
   /**

@@ -11,7 +11,8 @@
  * - To be "released" after `leave`. The verdict `mayGo` says that the member has no vote, and will be given none.
  * - To have its latest change of mind answered, for example after `stay` has withdrawn a `leave`.
  *
- * A leader that lacks the plugin is "unmanaged", and gives no verdicts. `#acceptUnmanaged` handles that case.
+ * The plugin may be off on the leader, for example while it is being turned on member by member. Such a leader is
+ * "unmanaged", and gives no verdicts. `#acceptUnmanaged` handles that case.
  */
 import { within } from '../../helpers/deadline.ts'
 import { ConcordError } from '../../../core/errors.ts'

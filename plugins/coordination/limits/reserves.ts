@@ -1,6 +1,7 @@
 /**
  * Lets a process answer frequent calls of a rate limit without a write to the store for each. A rate limit allows a
- * number of units in a window of time, and a counter in the store holds the units that a key has used.
+ * number of units in a window of time, and a counter in the store holds the units that a key has used. A "fixed window"
+ * frees all of its units at once, when it ends. A "sliding window" or a "token bucket" frees them little by little.
  *
  * With the option `reserve`, a write takes extra units beyond the cost of its own call. These spare units are permits.
  * The process hands them out to later calls, for at most a second. For example, a call with a cost of 1 may take 10
@@ -51,8 +52,8 @@ export interface ReservingCall {
   /** How long a new counter lasts. */
   readonly windowMs: number
   /**
-   * For how long permits may be handed out. The store counts them for that much longer than other units. Undefined for
-   * a fixed window, which counts all units until the window ends.
+   * For how long permits may be handed out. A permit may be used this long after it was counted, so the store must not
+   * free its unit as early as other units. Undefined for a fixed window, which frees no units before it ends.
    */
   readonly holdMs: number | undefined
   /** The `db` object through which the call was made. `mayJoin` compares it, and `timeoutMs`, between two calls. */
@@ -310,10 +311,11 @@ function isSameWindow(held: Held, later: Answer, taken: number, windowMs: number
   // Give up if the window of the previous write may have ended. `resetMs` is the time that a window had left.
   if (later.answeredMs >= askedMs + shortened(result.resetMs)) return false
   const toleranceMs = TOLERANCE.ms + (later.answeredMs - askedMs) * TOLERANCE.share
-  // The last test compares the ends of the two windows, and can miss a reset that came just after a window began. For
-  // example, a reset after 1 ms moves the end by only 1 ms. So work out when the present window began, as its end minus
-  // `windowMs`. If it may have begun after the previous write was sent, do not keep expired permits.
-  // The beginning is unknown for a counter that had more than `windowMs` left, so such a counter skips this test.
+  // A reset starts a new window, which the final test below detects by its later end. But if the reset came 1 ms after
+  // the old window began, the end moves by only 1 ms, which is within the tolerance. So check the beginning too, which
+  // is the end minus `windowMs`. If the present window may have begun after the previous write was sent, it may be a
+  // new one. Keep the permits then only if they have not expired. This check is skipped for a counter that had more
+  // than `windowMs` left, because its beginning is unknown.
   const mayHaveBegunSince =
     result.resetMs <= windowMs && later.answeredMs + later.result.resetMs - windowMs >= askedMs - toleranceMs
   if (mayHaveBegunSince && later.answeredMs >= untilMs) return false
