@@ -7,7 +7,8 @@
  * can share one fsync.
  *
  * Besides new entries, a write can contain:
- * - the "hard state", which is the term, the vote, and the "wall mark" (a clock offset, see clock.ts);
+ * - the "hard state", which is the term, the vote and the "wall mark". The mark is the offset between this node's wall
+ *   clock and the clock by which keys expire. A restarted node estimates that clock from it (clock.ts);
  * - a truncation, which removes entries from the end of the log on disk;
  * - a "reset", which drops the whole log on disk, so that it continues after a snapshot.
  *
@@ -35,9 +36,9 @@ export function mustPersist(raft: RaftState): boolean {
 /**
  * Decides what the next write should contain. Normally that is everything that has changed.
  *
- * After a refused write, the retry waits for one heartbeat interval. If there is a new term or vote, the retry holds
- * only the hard state, so that it is not blocked by entries that do not fit. This smaller write begins at once if the
- * refused write could hold more than the hard state (`hadMore`).
+ * After a write was refused because the disk is full, the retry waits for one heartbeat interval. But a new term or
+ * vote must not be held up by entries that do not fit, so it is then written without them. That smaller write begins at
+ * once, unless the refused write was itself such a small one (`hadMore` is false).
  */
 function wanted(raft: RaftState): 'nothing' | 'hardState' | 'all' {
   const { log, refusal } = raft
@@ -85,8 +86,8 @@ function takeAll(raft: RaftState): Persist {
   const mustSyncHardState = !isHardStateDurable(raft) || isWallMarkWrong(raft)
   // A reset carries the hard state itself, so the batch does not repeat it.
   const hasNewHardState = meta === null && (mustSyncHardState || wallMark !== raft.durable.wallMark)
-  // Only entries of commands may be synced later, if the node's fsync mode allows that. Every mode syncs other entries,
-  // truncations, resets, terms, votes and the correction of a wrong wall mark.
+  // Depending on the node's fsync mode, a write of ordinary commands may count as done before its fsync. `mustSync`
+  // forbids that for other entries, truncations, resets, terms, votes and the correction of a wrong wall mark.
   const isPlain = entries.every((entry) => entry.kind === 'commands')
   const mustSync = mustSyncHardState || meta !== null || truncateFrom !== null || !isPlain
   return {

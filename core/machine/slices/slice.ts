@@ -2,19 +2,22 @@
  * Lets a plugin add its own commands to the replicated state machine. The plugin supplies a slice, which is
  * deterministic code with a space (a set of keys) of its own. For example, a slice could read a counter, compare it
  * with a limit and increase it, all in one command. Every node runs that code for the command, and gets the same state.
- * This file defines the interface of a slice, and runs its `apply` and `configure`.
  *
- * The code itself is not replicated. The state holds the name, the version and the settings of each slice that the
- * cluster has activated (`ActiveSlice`). A node stops if it lacks the code or has a lower version of it, because it
- * could not reach the same state as the others.
- *
- * A node may lack the code of an "unused" slice, which has had no command yet and has neither `change` nor `configure`.
- * None of that code has had to run so far (unused-slices.ts).
+ * Concord calls a slice on three occasions. This file defines the interface for all three, and runs the first two:
+ * - `apply` carries out one of the plugin's commands.
+ * - `configure` runs when the slice's settings take effect. Settings come through the log, so all nodes have the same.
+ * - `change` and `check` can refuse a change of the application's keys, the "users' keys" (slice-observer.ts).
  *
  * If the slice throws, its writes are undone and the command is refused (slice-failure.ts). The same happens if it
  * returns a promise, because its later effects would be outside of the log, and different on every node.
  *
- * A `Run` is the context in which a command is applied. A `SliceRun` stands for one call of the slice's code.
+ * The code itself is not replicated. A command in the log "activates" a slice, which records its name, version and
+ * settings in the state (`ActiveSlice`). A node stops if it lacks the code of an active slice, or has a lower version
+ * of it, because it could not reach the same state as the others. The exception is an "unused" slice, whose code has
+ * not had to run so far: it has had no command, and has neither `change` nor `configure` (unused-slices.ts).
+ *
+ * A `Run` holds the state machine and the log entry that is being applied. A `SliceRun` stands for one call of the
+ * slice's code. Once its `isOver` is set, the slice can no longer use the space.
  */
 import { discardPromise } from '../../base/guards.ts'
 import { openStored } from '../../codec/index.ts'
@@ -70,9 +73,10 @@ export interface Slice {
   /** Logs a warning if the slice passes unknown options to `scan`. `more` lists further option names to accept. */
   checkScan?(options: object | undefined, more?: readonly string[]): void
   /**
-   * Set only on a placeholder without code, which `unmarkedSlice` in unused-slices.ts creates. It holds the text of the
-   * slice's settings as an earlier version of Concord stored it. While the slice has these settings, it is known to
-   * have neither `change` nor `configure`. Newer versions show that with a mark in the settings instead.
+   * A node that lacks a slice's code cannot see whether it has `change` or `configure`, and so whether it may be
+   * unused. A mark at the end of the settings' text normally tells it, but earlier versions of Concord wrote no mark.
+   * This field holds such an unmarked text, and declares that a slice with these settings has neither method. It is set
+   * only on the placeholders that `unmarkedSlice` in unused-slices.ts creates.
    * COMPAT(data, a02cb9ec)
    */
   readonly unmarkedSettings?: string | undefined
@@ -196,8 +200,9 @@ function runOrUndo(
   const undo = new Undo(run)
   const done = runSliceCode(run, name, step, undefined, (sliceRun) => {
     const answer = code(commandSpace(run, space, sliceRun, undo))
-    // If the answer will be stored for retries, close the space before checking it. The answer is encoded again after
-    // this call, and a getter in it that uses the space would then stop the node. Here it only fails the command.
+    // If a command has a request id and has changed something, its answer is saved for retries. Saving encodes the
+    // answer after this call is over, so a getter in it that uses the space would throw there, and stop the node. Close
+    // the space now, so that such a getter throws in `checkAnswer` instead, which only fails the command.
     if (run.header.requestId !== undefined && run.effects > 0) sliceRun.isOver = true
     return { answer: checkAnswer(answer), revision: run.machine.revision }
   })

@@ -106,8 +106,8 @@ export async function runAsOperation<R>(
 function checkGiven(name: string, operation: Pick<Operation, 'input' | 'strict'>, given: unknown): void {
   if (!isNonArrayObject(given)) throw invalidArgument(name, given, 'an object')
   checkInput(name, remoteFields(operation.input), given)
-  // Only a `strict` operation refuses fields whose value is undefined. `tolerated` lists the fields that are exempt,
-  // and is itself undefined if the operation is not strict.
+  // A field that is undefined normally counts as omitted. An operation that declares `strict` refuses it instead,
+  // unless it is listed in `tolerated`. For other operations `tolerated` is undefined, and nothing is checked.
   const tolerated = toleratedFields(operation)
   for (const field in given) if (tolerated?.includes(field) === false) checkDefined(name, field, given[field])
 }

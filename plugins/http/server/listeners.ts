@@ -8,7 +8,7 @@
  * A node shuts its servers down in three steps:
  *
  * 1. `stop` refuses new connections.
- * 2. `close` closes the open connections, once the pending responses have been sent.
+ * 2. `close` closes the open connections. server.ts waits for the pending responses before it calls this.
  * 3. `destroy` ends whatever is left.
  *
  * The file also responds to requests that never reach a route because they are malformed or too slow

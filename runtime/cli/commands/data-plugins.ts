@@ -22,8 +22,8 @@ import { neededPlugins } from '../offline/needed-plugins.ts'
 
 /**
  * Whether the slice with this name belongs to a plugin that comes with Concord. The name alone does not always tell,
- * because an application may replace some built-in plugins, such as `cache`, with its own plugin of the same name.
- * If a replaceable built-in plugin has a slice, that slice is transient. So a slice named `cache` that is not transient
+ * because an application may replace some built-in plugins, such as `cache`, with its own plugin of the same name. But
+ * the slices of these replaceable built-in plugins are all transient. So a slice named `cache` that is not transient
  * must belong to the application's plugin.
  */
 const isBuiltin = (name: string, transient: readonly string[]): boolean =>
