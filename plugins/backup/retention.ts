@@ -70,7 +70,7 @@ export function expendable(backups: readonly DatedBackup[], rules: Retention, no
  * - The cluster with the id `cluster` created it.
  * - It still has its original name. Someone who made a copy under another name wants to keep that copy.
  * - It is not a recent backup that someone has uploaded again, which also shows the wish to keep it.
- * - It is not known to be damaged, and not in a bucket's archive.
+ * - It is not known to be damaged, and has not been moved to archive storage (such as S3 Glacier).
  */
 export const isManagedBy = (cluster: string, { file, info, header, isUploaded }: Listed): boolean =>
   info.cluster === cluster &&

@@ -23,8 +23,8 @@ import { Participant } from './participant.ts'
 export type DedicatedNode = Pick<OpenNode, 'close' | 'closed' | 'on' | 'plugin' | typeof CONTROL>
 
 /**
- * Opens the node. If another process runs it, this waits until this process has taken over. A closing owner prefers a
- * dedicated process as its successor, unless another process is better equipped with plugins.
+ * Opens the node. If another process runs it, this waits until this process has taken over. When an owner closes, it
+ * picks the process that takes over. It prefers a dedicated process to others that have as many plugins.
  *
  * @param act the options that apply only to this start of the node.
  * @param onStandby called if this process has to wait. Its argument has a `close` that gives up waiting.

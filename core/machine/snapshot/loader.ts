@@ -104,8 +104,8 @@ export class SnapshotLoader {
     const records: SavedRecord[] = []
     while (records.length < GROUP && reader.remaining > 0) records.push(readRecord(reader))
     preloadPlaces(space, records)
-    // No key may have a higher revision than the store, with one exception. When a backup is restored for a key prefix,
-    // a plugin may write its keys at the store's revision plus 1. `expireAll` in rules.ts explains why.
+    // No key may have a higher revision than the store, except that a plugin's key may be ahead by 1. Restoring part of
+    // the keys from a backup can leave such a key behind, as `expireAll` in rules.ts explains.
     const newest = this.#machine.revision + (space.id >= FIRST_PLUGIN_SPACE ? 1 : 0)
     for (const { key, value, revision, createRevision, version, deadline } of records) {
       if (revision > newest || (space.count > 0 && !isBefore(space.order, this.#last, key))) {

@@ -5,9 +5,10 @@
  * `packed` and `unpacked` convert a value to and from the form in which it is stored.
  *
  * `asStale` solves another problem. A stale value is one that should still be served while a new one is rendered.
- * Next.js knows only of the revalidations in its own process, which it keeps in a map by tag, the "tags manifest". So
- * when the store says that a value is stale, `asStale` gives the value an extra tag, and lists that tag as stale in the
- * manifest.
+ * The store knows which values are stale, even if another server has revalidated them. But Next.js knows only of the
+ * revalidations in its own process. It keeps those in the "tags manifest", a map from each cache tag (a label, as
+ * passed to `revalidateTag`) to the time of its revalidation. So `asStale` gives the value an extra tag, and lists that
+ * tag as stale in the manifest.
  */
 import { timestamp } from '../../system/system-ports.ts'
 import type { NextModules } from './next-modules.ts'
@@ -95,9 +96,11 @@ export function asStale(entry: Entry, context: CallContext, modules: NextModules
 }
 
 /**
- * Copies a shell (see `Value.postponed`) without the cached results of `'use cache'` and `fetch()`, and sets its
- * `lastModified` to now. A shell carries these results in two places: at the end of `postponed`, and in `segmentData`,
- * which serves prefetches. For example, a `postponed` of `3:abcDATA` becomes `3:abcnull`.
+ * Makes a shell (see `Value.postponed`) that has expired fit to be served again. Returns a copy without the cached
+ * results of `'use cache'` and `fetch()`, and with a `lastModified` of now.
+ *
+ * A shell carries these results in two places: at the end of `postponed`, and in `segmentData`, which serves
+ * prefetches. For example, a `postponed` of `3:abcDATA` becomes `3:abcnull`.
  */
 export function withoutData(shell: Entry): Entry {
   const state = shell.value!.postponed!
