@@ -60,3 +60,18 @@ test('a route that writes and has no dry run refuses dryRun', async (t) => {
   assert.equal((await db.indexes.list()).length, 1)
   assert.equal((await call('DELETE', '/api/v1/indexes/email?dryRun=false')).status, 200)
 })
+
+test('a deletion without a dry run refuses dryRun in its body too', async (t) => {
+  const { db, call } = await api(t, {}, { plugins: { query: true } })
+  await db.put('a', 1)
+  await db.indexes.create({ name: 'email', prefix: 'user/', path: 'email' })
+  for (const path of ['/api/v1/kv/a', '/api/v1/indexes/email']) {
+    assert.equal((await call('DELETE', `${path}?dryRun=true`)).status, 400)
+    const { status, text } = await call('DELETE', path, { body: { dryRun: true } })
+    assert.equal(status, 400, text)
+    assert.match(text, /dryRun: found in the body, expected none/)
+  }
+  assert.deepEqual([await db.get('a'), (await db.indexes.list()).length], [1, 1])
+  assert.ok((await call('DELETE', '/api/v1/kv/a', { body: { dryRun: false } })).status < 300)
+  assert.equal(await db.get('a'), undefined)
+})
