@@ -66,7 +66,7 @@ export function answerBytes(users: Keyspace, keys: readonly Key[]): number {
  * Returns the result of `answer` for each key, in the order of `keys`, or undefined for an absent key. All results come
  * from the state at the time of the call, because a view keeps the old values of keys that change between the steps.
  *
- * @param resume called before each step but the first.
+ * @param resume called before each step but the first. The caller uses it to check its permissions again.
  * @throws `SNAPSHOT_TOO_OLD` - the old values that the view keeps exceed `MAX_ANSWER_BYTES`. The view may also keep old
  *   values of keys that are not in `keys`.
  */

@@ -193,8 +193,8 @@ export class Schedule {
       if (ConcordError.is(error) && error.code === 'CONFLICT') return (await isDone()) ? 'over' : 'busy'
       throw error
     }
-    // Delete old backups in the background. That first verifies the backups that stay, and the longer the interval of
-    // the schedule is, the more of them it may verify at once.
+    // Delete old backups in the background. The cleanup first verifies the backups that stay. It gets the interval of
+    // the schedule so that it can leave some of that work to the next cleanup, if that comes soon.
     const intervalMs = (this.nextMs ?? Infinity) - this.#lastFrom(plannedMs)
     void this.#backups.applyRetention(intervalMs).catch((error: unknown) => {
       if (signal.aborted) return

@@ -80,8 +80,8 @@ const ADMIN = [{ permission: 'admin' }] as const
  * application's behalf.
  *
  * @param description the facts about the node that plugins may read.
- * @param sliceVersion returns the `baseVersion` of a plugin's slice: the version of its state and commands that it
- *   starts with, unless a command needs a higher one. Returns undefined if the plugin has no slice.
+ * @param sliceVersion returns the format version that a plugin's slice uses by default for its state and commands (its
+ *   `baseVersion`). Returns undefined if the plugin has no slice.
  */
 export function hostPortsOf(
   opening: OpeningNode,

@@ -1,12 +1,15 @@
 /**
- * Keeps the history of changes to keys in a PostgreSQL table, so that a watch can resume on another process. A process
- * records that history in its "change log" as it applies the entries of the store's log. But a process that starts from
- * a snapshot at revision 500 has never seen the changes up to 500. They are a "gap" in its change log, and a watch that
- * resumes after revision 450 needs them.
+ * Keeps the history of changes to keys in a PostgreSQL table, so that a watch can resume on another process.
  *
- * So the process that takes a snapshot also adds its new changes to the table `changes`. Each row is a compressed
- * "block", with the changes after the revision `after`, up to and including `revision`. Other processes fetch blocks
- * only when a reader waits for them. A long history therefore does not slow down their start.
+ * The processes of a store share one log of writes in the database. Each process applies the log's entries, and records
+ * the resulting changes in its own "change log", which its watches read. But a process that starts from a snapshot at
+ * revision 500 has never seen the changes up to 500. They are a "gap" in its change log, and a watch that resumes after
+ * revision 450 needs them.
+ *
+ * So the process that takes a snapshot also saves its new changes in the table `changes` (`unsaved`, then `add`). Each
+ * row is a compressed "block", with the changes after the revision `after`, up to and including `revision`. Other
+ * processes fetch blocks (`fill`) only when a reader, such as a watch, waits for them. A long history therefore does
+ * not slow down their start.
  *
  * In a failover, the database can lose the latest log entries, and later store other entries at the same indexes. A
  * process must not mix changes from these two histories. So several methods take `seen`, the position of a log entry
@@ -110,8 +113,9 @@ export class StoredChanges {
   }
 
   /**
-   * Deletes the changes up to the revision `through` from the table, after `compactHistory` has erased them from the
-   * change log. A block that spans `through` is rewritten with only its later changes, or deleted if it is unreadable.
+   * Deletes the changes up to the revision `through` from the table. This follows a call of the store's method
+   * `compactHistory`, which erases them from the change log. A block that spans `through` is rewritten with only its
+   * later changes, or deleted if it is unreadable.
    *
    * @param seen the log entry of the `compactHistory` call, or a later one. If the log lacks it, nothing is deleted.
    */
@@ -147,11 +151,12 @@ export class StoredChanges {
   }
 
   /**
-   * Returns the last revision of each block after which changes are missing.
+   * Finds the holes in the table, and returns the last revision before each. For example, if one block ends at 100 and
+   * the next has `after` 150, the changes 101 to 150 are missing, and the result contains 100.
    *
-   * The columns can suggest a hole where there is none, because `storedBlock` deliberately stores too high an `after`
-   * for a block that begins with a restore from a backup. So this method loads the block behind each apparent hole, and
-   * takes the true `after` from the block's data.
+   * The columns alone can show a hole where there is none. If a block begins with a restore from a backup, its column
+   * `after` is deliberately too high (engine/change-log/restores.ts says why). So this method loads the block behind
+   * each apparent hole, and takes the true `after` from the block's data.
    */
   async #beforeGaps(): Promise<number[]> {
     const ends = await this.#db.query<{ revision: number }>(

@@ -81,8 +81,9 @@ export function describeVerbs(definition: AnyDefinition): VerbDescription[] {
     // Any other verb needs the code if it is hand-written and has a function that runs in the command line
     // (`runAtClient` or `runStandalone`).
     //
-    // A derived verb's `runAtClient` does not count. It protects against flags that the node does not know, and there
-    // are no such flags here, because this description comes from the node itself.
+    // A derived verb may have a `runAtClient` too, but that does not count. It guards against a command line whose copy
+    // of the plugin has flags that the node's copy would ignore (operation-verb.ts). That cannot happen here, because
+    // the flags in this description come from the node itself.
     const needsCode = watch
       ? isWritten || (convert ?? show) !== undefined
       : isWritten && (command.runAtClient !== undefined || command.runStandalone !== undefined)

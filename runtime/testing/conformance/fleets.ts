@@ -28,9 +28,9 @@ import { systemPorts } from '../../system/system-ports.ts'
 import { foundCluster } from '../cluster.ts'
 
 /**
- * How long a cluster runs before a node is replaced. The leader needs this time to note in the log that plugin code has
- * applied the recent entries without an error. A restarted node applies those entries again, and checks the outcome
- * against that note (engine/node/member-checks/slice-failures.ts).
+ * How long a cluster runs before a node is replaced. A restarted node applies the recent log entries again, with the
+ * plugin's new config, and stops if plugin code now fails on an entry that had succeeded. It can notice that only if
+ * the leader has had time to record those successes in the log (engine/node/member-checks/slice-failures.ts).
  */
 const BETWEEN_RESTARTS_MS = 2000
 

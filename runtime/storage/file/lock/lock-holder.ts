@@ -1,14 +1,15 @@
 /**
- * Writes, reads and judges the holder file. That is a small JSON file in a locked directory, which describes the
- * holder: the process that has the directory open.
+ * Helps to keep two processes from using one directory. The "holder" is the process that has the directory open. It
+ * describes itself in the holder file, a small JSON file in that directory, which remains after a crash. This file
+ * writes and reads the holder file, and judges whether the process in it is gone.
  *
- * Another process that wants the directory reads the file for two reasons. If that process is refused, its error can
- * name the holder. If it gets the kernel's lock, it must still decide whether the holder is gone, because locks do not
- * pass through every mount. For example, a process in a virtual machine may get the lock of a shared directory while a
+ * On one machine, two locks keep a second process out (lock.ts): the kernel's lock on a file, and on Linux also
+ * listening sockets. The holder file is then mainly used to name the holder in the error. But these locks do not pass
+ * through every mount. For example, a process in a virtual machine may get the locks of a shared directory while a
  * process on the host is still using that directory.
  *
- * `judgeHolder` makes this decision. Where it cannot tell, file-claim.ts sends a challenge, which is a file that a
- * living holder answers by deleting it. lock.ts explains how the locks work together.
+ * So a process that finds a holder file asks `judgeHolder`. Where that cannot tell, file-claim.ts sends a "challenge",
+ * which is a file that a living holder answers by deleting it.
  */
 import fs from 'node:fs'
 import os from 'node:os'
@@ -119,9 +120,9 @@ export async function readHolder(path: string, disk: Disk = nodeDisk): Promise<H
 /**
  * Decides whether the process in the holder file still uses the directory. `own` describes this process.
  *
- * The verdict is valid only if this process also gets the locks of its machine: the kernel's lock, and on Linux the
- * sockets of socket-lock.ts. So a holder whose locks would keep this process out is simply judged `gone`. If that
- * holder is in fact alive, this process fails to get the locks.
+ * `gone` does not by itself let this process use the directory: it must also get the kernel's lock and the sockets. So
+ * a holder whose locks would keep this process out can safely be judged `gone`. If that holder is in fact alive, this
+ * process fails to get the locks.
  *
  * - `gone`: the holder does not use this directory.
  * - `running`: the holder has no `claim`, so it cannot be challenged, and a process with its pid is running.
@@ -144,10 +145,11 @@ export function judgeHolder(holder: Holder | null, own: OwnHolder): 'gone' | 'ru
   if (!isSameMount) return 'unknown'
   // Another inode on the same device means that the holder file was copied here from another directory.
   const isCopy = claim.inode !== own.claim.inode
-  // If the holder had the kernel's lock and this process has it now, the holder has probably let go:
-  // - On Windows, that is certain.
-  // - On POSIX systems, a living holder may have lost the lock by accident (see kernel-lock.ts). So it is certain only
-  //   if the holder has our own pid. Within one process, SQLite keeps other threads out even after such an accident.
+  // Whether the kernel's lock proves that the holder is gone, because the holder had it and this process has it now.
+  // - On Windows, it does.
+  // - On POSIX systems, a living process loses the lock if it closes any descriptor of the lock file. So the lock is
+  //   proof only if the holder has our own pid, as another thread would. The lock is taken through SQLite
+  //   (kernel-lock.ts), which keeps other threads of the process out even after such a loss.
   const wasExcluded =
     hasKernelLock === true && own.hasKernelLock && (process.platform === 'win32' || pid === own.pid)
   return isCopy || hasSockets || wasExcluded || !isRunning(pid) ? 'gone' : 'unknown'
