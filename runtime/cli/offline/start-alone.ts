@@ -118,10 +118,11 @@ async function configFor(cli: Cli, plugin: string): Promise<ResolvedConfig> {
   const config = await configOfNode(cli, switches)
   const { backup } = config.plugins
   if (!backup) return config
-  // Turn off `afterChangeMs`, with which the plugin `backup` makes extra backups when keys have changed. During a
-  // restore, an extra backup would save the state from before the restore. And because only the newest extra backups
-  // are kept, it could cause the deletion of the backup that is to be restored.
-  return { ...config, plugins: { ...config.plugins, backup: { ...backup, afterChangeMs: undefined } } }
+  // Turn off the options with which the plugin `backup` makes backups by itself. During a restore, such a backup would
+  // save the state from before the restore, which may be an empty store. And because old backups are deleted after a
+  // new one, it could cause the deletion of the backup that is to be restored.
+  const onRequest = { ...backup, schedule: undefined, afterChangeMs: undefined }
+  return { ...config, plugins: { ...config.plugins, backup: onRequest } }
 }
 
 /**

@@ -122,3 +122,23 @@ test('doctor still advises a schedule, and a restore with no node running makes 
   assert.equal(code, 0, stderr)
   assert.deepEqual(readdirSync(dir), before)
 })
+
+test('a restore with no node running does not start the schedule, also in a dry run', async (t) => {
+  const [cwd, dir] = [await temporary(t), await temporary(t)]
+  const db = await fileNode(t, await temporary(t), { plugins: { backup: { dir } } })
+  const { name } = await db.backup.create()
+  await db.close()
+  await writeFile(
+    join(cwd, 'concord.config.mjs'),
+    `import { subscribe } from 'node:diagnostics_channel'
+    subscribe('concord.backup.scheduled', () => console.error('the schedule has started'))
+    export default ${JSON.stringify({ plugins: { backup: { dir, schedule: '* * * * * *' } } })}`,
+  )
+  const before = readdirSync(dir)
+  for (const flag of ['--dry-run', '--yes']) {
+    const { code, stderr } = await commands(t, cwd)(['backup', 'restore', name, flag])
+    assert.equal(code, 0, stderr)
+    assert.doesNotMatch(stderr, /the schedule has started/)
+    assert.deepEqual(readdirSync(dir), before)
+  }
+})
