@@ -35,6 +35,31 @@ test('a session whose last state could not be saved is not recovered with an ear
   assert.equal(user.socket.recovered, false)
 })
 
+test('a session does not get back a room that it has left, if two overlapping saves have failed', async (t) => {
+  const db = await store(t)
+  const held: (() => void)[] = []
+  let isSlow = false
+  const put: Store['put'] = async (key, ...rest) => {
+    if (isSlow && key.includes('/sessions/')) await new Promise<void>((resolve) => void held.push(resolve))
+    return db.put(key, ...rest)
+  }
+  const a = await server(t, withMethods(db, { put }), RECOVERY)
+  const user = await member(t, a, 'the lobby')
+  await until('the room is saved', async () => (await saved(db)).includes('the lobby'))
+  const socket = a.io.sockets.sockets.get(user.socket.id!)!
+  isSlow = true
+  socket.data = 'x'.repeat(2 ** 21)
+  await socket.leave('the lobby')
+  await until('the first save has begun', () => held.length > 0)
+  await user.drop()
+  await until('the server has noticed', () => a.io.sockets.sockets.size === 0)
+  isSlow = false
+  for (const release of held) release()
+  await until('the failure is reported', () => a.errors.length > 0)
+  await user.moveTo(a.port)
+  assert.deepEqual([user.socket.recovered, a.io.sockets.adapter.rooms.has('the lobby')], [false, false])
+})
+
 test('a client gets no local event from before it came to the server', async (t) => {
   const [a, b] = await pair(t, await store(t), RECOVERY)
   const user = await member(t, a, 'room')
