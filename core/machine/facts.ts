@@ -14,8 +14,9 @@
  * Each function that changes a fact updates the copy too. The `restore…` functions rebuild the copy when a snapshot is
  * loaded.
  *
- * This file ignores the result of `sliceCodeOf`. It calls that function only because it throws if this node needs a
- * slice's code and does not have it.
+ * A slice is "active" while the cluster runs it. A node that lacks its code could not reach the same state as the other
+ * nodes. So this file calls `sliceCodeOf` as a check, which throws `UnsupportedByThisNode` in that case. The exception
+ * is a slice that runs only for its own commands, and has had none yet (slices/unused-slices.ts).
  */
 import type { Stored } from '../codec/index.ts'
 import { MalformedError } from '../codec/bytes.ts'
@@ -53,8 +54,8 @@ export function setSettings(
 /**
  * Creates the space of a plugin, at `revision`, with the next free id.
  *
- * A node can do without the code of some slices until their first use. That use is recorded by creating a special space
- * (see slices/unused-slices.ts). So this function checks the active slices again, and throws `UnsupportedByThisNode` if
+ * The first use of a slice is also recorded by creating a space, an empty one named `$used/NAME`. From then on, every
+ * node needs that slice's code. So this function checks the active slices again, and throws `UnsupportedByThisNode` if
  * this node lacks code that it now needs.
  */
 export function makeSpace(machine: Machine, name: string, revision: number): Keyspace {

@@ -123,8 +123,8 @@ class Search {
  * Validates a selection, chooses its access path, and returns a search that has not read anything yet.
  *
  * `isForWrite` says that the matches will be changed, so the scan must see the cluster's latest writes. `isExplained`
- * says that the caller will learn how many keys were read. That number must then not depend on keys which the caller
- * may not read.
+ * says that the caller will learn how many keys were read. The access path is then chosen so that this number does not
+ * reveal the existence of keys which the caller may not read.
  *
  * @throws `INVALID_ARGUMENT`
  */

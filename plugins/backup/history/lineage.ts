@@ -15,8 +15,12 @@
  * A "late upload" is no fork either. If A was killed while it uploaded a3, that file may appear only after B has
  * restored a2. The writes in a3 then count as lost, like any writes of A that were in no backup.
  *
- * A `Point` identifies one state, such as a backup, by its cluster, revision and times. The header of a backup also
- * lists the cluster's line (`formerClusters`) and the branches of that line (`ancestry`).
+ * Writes are "given up" if their loss is accepted, for example because their backup was damaged. A backup whose writes
+ * are given up does not stop a cluster from going on without them (`supersedes`).
+ *
+ * A `Point` identifies one state, such as a backup, by its cluster, its times and its revision (the store's write
+ * counter). A `Descent` has a cluster's line (`formerClusters`) and the branches of that line (`ancestry`), as recorded
+ * in a backup's header or on a node's disk. `Lineage` is built from the known descents, and then compares points.
  */
 import type { Ancestry, Header, Point } from '../format/header.ts'
 
@@ -146,9 +150,9 @@ export class Lineage {
   supersedes(state: Point, backup: Point): boolean {
     if (this.contains(state, backup) || this.hasPassedOver(state.cluster, backup)) return true
     if (this.isDistantPast(state.cluster, backup)) return true
-    // The remaining case is an unrelated history that began after the backup was made. If an operator asked for that
-    // fresh start, with `atFounding: 'empty'` or `recover`, the backup is given up. If the cluster started empty merely
-    // because it found no backup, the backup still counts.
+    // The remaining case is a line that started empty after the backup was made, and so is unrelated to it. If an
+    // operator asked for that fresh start, with the option `atFounding: 'empty'` or with `recover`, the backup is given
+    // up. If the cluster started empty merely because it found no backup, the backup still counts.
     return this.#isBeforeLine(state.cluster, backup) && !this.#isUnasked(state.cluster)
   }
 

@@ -1,6 +1,7 @@
 /**
- * Stores the history that the option `keep` preserves, in such a way that several members (nodes of the cluster) can
- * write it at once.
+ * Stores past states of keys for the option `keep`. A key's history normally comes from the change log, each node's
+ * record of recent changes, but writes to other keys soon push it out of there. So copier.ts copies the changes under
+ * the chosen prefixes into this table. Several members (nodes of the cluster) may do that at once.
  *
  * A "version" is the state of a user's key after one write, and is numbered by that write's revision. The "table" of
  * all versions consists of these records in `ctx.space`, the plugin's own replicated keys:
@@ -65,7 +66,10 @@ export interface Cursor extends Span {
 interface State {
   /** The estimated memory of all versions. */
   readonly bytes: number
-  /** `compactHistory` has hidden the changes up to this revision. They may no longer be read or added. */
+  /**
+   * The user has discarded the history up to this revision, with `compactHistory`. Those changes are "hidden": they may
+   * no longer be read or added, although their records may still be in the table.
+   */
   readonly compacted: Revision
   /** The hidden changes up to this revision have also been removed from the table. */
   readonly erased: Revision
@@ -282,8 +286,9 @@ const writeOf = (key: Key, record: object | null): Write =>
 /**
  * Yields the steps that turn a key's `stored` versions into the `wanted` ones. Both lists are ordered newest first.
  *
- * The steps may be spread over several transactions, and readers can see the table in between. So that they see no hole
- * in the history without noticing it, the order is: first the deletions, oldest first, then the writes, oldest first.
+ * The steps may be spread over several transactions, and the table can be read in between. A version that is missing
+ * from the middle of the history could then go unnoticed. So the deletions come first and the writes second, and both
+ * begin with the oldest version.
  */
 function* stepsBetween(id: string, stored: readonly Version[], wanted: readonly Version[]): Generator<Step> {
   const staying = new Set(wanted.map(({ revision }) => revision))
