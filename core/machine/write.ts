@@ -61,8 +61,8 @@ export interface Run {
   /** The users' keys on which a comparison failed, in the transactions of this entry. */
   conflicts?: string[]
   /**
-   * Tells whether each call of a slice succeeded or failed before the node restarted, so that a replay ends the same
-   * way. Set only if the entry may have been applied before.
+   * After a restart, the node applies entries of its log again, and each must have the same outcome as before. This
+   * tells which calls of slices had succeeded or failed. Set only if the entry may have been applied before.
    */
   readonly history: SliceHistory | undefined
   /** The calls of slices that have failed in this entry. Undefined until the code of a slice is called. */

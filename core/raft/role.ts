@@ -6,10 +6,6 @@
  * Each role is an object with its own fields, and a change of role replaces the whole object. So votes, pending reads
  * and the like cannot survive into a role in which they are no longer valid.
  *
- * A candidate also collects the voters' estimates of "cluster time", the clock that each leader continues from the
- * previous one. An estimate is "uncertain" if its voter has heard from no leader since it started, or lacks some of the
- * candidate's entries. Otherwise it is "certain" (clock.ts).
- *
  * A new leader first appends an empty entry, the "no-op", and is "established" once that entry is committed. It sends
  * heartbeats in numbered "rounds". When a quorum has answered a round, the round is "confirmed". That gives the leader
  * a "lease", a time in which it may answer reads without asking the voters (read.ts).
@@ -41,27 +37,31 @@ export interface Follower {
 export interface PreCandidate {
   readonly kind: 'preCandidate'
   readonly reason: CampaignReason
+  /** Numbers this node's polls (`preVoteRound`). It is not related to a leader's rounds. */
   readonly round: number
   readonly answers: Map<NodeId, boolean>
 }
 
+/**
+ * Besides votes, a candidate collects what it needs to continue "cluster time", the clock by which keys expire. A vote
+ * can carry the voter's estimate of that time, and the term of the leader that the estimate comes from. An estimate is
+ * "certain" if the voter has heard from a leader since it started, and has all of the candidate's entries.
+ *
+ * The winner starts its clock from `clusterOffsetMs` if it can, and otherwise tries `lowestOffsetMs` (`offsetOf` in
+ * clock.ts). Both are offsets: cluster time minus this node's monotonic clock.
+ */
 export interface Candidate {
   readonly kind: 'candidate'
   readonly reason: CampaignReason
   /** Includes the node's own vote once that is durable (H01). */
   readonly answers: Map<NodeId, boolean>
-  /**
-   * The lowest of the certain estimates of cluster time whose term is `clockTerm`. It is kept as an offset to this
-   * node's monotonic clock.
-   */
+  /** The lowest of the certain estimates whose term is `clockTerm`. Null if there is none. */
   clusterOffsetMs: number | null
-  /** The latest term of a leader that a certain estimate comes from; 0: there is none. */
+  /** The latest term among the certain estimates, or 0 if there is none. */
   clockTerm: Term
-  /**
-   * `lowestOffsetMs` is the lowest of all estimates, certain or not, kept as an offset like `clusterOffsetMs`.
-   * `lowestTerm` is, despite its name, the latest term among all estimates.
-   */
+  /** The lowest of all estimates, certain or not. */
   lowestOffsetMs: number | null
+  /** Despite its name, the latest term among all estimates. */
   lowestTerm: Term
   /** Every vote granted so far came with an estimate, so each of those voters has heard from a leader at some time. */
   allHaveEstimate: boolean
@@ -95,7 +95,8 @@ export interface Leader {
   /** The index of this leader's no-op. No read may be answered before that entry is committed. */
   readonly noopIndex: Index
   /**
-   * The first entries of the latest terms, which the leader sends with its messages. Set when the no-op is appended.
+   * Where each of the latest terms begins in the leader's log. The leader sends this with its messages, so that a
+   * follower can notice that its own history differs (committed-conflict.ts). Set when the no-op is appended.
    */
   termStarts: readonly TermStart[]
   readonly peers: Map<NodeId, Peer>
@@ -117,7 +118,9 @@ export interface Leader {
   transfer: Transfer | null
   /** TimeoutNow was sent in this term: another leader may be elected at any moment, so there is no lease. */
   timeoutNowSent: boolean
+  /** How far this node's disk lags behind a quorum. A leader with a slow disk hands over (slow-disk.ts). */
   readonly disk: DiskDelay
+  /** Tracks whether the leader is idle, in which case it may delay its heartbeats (quiet.ts). */
   readonly quiet: Quiet
 }
 

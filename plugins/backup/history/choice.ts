@@ -7,6 +7,9 @@
  * operator runs `backup choose ID`. The result is a `Choice`: the id of the chosen cluster, and the ids of the clusters
  * that are given up.
  *
+ * For example, B has restored a backup of A, and both have written since. `backup choose B` gives up A, and loses the
+ * writes that only A has. `choiceOf` builds that choice, and `lossesOf` words the loss for the operator.
+ *
  * The functions here only compute. They work on `Evidence`, which describes the files at the backup destination: the
  * backups, the earlier choices, and the records, which are small files that each say that a cluster was founded.
  */
@@ -18,8 +21,8 @@ import { type Choice, type Evidence, type Reached, historyOf } from './decide.ts
  *
  * @param over the id of one of the clusters to give up (`--over`). It is required in two cases:
  *   - The chosen cluster has no backup. The cluster name is then taken from a backup of `over`.
- *   - Another cluster has restored the chosen cluster's newest backup, and has written since. The operator may not know
- *     of these writes, because they can be newer than the advice to choose this id. `over` confirms their loss.
+ *   - Another cluster has restored the chosen cluster's newest backup, and has written since. An operator who copies
+ *     the id from an old message of a node may not know of these writes, so `over` has to confirm their loss.
  * @returns the choice, or else the argument that is refused and what was expected instead.
  */
 export function choiceOf(
@@ -36,6 +39,7 @@ export function choiceOf(
   }
   // - `own`: the backups of this cluster name, the highest revision first.
   // - `counted`: the backups in `own` that no operator has given up.
+  // - `lineage`: tells which cluster continues which, and whether one backup comes after another.
   // - `choice`: the earlier choice that is in force, if any.
   const { own, counted, lineage, records, choice } = historyOf(evidence, found.clusterName ?? undefined)
   const others = own.filter(({ cluster }) => cluster !== chosen)
@@ -52,8 +56,9 @@ export function choiceOf(
       field: 'cluster',
       expected: `${next.cluster}, which has continued it; to give that one up, add --over ${next.cluster}`,
     }
-  // A cluster that was founded at or above the revision of `next` continues `next`. Give up such a cluster too, even if
-  // it has no backup yet, because its first backup would undo the choice.
+  // Suppose that the operator chooses A over its successor B, but a third cluster C has already restored B's backup
+  // `next`. C may have no backup yet, and is then known only by its record, whose revision is at least that of `next`.
+  // Give up C too. Otherwise its first backup would count, and bring B's writes back.
   const founded = records.filter(
     (one) => one.cluster !== chosen && one.revision >= (next?.revision ?? Infinity),
   )
@@ -66,7 +71,7 @@ export function choiceOf(
 export interface ChoiceRequest {
   readonly chosen: string
   readonly over?: string | undefined
-  /** The chosen cluster is known to exist, even if the backup destination has no trace of it. */
+  /** Skips the check that some backup mentions the chosen id, which guards against a mistyped id. */
   readonly exists?: boolean | undefined
   /** The cluster name of the node that is asked. A node chooses only among the clusters of its name. */
   readonly clusterName?: string | undefined
@@ -94,7 +99,7 @@ export function lossesOf(evidence: Evidence, { chosen, over, exists, clusterName
       `the id of a cluster named "${clusterName}", not "${name}"`,
     )
   const { own, lineage, choice: earlier } = historyOf(evidence, name)
-  // An id is known if its cluster has a backup, or if a backup lists it as a former cluster.
+  // An id is known if its cluster has a backup, or if a cluster with a backup continues it.
   const known = new Set(own.flatMap(({ cluster }) => lineage.lineOf(cluster)))
   if (exists !== true && !known.has(chosen))
     refuse(

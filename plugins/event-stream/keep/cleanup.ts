@@ -1,5 +1,5 @@
 /**
- * Removes the saved history of keys when it must not stay, or no longer fits.
+ * Removes saved history of keys, on request or to free memory. kept-versions.ts calls the functions here.
  *
  * With the option `keep`, the members (the nodes of the cluster) save the last changes of the keys under chosen
  * prefixes in a replicated "table" (table.ts). There each key has an id and a list of "versions", newest first. A
@@ -31,8 +31,10 @@ async function allIds(table: VersionTable): Promise<string[]> {
 }
 
 /**
- * Erases the changes up to the revision `through`. A compaction has two steps: it hides changes from readers (up to
- * `state.compacted`), and then erases them (up to `state.erased`). This also erases what earlier ones have only hidden.
+ * Erases the changes up to the revision `through`, for `compactHistory`. That takes two steps. Raising the revision
+ * `state.compacted` hides the changes from readers. Then they are deleted, and `state.erased` is raised to match.
+ *
+ * A crash between the steps leaves changes hidden but not deleted. Any later call deletes them, even without `through`.
  */
 export async function eraseCompacted(table: VersionTable, through: Revision = 0): Promise<void> {
   const compacted = Math.max(through, table.state.compacted)
@@ -46,8 +48,8 @@ export async function eraseCompacted(table: VersionTable, through: Revision = 0)
 
 /**
  * Removes the versions of keys that were deleted long ago, and the versions and cursors of prefixes that no member
- * keeps any more. Members may have different options. A member renews the cursors of its prefixes daily, so a prefix
- * with a recent cursor counts as kept.
+ * keeps any more. A prefix that is missing from this member's option `keep` may still be in another member's. Each
+ * member rewrites the cursors of its prefixes daily, so a prefix with a recent cursor counts as kept.
  *
  * @param own the prefixes that this member keeps.
  */
@@ -100,10 +102,13 @@ export async function evict(table: VersionTable): Promise<void> {
     let bytes = 0
     for (const [at, version] of versions.entries()) {
       const { revision, change } = version
+      // A version without `change` is only an old value. It is freed together with the change that has replaced it.
       if (change === undefined) continue
-      // A change is kept with the value that it replaced, so that it can be undone. So evicting a change frees:
-      // - `replaced`: the version before the change.
-      // - `own`: the change's own version, unless the next newer change needs that as the value that it replaced.
+      // So that a change can be undone, the table also keeps the version that the change has replaced. For example, a
+      // key has the changes 90 and 80, and the version 70 that 80 has replaced. Evicting the change 80 frees only the
+      // version 70, because 90 still needs the version 80. Evicting 90 then frees both 80 and 90.
+      // - `replaced`: the size of the version that this change has replaced, if the table has it.
+      // - `own`: the size of this change's own version, unless the next newer change needs it.
       const replaced =
         versions[at + 1]?.revision === change.previousRevision ? weightOf(id, versions[at + 1]!) : 0
       const own = versions[at - 1]?.change?.previousRevision === revision ? 0 : weightOf(id, version)
