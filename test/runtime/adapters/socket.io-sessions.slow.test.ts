@@ -52,10 +52,10 @@ test('a session does not get back a room that it has left, if two overlapping sa
   await socket.leave('the lobby')
   await until('the first save has begun', () => held.length > 0)
   await user.drop()
-  await until('the server has noticed', () => a.io.sockets.sockets.size === 0)
+  await until('the second save has begun', () => a.io.sockets.sockets.size === 0 && held.length > 1)
   isSlow = false
   for (const release of held) release()
-  await until('the failure is reported', () => a.errors.length > 0)
+  await until('the outdated session is deleted', async () => !(await saved(db)).includes('the lobby'))
   await user.moveTo(a.port)
   assert.deepEqual([user.socket.recovered, a.io.sockets.adapter.rooms.has('the lobby')], [false, false])
 })
