@@ -34,7 +34,8 @@ const FOR_WORKERS =
 export interface ListenerOwner {
   /**
    * Lists the other runs of the node `id` that are connected to this node now. A run is one start of a node, and
-   * `runId` is the run that is connecting. The handshake needs the list to decide whether to admit that run.
+   * `runId` is the run that is connecting. It is refused if another run is still alive, because two processes would
+   * then act as the same node, as happens when a data directory is copied.
    */
   otherRuns(id: NodeId, runId: string): HandshakeInfo['otherRuns']
   /** A peer has completed the handshake. */

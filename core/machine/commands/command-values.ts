@@ -58,9 +58,10 @@ export function largeValuesIn(buffer: Uint8Array, from: number, to: number, leas
 }
 
 /**
- * Returns a "bare" copy of a command, which lacks the optional fields of the header, such as the actor and the request
- * id. `encodeUnder` can later give the copy a full header. The copy keeps the id of its space (the set of keys that the
- * command works on). It also keeps the TTL flag, because the TTL is in the body.
+ * Returns a "bare" copy of a command, for a write that has to wait, as for compression. The copy lacks the optional
+ * fields of the header, such as the actor (who makes the call) and the request id. `encodeUnder` gives it a full header
+ * when it goes into the log. The copy keeps the id of its space (the set of keys that the command works on). It also
+ * keeps the TTL flag, because the TTL is in the body.
  */
 export function bareCommand(command: Uint8Array): Uint8Array {
   const reader = new Reader(command)

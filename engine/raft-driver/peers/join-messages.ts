@@ -22,8 +22,9 @@ export type JoinRequest =
   /** Asks a founder to accept this founding durably, and to accept no other until the coordinator has withdrawn it. */
   | { readonly kind: 'accept'; readonly founding: Founding }
   /**
-   * Like `accept`, but sent to `node`, which is not a founder. By accepting, that node promises not to take part in a
-   * second founding. Sent only to a node whose `NodeInfo` has `canWitness`.
+   * Like `accept`, but sent to `node`, which is not a founder. DNS may list more new nodes than a cluster needs
+   * founders, and the remaining nodes could found a second cluster. By accepting, `node` promises not to take part in
+   * one. Sent only to a node whose `NodeInfo` has `canWitness`.
    */
   | { readonly kind: 'witness'; readonly founding: Founding; readonly node: NodeDescriptor }
   /** All founders have accepted: the cluster exists. */
@@ -45,9 +46,15 @@ export interface NodeInfo extends NodeDescriptor {
   readonly clusterId: string | null
   /** Whether the node may be sent the request `witness`. */
   readonly canWitness?: boolean
-  /** For how many milliseconds the node has been getting answers from DNS. See `NodeSearch.searchedMs`. */
+  /**
+   * For how many milliseconds the node has been getting answers from DNS. It has had its address at least that long.
+   * The asker uses this to tell whether a cached DNS answer may be older than the node (`NodeSearch.cacheDoubt`).
+   */
   readonly searchedMs?: number
-  /** If true, the node has known a leader of its cluster since it started. See `OtherClusters.isSurvivor`. */
+  /**
+   * If true, the node has known a leader of its cluster since it started. A restarted member asks for this, as evidence
+   * that its cluster has gone on running while it was down. See `OtherClusters.isSurvivor`.
+   */
   readonly isSurvivor?: boolean
 }
 

@@ -2,20 +2,24 @@
  * Keeps the cached items of a Next.js application in the store, and judges whether they may still be served. Both cache
  * handlers use it: the one for pages and fetches, and the one for `'use cache'`.
  *
- * The store's cache can remove items when their tag is invalidated. That does not suit Next.js, which may go on serving
- * a revalidated item as stale while it renders a new one. So an item's tags are kept inside its bytes, where the cache
- * does not see them. Each read then checks the cache's "tag history", which says when each tag was last invalidated,
- * and finds the item `fresh`, `stale` or `expired`.
+ * Next.js gives items tags, and a call such as `revalidateTag('posts')` declares all items with that tag outdated. The
+ * store's cache calls this "invalidating" the tag, and could remove those items. But Next.js may go on serving such an
+ * item while it renders a new one. So an item's tags are kept inside its bytes, where the cache does not see them. Each
+ * read then checks the cache's "tag history", which says when each tag was last invalidated. It finds the item `fresh`,
+ * `stale` (outdated, but it may still be served) or `expired`.
  *
- * For this check, an item has a "ticket" from before its render. A ticket is the text `EPOCH.REVISION`, and every
- * lookup returns a current one. The revision counts the store's writes. The epoch changes when all earlier tickets must
- * become invalid, as when the store has lost the tag history. An item with the ticket `a.100` is also outdated
- * if one of its tags was invalidated at revision 105.
+ * For this check, an item has a "ticket", which marks a moment before its render began. Every lookup returns a current
+ * ticket, as the text `EPOCH.REVISION`. The revision counts the store's writes. For example, an item with the ticket
+ * `a.100` is outdated if one of its tags was invalidated at revision 105. The epoch changes when all earlier tickets
+ * must become invalid, as when the store has lost the tag history. Once the epoch is no longer `a`, the item is
+ * expired.
  *
  * A "built" value is one that `next build` has written to the server's disk. It has no ticket of its own, so it gets
- * the ticket of the moment at which any server first used that build. The tag history also serves to share that moment
- * with all servers, and to record which built values have been replaced. For this, `SharedCache` invalidates tags of
- * its own, whose names begin with `_concord/`.
+ * the ticket of the moment at which any server first used that build. The servers share such facts through the tag
+ * history, by invalidating tags that Next.js does not know:
+ * - `_concord/used/BUILD_ID` marks the first use of a build.
+ * - `_concord/built/BUILD_ID/KEY` expires one built value, because a render has replaced it.
+ * - `_concord/built/BUILD_ID/` expires all values of the build.
  */
 import type { Store } from '../../../engine/api/store.ts'
 import { HISTORY_TAG, escapedText } from '../../../engine/helpers/cache-tags.ts'
@@ -75,9 +79,9 @@ const builtTag = (build: Build, key = ''): string => `_concord/built/${build.id}
 export class SharedCache {
   readonly revalidations: Revalidations
   /**
-   * The keys of the expired, empty shells for which page-cache.ts has asked Next.js for a new render. It asks only once
-   * for each shell, and removes the key when a render succeeds. A shell is the static part of a partially prerendered
-   * page. The set cannot grow beyond the number of routes.
+   * A shell is the static part of a partially prerendered page. If an empty shell expires and its render fails, Next.js
+   * responds with 500. So page-cache.ts goes on serving such a shell, and asks only once for a new render. This set has
+   * the keys for which it has asked, until a render succeeds. It cannot grow beyond the number of routes.
    */
   readonly triedShells = new Set<string>()
   readonly #connection: Connection
@@ -104,8 +108,9 @@ export class SharedCache {
   }
 
   /**
-   * Reads an item, and judges it by its own tags and by `readTags`. The result is empty if the store does not answer,
-   * or if it may not have applied a revalidation of this process yet.
+   * Reads an item, and judges it by its own tags and by `readTags`. The result is empty if the store does not answer.
+   * It is also empty while a revalidation from this process may not have reached the store, because an outdated item
+   * could then look fresh.
    */
   async lookup<Value>(key: string, readTags: readonly string[]): Promise<Found<Value>> {
     const connection = this.#connection

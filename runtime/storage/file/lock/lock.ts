@@ -7,7 +7,7 @@
  * 1. The kernel's lock on a file in the directory (kernel-lock.ts). It works on one machine, also between containers
  *    that share the volume. The kernel releases it when the process ends for any reason, so it cannot become stale.
  * 2. On Linux, listening sockets (socket-lock.ts). They still protect the directory if the process loses the kernel's
- *    lock by accident.
+ *    lock, which happens when it opens and closes the locked file, as in a backup of its own directory.
  * 3. A claim (file-claim.ts), for mounts through which the first two do not pass, as between a host and its virtual
  *    machine. The holder, which is the process that has the directory open, names itself in the holder file. A process
  *    that cannot tell whether the holder still runs creates a challenge file. A living holder answers by deleting that
@@ -153,7 +153,11 @@ export class SystemLock implements DirectoryLock {
     if ((await this.#claim!.read()) === 'other') throw await this.#inUse()
   }
 
-  /** True while no other process can have won a challenge. While it is false, call `renew` before a write. */
+  /**
+   * Whether the claim can be trusted without a look at its files. A paused process can miss a challenge and lose the
+   * directory, so this is true only for a short time after each `renew`. While it is false, call `renew` before a
+   * write.
+   */
   get isFresh(): boolean {
     return this.#claim!.isFresh
   }
