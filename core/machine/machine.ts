@@ -84,8 +84,9 @@ export interface Machine {
   /** The slices that were retired since the state was loaded, and are not active again. Not replicated. */
   readonly retiredSlices: Set<string>
   /**
-   * The state hash from before a restore removed its "parts" from this machine. Normally undefined. Parts are the keys
-   * in which a backup is stored until it is restored. A restore may remove them early, to save memory.
+   * Normally undefined. A backup that is about to be restored is stored in the machine as temporary keys, its "parts".
+   * To save memory, the restore may remove them before it has finished. It first saves the hash of the complete state
+   * here, and `stateHash` goes on returning that hash.
    *
    * While this is set, the machine is incomplete. It can still be read, but no log entry may be applied to it, and it
    * must not be saved as a snapshot.

@@ -85,6 +85,7 @@ export function advanceTime(raft: RaftState, time: Time): void {
   // checked at every input, because a wall clock that is later set back by the same amount would hide the suspend.
   if (role.kind === 'leader' && Math.abs(wallClockJumpMs(raft.time, time)) > config.driftMs)
     voidLease(raft, role)
+  // Note the end of a long pause. Just after it, `onTimeoutNow` ignores requests to take over the leadership.
   const wasPaused = time.monotonicMs - raft.time.monotonicMs > config.electionTimeoutMs
   if (wasPaused && time.monotonicMs > raft.electionDeadlineMs) raft.resumedAtMs = time.monotonicMs
   raft.time = time

@@ -3,10 +3,15 @@
  * restore's command is in the replicated log. After that, every member has to carry it out, and has to do so again at
  * every start until its next snapshot.
  *
- * So while the backup is read, this file estimates the size of the result: the current data, minus what the restore
- * replaces, plus the records read so far. For example, if a store of 100 MiB has 30 MiB under the restored prefix, and
- * the backup has 50 MiB there, the result is 120 MiB. Each size is a `MemoryUse`, which counts all bytes, and also the
- * part of them that is on V8's heap. Both numbers have a quota.
+ * So whole-state.ts passes the backup through `withinQuota`, which checks three estimates after each chunk:
+ * - The result must fit into the memory quota. It is the current data, minus what the restore replaces, plus the
+ *   records read so far. For example, if a store of 100 MiB has 30 MiB under the restored prefix, and the backup has 50
+ *   MiB there, the result is 120 MiB.
+ * - The peak must fit into memory. A member restores into a copy of its data, and so holds the data twice for a while.
+ * - The disk must have room for the old data, the uploaded backup and the new data.
+ *
+ * A size in memory is a `MemoryUse`, which counts all bytes, and also the part of them that is on V8's heap. Both
+ * numbers have a quota.
  *
  * The data consists of the application's keys (the "users' keys") and of "spaces", which hold the plugins' own keys. A
  * plugin may exceed the quota by a small allowance, its "reserve". The check allows for the reserves, so that a full
@@ -91,8 +96,8 @@ export async function* withinQuota(
   const transient = useOfSpaces(machine, scope.transient)
   const lasting = addUse({ ...before }, transient, -1)
   const after = addUse({ ...lasting }, replaced, -1)
-  // A member restores into a copy of its data. `copied` is the transient data in that copy. A restore of all keys
-  // copies no transient data, and any other restore copies all of it.
+  // `lasting` and `after` leave transient data out, but it still takes memory in the copy into which a member restores.
+  // `copied` is that amount. It is zero for a restore of all keys, which empties the transient spaces.
   const copied = scope.prefix === '' ? noUse() : transient
   const size = new RestoredSize(machine, scope, kinds, after, isFirst)
   const kept = keptSpaces(machine, scope)
@@ -180,9 +185,9 @@ class RestoredSize {
     this.#prefix = prefix
     this.#spaceIds = new Set(Object.values(spaces))
     this.#indexes = countedIndexes(machine)
-    // Only a restore of all keys creates the backup's indexes. For a new cluster (`isFirst`), do not count these
-    // indexes, because their size must not prevent the recovery of a lost cluster. A node that has no room for an index
-    // can run without it.
+    // A backup also contains the definitions of indexes, which only a restore of all keys creates. For a new cluster
+    // (`isFirst`), do not count these indexes, because their size must not prevent the recovery of a lost cluster. A
+    // node that has no room for an index can run without it.
     this.#addsIndex = (id) => prefix === '' && !isFirst && !machine.indexes.has(id)
   }
 

@@ -1,17 +1,24 @@
 /**
- * Answers a node's questions about which data to go on with: its own disk, a backup, or an empty state. The answers
- * come from the files at the backup destination, which outlive the nodes.
+ * Tells a node which data to go on with: its own disk, a backup, or an empty state. founding.ts passes on the
+ * questions. The answers come from the files at the backup destination (the "evidence"), which outlive the nodes.
  *
- * When a whole cluster stops in an orderly way, the last voting member to close (the "last voter") stores a "last
- * backup". That stop is called an "end". Each step from there is announced in a small file, called a "mark". The last
- * voter writes the mark `ended`. Then one of two things can happen, and they must not both succeed:
+ * The question arises because a cluster can be replaced. When all of its nodes are gone, nodes with empty disks create
+ * ("found") a new cluster, which has the same name but a new id, and restores a backup. A node of the former cluster
+ * may still return with its disk, and must then not serve outdated data. If each of the two clusters has writes that
+ * the other lacks (a "fork"), an operator has to choose between them.
+ *
+ * An orderly stop of a whole cluster is called an "end". The last voting member to close (the "last voter") stores a
+ * "last backup". It then writes the "mark" `ended`, a small file at the destination. After that, two things can happen,
+ * and they must not both succeed:
  * - The last voter returns and resumes the cluster. It writes the mark `resumed`, which cancels the end.
- * - Other nodes "claim" the end: they create ("found") a new cluster, which restores the last backup. They write the
- *   mark `claimed`, and then `replaced` once the claim has won.
+ * - Other nodes "claim" the end, in order to found a new cluster from the last backup. They write the mark `claimed`,
+ *   and then `replaced` once the claim has won.
  *
- * The rules are in `decide`, which is a pure function. The keeper does the I/O for it. It reads the files (the
- * "evidence") and calls `decide`. If `decide` asks for a mark to be written or for a backup to be verified, the keeper
- * does that and begins again, until it gets an answer.
+ * Each side writes its mark and then looks for the other's, so at least one sees the other.
+ *
+ * The rules are in `decide`, which is a pure function. The keeper reads the evidence and calls `decide`. If `decide`
+ * asks for a mark to be written or for a backup to be verified, the keeper does that and begins again, until it gets an
+ * answer.
  */
 import type { DiskCall, DiskVerdict, EndCall, EndKeeper } from '../../../engine/plugin.ts'
 import {
@@ -102,8 +109,8 @@ export class Keeper implements EndKeeper {
   }
 
   /**
-   * Claims the end of the former cluster, if there is one. It is called on a node without data that is about to found a
-   * cluster.
+   * Called on a node without data that is about to found a cluster. Claims the end of the former cluster, if there is
+   * one, so that its last voter cannot resume it beside the new cluster.
    *
    * @returns undefined, unless the former cluster has already resumed. In that case it returns the file name of the
    *   mark `resumed`, and the node waits for that cluster.
@@ -125,8 +132,8 @@ export class Keeper implements EndKeeper {
   }
 
   /**
-   * Returns the highest revision that the files show for any cluster of this name. A cluster that starts empty on
-   * request begins above that revision.
+   * Returns the highest revision (the store's change counter) that the evidence shows for any cluster of this name. If
+   * a new cluster is told to start empty instead of restoring a backup, it counts on from above that revision.
    */
   async highest(signal: AbortSignal): Promise<Reached | undefined> {
     const { clusterName } = this.#parts
@@ -143,8 +150,10 @@ export class Keeper implements EndKeeper {
   }
 
   /**
-   * Deletes the marks that no longer affect any decision. The leader of a running cluster calls it. If this cluster has
-   * an end from an earlier Raft term, it evidently runs again, so the mark `resumed` is written first if it is missing.
+   * Deletes the marks that no longer affect any decision. The leader of a running cluster calls it.
+   *
+   * The marks may show that this very cluster ended in an earlier Raft term. Since it is running again, that end is
+   * first cancelled with the mark `resumed`, unless that mark exists already.
    */
   async tidy({ clusterId, term, signal }: EndCall): Promise<void> {
     const parts = this.#parts
@@ -160,9 +169,9 @@ export class Keeper implements EndKeeper {
   }
 
   /**
-   * Deletes the records of other clusters of this name, if this cluster's own record has at least the same revision. A
-   * record is a small file that says that a cluster was founded, and at which revision. `spentRecords` has the exact
-   * rule. The leader of a running cluster calls this method.
+   * Deletes outdated "records". A record is a small file that says that a cluster was founded, and at which revision.
+   * The record of another cluster of this name is outdated if its revision is no higher than that in this cluster's
+   * record (`spentRecords` has the exact rule). The leader of a running cluster calls this method.
    */
   async removeRecords({ clusterId, signal }: Omit<EndCall, 'term'>): Promise<void> {
     for (const { name } of spentRecords(await this.#parts.read(signal), clusterId)) {
@@ -197,7 +206,8 @@ export class Keeper implements EndKeeper {
     const written: Mark[] = []
     const verified = new Map<string, string | null>()
     for (;;) {
-      // A new cluster that picks a backup to restore reads all headers. For the other roles, the newest are enough.
+      // The `founder`, a new cluster that picks a backup to restore, reads the headers of all backups. For the other
+      // roles, those of the newest backups are enough.
       const evidence = await parts.read(signal, asker().role === 'founder' ? undefined : parts.clusterName)
       for (const one of evidence.damaged) damaged.set(one.name, one)
       const question = { ...asker(), clusterName: parts.clusterName, written, verified }

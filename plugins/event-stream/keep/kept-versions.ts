@@ -1,9 +1,12 @@
 /**
  * Runs the option `keep`, which preserves the last changes of the keys under chosen prefixes.
  *
- * A key's history normally comes from the node's change log, where writes to other keys soon displace it. With `keep`,
- * a `Copier` for each prefix reads that log, and saves each state of a key as a "version" in a replicated "table". This
- * class decides when the copiers save, and when old versions are removed. One such pass is a "round".
+ * A key's history normally comes from the node's change log, which holds the recent changes of all keys. So writes to
+ * other keys soon displace it. With `keep`, a `Copier` for each prefix reads that log, and queues each state of a key
+ * as a "version". It saves the versions in the "table" (table.ts), which consists of the plugin's own replicated keys.
+ * It also saves a "cursor" there: the range of revisions in which it has copied all changes under its prefix.
+ *
+ * This class runs a loop that lets the copiers save, and removes old versions. One pass of the loop is a "round".
  *
  * Every member (node of the cluster) that has the option runs rounds, because the leader may lack the option. To avoid
  * doing the work twice, members take turns: the leader saves at once, the next member waits 500 ms, the third 1 s, and
@@ -97,14 +100,14 @@ export class KeptVersions {
   }
 
   /**
-   * Returns a reader for the versions of a key, or undefined if nothing has been written to the table. The reader is
-   * valid only in this turn of the event loop.
+   * Returns a reader for the versions of a key, or undefined if nothing has been written to the table. Use the reader
+   * at once, because it is valid only until the event loop runs other work.
    */
   of(key: Key): KeptKey | undefined {
     const { table } = this
     if (!table.exists) return undefined
     // To find gaps in the history, the reader needs the ranges of revisions in which no change of the key was missed.
-    // The table stores one such range for each prefix, its "cursor". This member's copiers may have got further since.
+    // The cursors are such ranges, but are saved only now and then. So add the fresher ranges of this member's copiers.
     const cursors = table
       .prefixes()
       .flatMap((prefix) => (key.startsWith(prefix) && table.cursor(prefix)) || [])
@@ -159,7 +162,8 @@ export class KeptVersions {
     const { table } = this
     const due = this.#copiers.filter((copier) => copier.beginRound())
     const isCleanupDue = clock.monotonicMs() - this.#cleanedMs >= CLEANUP_MS
-    // `erased < compacted` means that `compactHistory` has hidden versions which are still stored.
+    // `db.compactHistory` removes versions in two steps. It first hides those up to the revision `compacted`. They are
+    // then erased, and `erased` says how far that has got.
     const needsCleanup = table.exists && (isCleanupDue || table.state.erased < table.state.compacted)
     if (due.length === 0 && !needsCleanup) return false
     const turn = this.#turn()
@@ -212,9 +216,9 @@ export class KeptVersions {
     const { clock, signal } = this.#ctx
     const saving = this.#writes.run('', signal, async () => {
       if (!this.#ctx.figures().raft.isReady) return
-      // Save each copier's unfinished round, and then a last round with what it has read since. That last round may
-      // consist of only the cursor, the position from which the next start reads. If the cursor stayed behind, the
-      // change log might drop that position, and the next start would have to assume a gap.
+      // Save what each copier had set aside for an unfinished round, and then what it has read since. Even without new
+      // versions, the cursor may need saving, because the next start continues to read from its end. If that position
+      // were old, the change log might have dropped it by then, and the history would show a gap.
       for (const copier of this.#copiers) {
         await copier.save()
         if (copier.beginRound()) await copier.save()
