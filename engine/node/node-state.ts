@@ -63,17 +63,20 @@ export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow
   /** The replicated state. A restore, or a snapshot from the leader, replaces this object. */
   machine: Machine
 
+  /** Takes the commands of this node's callers to the log, and gives each caller its result. */
   readonly proposals: Proposals
   /**
    * The part that forwards commands to the leader, which exists only under Raft. It is told of each applied entry and
    * each installed snapshot, so that it learns what became of the forwarded commands.
    */
   readonly forwarding?: { applied(entry: Entry): void; installed(term: Term): void }
+  /** Slows down callers that write faster than background work, such as snapshots, can follow. */
   readonly pacing: Pacing
   readonly applier: Applier
   readonly reader: { advance(): void; readonly figures: NodeFigures['reads'] }
   readonly snapshots: Snapshots
   readonly memory: MemoryQuota
+  /** Compares hashes of the nodes' data, to detect copies that differ. */
   readonly divergence: DivergenceCheck
   readonly sliceFailures: SliceFailures
 
@@ -140,15 +143,18 @@ export interface NodeStart {
   readonly recoveredIndex: number
   /** The term of the entry at `recoveredIndex`. Absent for a log whose entries are all committed. */
   readonly recoveredTerm?: Term | undefined
-  /** Tells which calls of slices in the replayed entries had failed before the restart, and which had succeeded. */
+  /**
+   * Tells for which of the replayed entries a slice's code had failed before the restart, and for which it had
+   * succeeded. The plugin may have changed since, and replay must not change the outcome of a write.
+   */
   readonly sliceHistory?: RecordedHistory | undefined
   /** Replicated settings that this node's config requests. */
   readonly wanted?: SettingValues | undefined
   /** The settings that the config requests for each slice, as JSON text, by the slice's name. */
   readonly sliceSettings?: ReadonlyMap<string, string> | undefined
   /**
-   * Asks the standbys, which are the other processes that share this node, about the settings that this node requests
-   * for a slice. Returns the reason why one of them objects, or `''` if none does.
+   * Several processes can share one node. Those that do not run it are its standbys, and each has its own config. This
+   * returns why a standby objects to the settings that this node requests for a slice, or `''` if none does.
    */
   readonly objectionOfStandbys?: ((slice: string) => string) | undefined
   /** The names of the plugins that are on. The node reports them to the other members. */

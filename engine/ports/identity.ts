@@ -49,7 +49,7 @@ export interface Failure {
   readonly at: number
 }
 
-/** The versions that a member has said it supports. They cannot change until the member restarts. */
+/** What the code of a member supports, as the member has reported it. This cannot change until the member restarts. */
 export interface ConfirmedVersions {
   /** The newest version of the rules for applying the log that the member supports; 0 if unknown. */
   readonly applyVersion: number
@@ -98,16 +98,17 @@ export interface IdentityStore {
    */
   readonly founding: Founding | null
   /**
-   * The cluster that removed this node's previous incarnation while it was away. If this is set, the node joins only
-   * that cluster, and does not found one.
+   * Set if a cluster removed this node while it was away, and the node has begun again as a new incarnation. It is the
+   * id of that cluster. The node then joins only that cluster, and does not found one.
    */
   readonly formerClusterId?: string | undefined
   /**
-   * The id of this node's previous cluster, if that cluster has ended. The node has moved its data from that cluster to
-   * the folder `before-rejoin`. The field is cleared once the node has become ready in the next cluster.
+   * If a plugin manages the members, a cluster can "end": its nodes all stop in an orderly way, and give up their votes
+   * until one is left. This "last voter" saves the state, from which a new cluster can continue
+   * (runtime/lifecycle/managed/end-watch.ts).
    *
-   * A cluster can "end" if a plugin manages its members. Its nodes all stop in an orderly way, and the last voter saves
-   * the state, from which a new cluster can continue (runtime/lifecycle/managed/end-watch.ts).
+   * This is the id of the node's previous cluster, if that has ended. The node has moved its data from that cluster to
+   * the folder `before-rejoin`. The field is cleared once the node has become ready in the next cluster.
    */
   readonly endedClusterId?: string | undefined
   /**
@@ -124,8 +125,11 @@ export interface IdentityStore {
   readonly clusterName?: string | undefined
   /**
    * Set when the node carries on although its log may have lost acknowledged entries, as in a power failure. Either an
-   * operator has accepted that, or the node is the only voter and has nobody to catch up with. The value is the term of
-   * the log's last entry at that moment. It matters only until the log has an entry of a later term.
+   * operator has accepted that, or the node is the only voter and has nobody to catch up with.
+   *
+   * The value is the term of the log's last entry at that moment. Until the log has an entry of a later term, the node
+   * tells each peer that it may have lost entries. That explains to the peer why the node lacks entries which it once
+   * had (see `MemberRecord`).
    */
   readonly lossTerm?: Term | undefined
   /**
@@ -138,9 +142,9 @@ export interface IdentityStore {
   /** The last failure, in this run or an earlier one. */
   readonly failure?: Failure | undefined
   /**
-   * The duration of the longest lease that this node may have confirmed to a leader, in ms. A lease is a period in
-   * which the leader answers reads without asking the other nodes, trusting that they elect no other leader. A lease
-   * may outlast a restart of this node, so after a restart the node grants no votes for this long.
+   * How long the node must grant no votes after a restart, in ms. During a "lease", a leader answers reads without
+   * asking the other nodes, because they have promised to elect no other leader. Such a promise may outlast a restart
+   * of this node, so this is the duration of the longest lease that the node may have confirmed.
    */
   readonly promisedMs?: number | undefined
   /**

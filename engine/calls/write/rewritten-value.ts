@@ -12,6 +12,9 @@
  * So this file runs the `read` taps that undo a `write` tap, such as decryption, and leaves out those that only mask.
  * Taps do not declare which kind they are. The code finds out by trial reads and writes, which store nothing. If it
  * finds no safe value, it refuses the call.
+ *
+ * A trial read also notes whether a tap "looks at the caller", that is, reads a field of the request such as `actor`.
+ * Such a tap may show the whole value to some callers and mask it for others, so its result needs further tests.
  */
 import type { CallRequest } from '../../../core/api/hook-events.ts'
 import { quote } from '../../../core/base/quote.ts'
@@ -22,8 +25,10 @@ import { type Hooks, valuePlugins } from '../../../core/hooks/hooks.ts'
 import { type StoredRecord, refusedFor, tapsWrite, tryRead, tryWrite } from '../transforms.ts'
 
 /**
- * Returns the value to give to the `write` taps. It passes the stored value through the `read` taps, plugin by plugin.
- * It leaves out the plugins that have no `write` tap, because nothing would undo their changes.
+ * Returns the value to give to the `write` taps. It works in two steps:
+ * - It passes the stored value through the `read` taps, plugin by plugin. It leaves out the plugins that have no
+ *   `write` tap, because nothing would undo their changes.
+ * - If it has left out a plugin that changes the value, it checks by a trial write that this was safe.
  *
  * @param seen the value as the caller reads it, after all `read` taps.
  * @throws `UNSUPPORTED` - a plugin masks the value for this caller, and cannot be left out.
@@ -75,8 +80,9 @@ export async function valueToRewrite(
       throw masked(plugin, key)
   }
   if (leftOut.size === 0) return seen
-  // Leaving a plugin out is wrong if its `read` tap undoes the `write` tap of another plugin. So make a trial write of
-  // `value` with the taps of all plugins. `value` is safe if they store it unchanged, or if it reads back as `seen`.
+  // Leaving a plugin out is wrong if its `read` tap undoes the `write` tap of another plugin. For example, if one
+  // plugin encrypts and another decrypts, `value` is still encrypted. So make a trial write of `value` with the taps of
+  // all plugins. `value` is safe if they store it unchanged, or if it reads back as `seen`.
   const stored = await tryWrite(hooks, valuePlugins(hooks), { key, value }, request)
   if (deepEqualValues(stored, value)) return value
   const again = tryRead(hooks.read, { ...record, value: stored }, request, deepEqualValues)

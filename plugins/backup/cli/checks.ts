@@ -4,9 +4,9 @@
  * - If the whole cluster stopped now, would its last member have time to make a final backup while it closes?
  * - Has the history forked? That means that two clusters of the same name each have writes that the other lacks.
  *
- * If a node is running, the checks run on it, and reach the plugin's `Backups` object as `call.service.unreported`.
- * Otherwise they run in the command line's process, where `call.service` is undefined, and only the destination is
- * checked.
+ * If a node is running, the checks run on it, and `call.service` is the plugin's service. Its field `unreported` is the
+ * plugin's `Backups` object, whose calls the service does not check or report. Without a running node, the checks run
+ * in the command line's process, where `call.service` is undefined, and only the destination is checked.
  */
 import { randomBytes } from 'node:crypto'
 import { access, constants } from 'node:fs/promises'

@@ -1,11 +1,14 @@
 /**
- * Saves the changes of the keys under one prefix, for the option `keep`, before the node forgets them.
+ * The option `keep` preserves the last changes of each key under chosen prefixes. A `Copier` saves those changes for
+ * one prefix, before the node forgets them.
  *
  * A node holds the recent changes of all keys in its "change log", ordered by revision (the store's counter of writes).
  * The log drops old changes, so a copier copies them into a replicated "table" (table.ts). There each key has an id and
  * a list of "versions", which are its states after each write, newest first. The table also has a "cursor" for the
- * prefix. The cursor `{ after: 100, through: 250 }` says that the changes 101 to 250 have been copied. Several members
- * (nodes of the cluster) may copy the same prefix, and the cursor tells each what is done already.
+ * prefix. The cursor `{ after: 100, through: 250 }` says that the changes 101 to 250 have been copied.
+ *
+ * Several members (nodes of the cluster) may copy the same prefix. They take turns, and the cursor tells each what the
+ * others have done already.
  *
  * Saving may have to wait for this member's turn, or for a leader. The log could drop changes meanwhile, so reading is
  * separate from saving:
@@ -33,8 +36,9 @@ const QUEUE_BYTES = 8 * 1024 * 1024
 /** Reading yields to the event loop after so many keys. */
 const KEYS_PER_TURN = 512
 /**
- * Limits on how far the cursor may lag while no key under the prefix changes. A starting member reads the log from the
- * cursor on, so the cursor is written again when any of these is reached:
+ * The cursor is normally written together with new versions, so it lags while no key under the prefix changes. A
+ * starting member reads the log from the cursor on, so the cursor must not lag too far. It is therefore also written by
+ * itself, when any of these limits is reached:
  *
  * - `revisions`: the cursor is this many revisions behind.
  * - `left`: the cursor's `changes.left()` is below this. That number falls from 1 to 0 as the log gets closer to
@@ -71,7 +75,10 @@ export class Copier {
   #rest: ChangeBatch[] = []
   /** Whether `#read` has stopped because the queue is full. `beginRound` restarts it after emptying the queue. */
   #isPaused = false
-  /** This copier has missed no change after this revision. */
+  /**
+   * This copier has missed no change after this revision. Each saved change carries the number, so that a gap in a
+   * key's history can be detected later (see `KeptChange` in versions.ts).
+   */
   #seenAfter = 0
   /** All unsaved versions are newer than this revision. Valid only while `hasUnsaved` is true. */
   #savedThrough = 0
@@ -158,8 +165,8 @@ export class Copier {
   /** Splits a batch into one batch for each key under the prefix. Skips the special keys that carry `db.publish`. */
   #byKey({ revision, clusterTime, wallTime, changes: all }: ChangeBatch): ChangeBatch[] {
     const own = all.filter(({ key }) => key.startsWith(this.prefix) && channelOfKey(key) === undefined)
-    // A touch renews a key's TTL. If the log has omitted the key's value, the touch cannot become a version. It is
-    // skipped, which leaves a gap in the key's history.
+    // A touch renews a key's TTL, and leaves its value as it is. The log may record a touch without that value, which a
+    // version needs. Such a touch is skipped, which leaves a gap in the key's history.
     const whole = own.filter(({ type, valueBytes }) => type !== 'touch' || valueBytes > 0)
     const groups = Map.groupBy(whole, ({ key }) => key).values()
     return Array.from(groups, (changes) => ({ revision, clusterTime, wallTime, changes }))
@@ -244,8 +251,9 @@ export class Copier {
     return table.update(
       {
         ids,
-        // Merge the round's versions with the stored ones, and keep the last `#count` changes. If a backup has been
-        // restored, first drop the round's changes from before the restore: the backup may be of another store.
+        // Merge the round's versions with the stored ones, and keep the last `#count` changes. If a backup has replaced
+        // the table, at the revision `restoredAt`, first drop the round's changes from before that. The backup may be
+        // of another store, to whose history they do not belong.
         versions: (id, stored) =>
           retained(merged(stored, retained(versions.get(id)!, table.restoredAt)), 0, this.#count),
         // Extend the cursor by the range that this copier has seen.

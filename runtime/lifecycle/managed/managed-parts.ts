@@ -2,11 +2,14 @@
  * Builds the extra components of a node in a "managed" cluster, where a plugin such as `autopilot` adds and removes the
  * members. Nodes of such a cluster come and go without an operator, and empty nodes can "found" (create) a new cluster
  * by themselves. Each component handles one consequence of that:
- * - `FirstState` makes a new cluster restore the newest backup before it serves calls.
- * - `RemovalWatch` finds out whether this node has been removed from its cluster.
- * - `OtherClusterWatch` looks for a second cluster with the same name among the addresses that DNS lists.
- * - `EndWatch` finds out whether the cluster has ended while this node was away.
- * - `saveLast` makes a last backup when the cluster's last voting member closes.
+ * - `FirstState` makes a new cluster restore the newest backup before it serves calls, so that it does not start empty.
+ * - `RemovalWatch` finds out whether this node has been removed from its cluster, and whether it may join again.
+ * - `OtherClusterWatch` looks among the addresses in DNS for a second cluster with the same name. Empty nodes may have
+ *   founded one while this cluster was stopped, and the two must not both accept writes.
+ * - `saveLast` makes a last backup when the whole cluster shuts down. The closing nodes give up their votes until one
+ *   voting member is left. That member makes the backup, and records that the cluster has "ended".
+ * - `EndWatch` finds out whether the cluster has ended while this node was away. Otherwise the node could wait for ever
+ *   for members that are gone.
  *
  * They are built in two steps. `managedPartsOf` creates `FirstState`, which is needed to set up the plugins. The
  * watches need the network, which is set up later, so `watchesOf` creates them then.
@@ -62,7 +65,8 @@ export interface ManagedParts {
   /**
    * Defined in two cases:
    * - A plugin manages the members.
-   * - No plugin does so now, but the cluster was founded to restore a backup. That restore may still be outstanding.
+   * - No plugin does so now, but the cluster was founded on the condition that it first restores a backup. It may still
+   *   be waiting for that restore.
    */
   readonly firstState: FirstState | undefined
   /** The second step: creates the watches. Creates none unless a plugin manages the members. */
