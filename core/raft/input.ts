@@ -31,8 +31,8 @@ export type Input =
    * came from `snapshotMeta`. The log normally keeps some of these entries for followers that are behind. Two optional
    * indexes make it keep fewer:
    * - Entries up to `keepAfter` are kept only if a responding follower needs them.
-   * - Entries up to `dropThrough` (at most `meta.index`) are dropped even then, except for those that a responding
-   *   follower will need after the snapshot that it is receiving.
+   * - Entries up to `dropThrough` (at most `meta.index`) are dropped even then, so that the follower gets the snapshot.
+   *   But if a responding follower is already receiving a snapshot, the entries that follow that snapshot stay.
    */
   | {
       readonly type: 'snapshotTaken'

@@ -12,8 +12,12 @@
  * - A "method" runs in the caller's process, and reaches the node through calls of the store.
  *
  * A method that is called before the first connection is an "early method". It starts without waiting for the hello,
- * and only its own calls of the store wait. But it cannot start until its code is loaded. Calls that the application
- * makes during the loading are queued, so that they do not overtake the method.
+ * and only its own calls of the store wait. But its code may have to be loaded first. If the application calls such a
+ * method and then `put`, the `put` is queued until the method has started, so that it does not overtake the method.
+ *
+ * So a call can wait for two things: for an early method to start (`#afterMethods`), and then for the hello (`#later`).
+ * `LazyClientStore` has both waits. `LazyClient` extends it, and is what the application gets. Each `db.with(defaults)`
+ * that cannot be forwarded yet makes another `LazyClientStore`, and all these stores share one `Startup`.
  */
 import type { Store, StoreDefaults } from '../../engine/api/store.ts'
 import type { CallOptions, Entries, EntriesOptions } from '../../core/api/types.ts'
@@ -183,9 +187,9 @@ class LazyClientStore extends StoreMethods {
   }
 
   override readonly with = (given: StoreDefaults): Store => {
-    // `report` is set if the caller is `limitsOf`, which uses `with` only to ask for this store's timeout and signal.
-    // `limitsOf` makes no calls that could overtake an early method, so it may use the `RemoteStore` even while other
-    // calls must wait.
+    // Plugins learn a store's default timeout and signal through `limitsOf` (call-limits.ts), which calls `with` and
+    // passes the callback `report`. It discards the returned store, so nothing can overtake an early method through
+    // that store. The `RemoteStore` may therefore answer even while other calls must wait.
     const report = (given as LimitsRequest | undefined)?.[REPORT_LIMITS]
     const direct = this.#mustWait && report === undefined ? undefined : this.#direct
     if (direct !== undefined) return direct.with(given)

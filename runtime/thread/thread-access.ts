@@ -6,6 +6,10 @@
  * same kind of client that would talk to a remote node. To connect, it creates a `MessageChannel`, sends one port to
  * the worker, and wraps the other port as a socket.
  *
+ * The application never sees this class. open-on-thread.ts wraps it in a "handle", which is the application's `db`. The
+ * same handles serve `shared`, where the process that runs the node (the "owner") can change. That is why the interface
+ * `JoinableAccess` has members such as `node` and `onOwner`, which have nothing to do here.
+ *
  * The worker is started once, and is not replaced if it ends. But some configs let the node start again on the same
  * worker after certain failures, such as its removal from the cluster. The client then connects again, and its calls
  * wait for the restarted node.
@@ -40,8 +44,9 @@ const RETRY_MS = 20
  * - When the node stops, it tells a standby which requests it has started. The client can then report all other open
  *   requests as not applied.
  *
- * When its node ends, a standby normally expects another node to take over, and lets calls wait for this successor
- * (`awaitsTakeover`). Here the only possible successor is the restarted node, so calls wait only if it can restart.
+ * Standbys also serve `shared`, where another process takes over when the node ends. So a standby normally lets calls
+ * wait for a successor (`awaitsTakeover`). Here the only possible successor is the restarted node. If the node cannot
+ * restart, calls must fail instead of waiting, so `hasSuccessor` decides.
  */
 class ThreadClient extends EndpointClient {
   hasSuccessor = (): boolean => false
@@ -52,7 +57,7 @@ class ThreadClient extends EndpointClient {
 }
 
 export class ThreadAccess implements JoinableAccess {
-  /** If the application tries to use the node directly, the error names this config option as the obstacle. */
+  /** `db.local` and `db.plugin` need the node on this thread. Their errors name this config option as the obstacle. */
   readonly option = 'thread'
   /** Always undefined, because no node on the application's thread can take direct calls. */
   readonly node = undefined

@@ -13,8 +13,11 @@
  *    in the range. An index is only a shortcut. If it cannot be used, the scan reads the range without it.
  * 3. The iterator yields the pages. Before each step, it checks that the caller is still authorized.
  *
- * Pages may count against the read budget, which is the node's limit on the memory of results. `range.memory` is this
- * call's account in that budget.
+ * The "range" is the plugin's description of the scan (`KeyRange`). Besides the bounds of the keys, it has options. For
+ * example, `{ prefix: 'orders/', last: 10 }` reads only the ten highest keys under `orders/`.
+ *
+ * The "read budget" is the node's limit on the memory of results that await their readers. If the range has `memory`,
+ * which is this call's account in that budget, the pages count against it, and the scan may have to wait for room.
  */
 import { TimeSlice } from '../../../core/base/time.ts'
 import { compareKeys } from '../../../core/codec/index.ts'
@@ -125,9 +128,9 @@ export class KeyScan<T> implements Scan<T> {
     const { view, step } = begun
     try {
       for (;;) {
-        // `needsBudget` means that the previous step stopped at a record that did not fit into the read budget. Wait
-        // for room only then. Making a small result wait could deadlock: an application may hold the budget with
-        // another stream, and not read on there until it has this result.
+        // Wait for room in the read budget only if the previous step stopped at a record that did not fit. Waiting
+        // before every step could deadlock. Suppose that stream A fills the budget, and the application awaits this
+        // scan's small result before it reads on in A. The room would then never become free.
         const { needsBudget } = step
         const room = needsBudget ? memory?.wait(PAGE_BYTES) : undefined
         if (room !== undefined) await room
@@ -140,9 +143,10 @@ export class KeyScan<T> implements Scan<T> {
         if (page.length > 0) this.#pageBytes = (memory?.bytes ?? 0) - before
         // Close the view before the last page is yielded, so that a slow or absent reader does not keep it open.
         if (step.isLast) view.close()
-        // An idle reader may have abandoned the scan, and `IdleRelease` then drops the view to free memory. But a
-        // client in another process (`isReadInPages`) also looks idle while it works through the results that it has
-        // fetched. So start no idle timer for such a client, and flag its view as one to keep (see open-readers.ts).
+        // A reader that stops asking for pages may have abandoned the scan. With `releaseIdle`, a timer then drops the
+        // view to free memory (open-readers.ts). A client in another process (`isReadInPages`) gets no such timer,
+        // because it may take any time over a page, and closes the scan when it gives up. Its view is marked instead,
+        // so that it is kept as long as the memory quota allows.
         const seemsIdleInUse = (memory as ReadMemory | undefined)?.isReadInPages === true
         if (seemsIdleInUse) view.markReadInPages()
         else if (releaseIdle === true && !step.isLast) this.#idle ??= new IdleRelease(clock, view, log)
@@ -198,8 +202,9 @@ export class KeyScan<T> implements Scan<T> {
   }
 
   /**
-   * Checks that the plugins' `read` hooks leave the indexed fields as they are stored, for this caller. Otherwise the
-   * index could miss keys (index-check.ts). There are three outcomes:
+   * Checks that the index is safe to use for this caller. The index holds stored values, but a plugin's `read` hook may
+   * change what the caller sees. If a hook decrypts `city`, a look-up of 'Oslo' would miss keys. So the hooks must
+   * leave the indexed fields as they are stored (index-check.ts). There are three outcomes:
    *
    * - The check has passed: returns true.
    * - The time slice is used up: returns false, and should be called again after a pause.

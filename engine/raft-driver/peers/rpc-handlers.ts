@@ -49,8 +49,10 @@ export interface ServingNode {
   nowMs(): number
   readonly leads: boolean
   /**
-   * Whether the next writes could get revisions that an earlier cluster of the same name has already used. If so, the
-   * leader refuses `place` and `read` until its revision has jumped past the used ones. See `Network.isBelowFloor`.
+   * Whether the next writes could get revisions (the numbers of writes) that were used before. For example, this
+   * cluster restarts from old disks at revision 100, but a cluster that ran in its place has saved a backup at 500, the
+   * "floor". The leader then refuses `place` and `read` until its revision has jumped past the floor.
+   * See runtime/lifecycle/managed/revision-floor.ts.
    */
   readonly isBelowFloor?: boolean
   /** Appends entries of commands to the log, and returns the id of the first. If it throws, none has been appended. */

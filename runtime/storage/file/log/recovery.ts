@@ -140,9 +140,10 @@ export interface ReadLog {
   readonly usedTo: number
   readonly cleanStop: boolean
   /**
-   * True if the log ends with a closing mark of any run, or with an idle mark, which the node appends when writes
-   * pause. Then no acknowledged write has been lost: the first batch after a mark is acknowledged only once it is
-   * durable, so recovery would have found that batch.
+   * True if the log ends with a mark, which proves that no acknowledged write was lost in a power failure. A mark says
+   * that everything before it is durable. And the first batch after a mark is acknowledged only once it is durable, so
+   * recovery would have found that batch. The mark may be the closing mark of any run, or an "idle mark", which is
+   * stored like a closing mark when writes pause.
    */
   readonly isMarked: boolean
 }
