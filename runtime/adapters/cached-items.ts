@@ -1,17 +1,19 @@
 /**
- * Stores the items of the adapters for the libraries keyv and unstorage. By default, a `Collection` stores each item as
- * an ordinary key. With the adapter's option `cache`, `CachedItems` in this file offers the same methods on top of
- * `db.cache`, which evicts items when it is full. An item's key is the adapter's prefix plus the library's name for it.
+ * Lets the key-value libraries keyv and unstorage keep their items in a cache of Concord (`db.cache`), which evicts
+ * items when it is full. Concord's adapter for each library calls `itemsOf`. If the adapter has the option `cache`, the
+ * result is this file's `CachedItems`. Otherwise it is a `Collection`, which has the same methods but stores each item
+ * as an ordinary key. An item's key is the adapter's prefix plus the library's name for the item.
  *
  * `CachedItems` has two problems to solve:
  *
  * - An outage of the store should not break the application. So `get` then misses, and `put` resolves with false. But
- *   an item whose write or deletion has failed is outdated, so it must be removed later. Normally `db.cache` retries
- *   that removal. If the store cannot even be opened, there is no `db.cache`, so `CachedItems` keeps the removal in its
- *   own backlog.
+ *   after a failed write or deletion, the cache may still hold the item's old value, which must not be served later. So
+ *   the item has to be removed when the store is back. Normally `db.cache` does that itself. If the store cannot even
+ *   be opened, there is no `db.cache`, so `CachedItems` keeps the removal in its own "backlog", which retries it.
  * - The libraries do not always await their writes, yet expect later calls to see them. So `trackWrite` records each
- *   write, and `endOfWrites` lets a read wait for it. A large batch starts only some of its writes at once, and queues
- *   the others. A later write first calls `startQueued`, so that it does not overtake a queued write to its key.
+ *   write, and `endOfWrites` lets a read wait for it (pending-writes.ts). A large batch starts only some of its writes
+ *   at once, and queues the others. If the library then deletes one of these keys, the queued write could bring the key
+ *   back. So `put` and `delete` first start any queued write to their key (`startQueued`).
  */
 import { invalidArgument } from '../../core/base/arguments.ts'
 import type { Removal, RemovalBacklog } from '../../engine/helpers/removal-backlog.ts'
@@ -202,8 +204,8 @@ class CachedItems implements Items {
   }
 
   /**
-   * Calls `write` for each item of a batch. The whole batch is recorded as a write to the prefix, so that `clear` can
-   * wait for it.
+   * Calls `write` for each item of a batch. `map` decides how many calls run at once. The whole batch is recorded as
+   * one write, with the adapter's prefix in place of a key, so that `clear` can wait for all batches by that one name.
    */
   writeEach<T extends Keyed, R>(
     items: readonly T[],

@@ -129,7 +129,7 @@ export function nodeListener({
       log.error({ ...comparison }, 'not all members had the same state')
       if (differs.isWanted) differs.emit(comparison)
     },
-    // The cluster uses other values than this node's config for some of its replicated limits.
+    // Some limits are replicated, so all members use the same values. Those in this node's config differ from them.
     disagreed: (values, why) =>
       log.warn({ configured: values }, `limits of this config are not in effect: ${why}`),
     // A "slice" is a plugin's part of the replicated state, with the code that updates it on every member.
@@ -146,7 +146,7 @@ export function nodeListener({
     },
     restored: (done, isSkip) => {
       node()?.[CONTROL].stateReplaced()
-      // `isSkip` marks a restore that has only raised the revision, and has brought back no keys.
+      // `isSkip` marks a restore without any keys, which has only moved the revision (the counter of writes) forward.
       if (isSkip === true) return
       log.info({ ...done }, 'keys restored from a backup')
       if (restored.isWanted) restored.emit(done)

@@ -2,16 +2,21 @@
  * Reads one segment, which is one file of the log, and reports how far it is intact. recovery.ts then decides what that
  * means for the log as a whole. Nothing in this file writes.
  *
- * A segment has a header, then batches of records (see record.ts), and then zeros up to its fixed length. It is read in
- * three steps:
+ * A segment has a header, then records, and then zeros up to its fixed length (its `capacity`). A record holds one
+ * item, such as a Raft entry. The records of one write form a "batch", which counts only if it is complete (record.ts).
+ * A segment is read in three steps:
  *
  * 1. `listSegments` reads and checks the header.
  * 2. `scanSegment` reads batches until it meets bytes that are not a valid record. Normally these are the zeros.
  * 3. `inspectTail` examines the tail, which is everything after the last complete batch. Bytes other than zeros there
  *    are either torn, which means that a crash interrupted their write, or were damaged after they had become durable.
  *
- * The chain is a running checksum over the records. A mark is a batch that says something about the segment itself: a
- * seal says that another segment follows, and a closing mark says that the node stopped cleanly or was idle.
+ * To tell these two cases apart, each record's header says how much of the segment was durable (flushed to disk) when
+ * the record was written. Suppose that the tail begins at offset 1000, and a record further on says that 2000 bytes
+ * were durable. Then the bytes at 1000 were once safe on disk, so they are damaged and not torn.
+ *
+ * A "mark" is a batch that says something about the segment itself. There are two kinds: a "seal" says that another
+ * segment follows, and a "closing mark" says that the node stopped cleanly or was idle.
  */
 import { join } from 'node:path'
 
@@ -45,7 +50,10 @@ export interface SegmentFile {
 
 /** The result of reading a segment. */
 export interface SegmentScan {
-  /** The offset after the last complete batch. A seal does not count. */
+  /**
+   * The offset after the last complete batch, not counting a seal. Recovery compares this with the end that the next
+   * segment's header states, and that header was written before the seal.
+   */
   readonly end: number
   /** The running checksum of the records before `end`. */
   readonly chain: number
@@ -106,11 +114,12 @@ class Window {
 }
 
 /**
- * Passes the segment's complete batches to the sink, and stops at the first invalid record. An invalid record is not an
- * error here, because a crash can leave one. But this rejects for damage that no crash can cause, such as a record that
- * has correct checksums and cannot be decoded.
+ * Passes the contents of the segment's complete batches to `sink`, and stops at the first invalid record. An invalid
+ * record is not an error here, because a crash can leave one. But this rejects for damage that no crash can cause, such
+ * as a record that has correct checksums and cannot be decoded.
  *
- * @param keptFrom the first index whose data the sink needs. The data of earlier entries may be overwritten.
+ * @param keptFrom the index of the first entry whose data `sink` keeps. Earlier entries are passed too, but their data
+ * lies in a buffer that the next read may overwrite.
  */
 export async function scanSegment(
   file: DiskFile,
