@@ -42,7 +42,7 @@ export interface CalledVerb extends Called {
   readonly actor: string | undefined
   /** What the call acts on other than keys, such as the id of a token or the name of a role. */
   readonly target: string | undefined
-  /** Set if the `authorize` hooks have yet to see the call, and may refuse it. */
+  /** Set if the call has not been authorized yet. The plugins' `authorize` hooks must see it, and may refuse it. */
   readonly toAdmit?: { readonly isDryRun: boolean } | undefined
 }
 

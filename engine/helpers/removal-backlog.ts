@@ -106,8 +106,9 @@ export class RemovalBacklog {
     if (removal.op === 'clear' || isFull) {
       const hadTags = this.#tags.size > 0
       this.#reset(this.#nextRound)
-      // A cache can also keep a history of when each tag was invalidated, and a clear does not add to that history. So
-      // replace the dropped tags with `EVERY_TAG`, a reserved tag whose invalidation counts for all tags.
+      // A clear cannot fully replace the dropped tags. The adapter for Next.js also serves values that a clear leaves,
+      // such as pages from the build, and asks the cache when their tags were last invalidated. So also invalidate
+      // `EVERY_TAG`, a reserved tag whose invalidation counts for all tags.
       if (hadTags) this.#keep(this.#tags, [EVERY_TAG])
     }
     return this.flush()

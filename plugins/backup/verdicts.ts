@@ -44,7 +44,7 @@ export class Verdicts {
   /** The value of `#recorded` at the last successful write of `share`. If it is lower, some verdicts are unshared. */
   #shared = 0
 
-  /** @param place the name of the storage place. */
+  /** @param place the name of the directory, bucket or other place that holds the backups. */
   constructor(place: string, clock: Clock) {
     this.#place = place
     this.#clock = clock

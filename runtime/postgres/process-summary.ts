@@ -1,12 +1,12 @@
 /**
- * Lets the processes of a store learn about each other with little traffic.
+ * Lets the processes that share a store in PostgreSQL learn about each other with little traffic.
  *
  * Every few seconds, each process writes a JSON "report" about itself into a table (a "heartbeat", see
  * process-table.ts), and gets news of the others in return. With 100 processes, fetching all reports would move 10,000
- * reports in each such period. So the server sends a summary, whose size does not depend on the number of processes
- * while nothing changes.
+ * reports in each such period. But large parts of the reports rarely change, or are the same for all processes. So the
+ * database server sends only a summary. The SQL in `SUMMARY` builds it, and the class `Summaries` decodes it.
  *
- * The server cuts three pieces of text out of each report, whose layout is:
+ * The server cuts three pieces of text out of each report. `BriefReport` explains the fields. The layout is:
  *
  * `{"place":…,"support":…,"state":{…,"memory":{…}},"hashes":…,"announced":…}`
  *
@@ -15,13 +15,14 @@
  *   out.
  * - `hashes` is all the text after `"hashes":`.
  *
- * If several processes have the same `config` or `hashes`, that text is sent once. The "roster" is the list of
- * processes with their `place` and `config`. The caller sends the digest (a hash) of the roster that it has, and gets
- * the roster only if it has changed. The class `Summaries` joins the pieces of each process again, and parses them.
+ * Two things keep the summary small:
+ * - If several processes have the same `config` or `hashes`, that text is sent once (see `Groups`).
+ * - The "roster", which is the list of processes with their `place` and `config`, is sent only if it has changed. To
+ *   find that out, the server compares its digest (a hash) with the digest of the roster that the caller has.
  *
  * The server cuts text instead of parsing JSON, because parsing costs more, and one malformed report would fail the
- * whole statement. If a cut lands in the wrong place, the joined pieces have unbalanced brackets and fail to parse in
- * `Summaries`. The caller then reads the whole reports.
+ * whole statement. `Summaries` joins the pieces of each process again, and parses them. If a cut has landed in the
+ * wrong place, their brackets are unbalanced and the parsing fails. The caller then reads the whole reports.
  */
 import type { MemoryLimits } from '../../core/api/status.ts'
 import { isMemoryLimits } from '../../engine/node/member-checks/member-data.ts'

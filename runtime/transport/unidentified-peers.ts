@@ -25,8 +25,9 @@ const MAX_PEERS = 256
  * - `up`: a connection has completed its handshake.
  * - `down`: such a connection has ended.
  * - `failed`: an attempt to connect has failed.
- * - `otherRuns`: the handshake asks whether the other node is connected already from another start of its process. If
- *   so, that node has restarted, or two processes claim to be that node.
+ * - `otherRuns`: lists the other "runs" of the peer that are connected to this node now. A run is one start of a node.
+ *   The handshake asks for them, because another run means that the peer has restarted, or that two processes claim
+ *   to be that peer.
  */
 export interface UnidentifiedPeersOwner extends Pick<DialledConnectionOwner, 'otherRuns' | 'up' | 'down'> {
   failed(address: string, failure: DialFailure): void

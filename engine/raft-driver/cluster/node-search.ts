@@ -3,14 +3,16 @@
  * Each call of `run` is one "round": it asks every address from the config and from discovery who is there. Nodes are
  * told apart by their "incarnation", an id that is generated with their data directory.
  *
- * With `lookUp`, DNS lists all running instances of the application. A node that overlooks an instance could found a
- * second cluster, so this file also judges whether the list can be trusted. There are three reasons why it may not be:
+ * A node that overlooks a running cluster could found a second one. If discovery uses DNS, it has a function `lookUp`,
+ * which should list every running instance of the application. This file then also checks whether the search may still
+ * have missed an instance. There are three checks, and each returns a reason to wait, or undefined:
  *
- * - A listed address is silent, or the list lacks this node (`#gapIn`).
- * - The list may come from a cache, and be older than one of the nodes (`cacheDoubt`).
- * - The DNS server may have cut its answer short without saying so (`doubt`).
+ * - `#gapIn` checks that every listed address has answered, and that the list includes this node. Each round does this.
+ * - `cacheDoubt` checks that the list cannot be a cached one from before the newest node started.
+ * - `doubt` makes both checks with a complete list, because a DNS server may cut its answer short without saying so.
+ *   That takes many queries, so bootstrap.ts calls it only before a decision such as founding a cluster.
  *
- * Each reason is a text for log messages and the status, where it follows the words "waits for". An example is "DNS to
+ * A reason is a text for log messages and the status, where it follows the words "waits for". An example is "DNS to
  * list this node".
  */
 import { messageOf } from '../../../core/errors.ts'

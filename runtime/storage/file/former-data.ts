@@ -7,19 +7,21 @@
  *
  * - The cluster removed the member while it was away. The old data stays until the cluster has admitted the new
  *   incarnation.
- * - The cluster has ended, which means that all its nodes have stopped in an orderly way and for good. The old data
- *   stays at least until the node has been ready to serve calls in the next cluster.
+ * - The cluster has "ended": all its nodes have stopped in an orderly way and for good, and a new cluster is to start
+ *   from the saved state (see end-watch.ts). The old data stays at least until the node has been ready to serve calls
+ *   in the new cluster.
  *
- * In the second case, the node may have to start empty once more before it has become ready. Its newer data has then
- * served no call. So that data is deleted, and `before-rejoin/` keeps the data of the ended cluster.
+ * Normally `before-rejoin/` holds only the latest data that was set aside, but there is one exception. Suppose that
+ * cluster A has ended, and its data is in `before-rejoin/`. The node joins cluster B, but has to start empty again
+ * before it has become ready there. Its data of B has served no call, so that is deleted, and the data of A stays.
  *
  * Only files with the names in layout.ts are moved or deleted. Files in `before-rejoin/` are deleted only while that
  * folder has an identity with this node's name.
  *
  * Each step can be repeated after a crash:
  *
- * - `setAside` replaces the directory's identity last. Until then, the old identity has `mustRejoin`, so the next start
- *   resumes the move.
+ * - `setAside` runs at a start that finds the flag `mustRejoin` in the identity. It replaces that identity last, so
+ *   after a crash the flag is still there, and the next start resumes the move.
  * - `deleteFormerData` deletes the identity in `before-rejoin/` last, so the next call resumes the deletion.
  */
 import { join } from 'node:path'
@@ -62,10 +64,10 @@ export async function setAside(
 ): Promise<IdentityFile> {
   const former = formerDir(dir)
   const earlier = await ownerOf(disk, dir, next.name)
-  // `before-rejoin/` may already have data, which belongs to `earlier`:
-  // - If it is of the same incarnation as `old`, this call resumes an interrupted move.
-  // - If it is the data of the ended cluster, it stays, and the files of `old` are deleted instead of moved.
-  // - Otherwise it is deleted to make way.
+  // `before-rejoin/` may already have data. `earlier` is the identity that is stored with that data.
+  // - If it names the same incarnation as `old`, this call resumes an interrupted move.
+  // - If it names the ended cluster (A in the example above), that data stays, and the files of `old` are deleted.
+  // - Otherwise that data is deleted to make way.
   const hasEarlier = earlier !== undefined && earlier.incarnation !== old.identity.incarnation
   const keepsEarlier = hasEarlier && earlier.clusterId === old.identity.endedClusterId
   if (hasEarlier && !keepsEarlier) await deleteFormerData(disk, dir, next.name)
