@@ -1,12 +1,15 @@
 /**
- * The table through which the processes of a store know of each other. They have no connections to each other, so each
- * process keeps one row here, with a JSON "report" about itself. It rewrites the row every 5 s or sooner (a
- * "heartbeat").
+ * Lets the processes that share a store in PostgreSQL (the "server") know of each other. They have no connections to
+ * each other, so each process keeps one row in a table, with a JSON "report" about itself. It rewrites the row every
+ * 5 s or sooner (a "heartbeat"). This file has the table's SQL, and processes.ts decides when to run it.
  *
  * A process that crashes leaves its row behind, so each heartbeat also removes the rows of dead processes. A process is
  * `live` until its last heartbeat is 12 s old, and `silent` after that. After 20 s it can become `overdue`, which means
- * that its row is about to be removed. The difficulty is that an outage of the database makes all processes look dead.
- * `heartbeatOf` explains how a heartbeat distinguishes an outage from a dead process.
+ * that its row is about to be removed.
+ *
+ * The difficulty is that an outage of the database makes all processes look dead. So a process removes a silent row
+ * only if its own heartbeats have got through for 20 s, or after a "notice". A notice is a deadline that is written
+ * into the silent row, and that the row's owner withdraws with its next heartbeat. `heartbeatOf` has the exact rules.
  *
  * The times in the table come from the server's clock. In the functions that build SQL, `s` is the quoted schema, and
  * `$1` is the store's id.
@@ -112,9 +115,12 @@ const BACKGROUND = { background: true }
  * A query for the server's time (`ms`), and for `is_settled`. That is true if this server has served the store for more
  * than `REMOVE_MS`, so that every living process has had time to send it a heartbeat.
  *
- * A restart, a failover and a restore each begin a new "epoch" in the store's log. The query first checks in the table
- * `current_epoch` that the server has not been interrupted since the last epoch began. It then checks that this epoch
- * is older than `REMOVE_MS`. The epoch began no later than either of these times, so the query uses the earlier one:
+ * The store's log is divided into "epochs": a new one begins after the server has restarted, failed over, or been
+ * restored from a dump. The query first checks that none of these has happened since the last epoch began. That is the
+ * condition on `current_epoch`, which `epochIsCurrent` in log-functions.ts explains.
+ *
+ * It then checks that this epoch is older than `REMOVE_MS`. The table `epochs` holds no time. But the epoch began no
+ * later than either of these times, so the query uses the earlier one:
  * - The time of the epoch's oldest entry that is still in the log.
  * - The store's creation plus the epoch's number in seconds, because an epoch is numbered by the store's age.
  */

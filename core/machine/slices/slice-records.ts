@@ -53,7 +53,7 @@ const pairOf = ({ index, position, step, plugin, key }: SliceCall): readonly [st
   step === 'expire' ? key! : '-',
 ]
 
-/** An entry is assumed to have been applied if its leader was still appending commands more than this much later. */
+/** For `#followedThrough`: an entry has succeeded if its leader still appended commands more than this much later. */
 const APPLIED_AFTER_MS = 10_000
 
 /**
@@ -62,7 +62,15 @@ const APPLIED_AFTER_MS = 10_000
  */
 type IsOwnFailure = (member: string, index: number) => boolean
 
-/** Tells a node how the calls of slices ended before its restart. Built from the log entries after its snapshot. */
+/**
+ * Tells a node how the calls of slices ended before its restart. Built from the log entries after its snapshot.
+ *
+ * Records list only failures. So a call has succeeded if no record lists it, and its entry was applied. The log alone
+ * does not show that, because a node may stop between storing an entry and applying it. There are three signs:
+ * - A record covers the entry (`#ranges`).
+ * - The way in which the node last stopped shows that it had applied the entry (`#appliedThrough`).
+ * - The entry precedes all ranges of records, and the cluster went on working after it (`#followedThrough`).
+ */
 export class RecordedHistory implements SliceHistory {
   readonly #isOwn: IsOwnFailure
   /** The failures that this node repeats. Each is the result of `pairOf`, joined into one string. */
@@ -90,8 +98,8 @@ export class RecordedHistory implements SliceHistory {
   #isLossAccepted = false
 
   /**
-   * @param self this member's id. A process that has no earlier failures of its own passes a function instead, which
-   *   chooses the failures of other members that it repeats.
+   * @param self this member's id. The replay repeats only the failures that this member has recorded. A process of a
+   *   store on PostgreSQL passes a function instead, which picks the failures that the entry's writer has recorded.
    */
   constructor(self: string | IsOwnFailure) {
     this.#isOwn = typeof self === 'string' ? (member) => member === self : self
@@ -111,9 +119,9 @@ export class RecordedHistory implements SliceHistory {
     // A message about a failed entry begins with its index, as in "entry 110". Otherwise `failedAt` is NaN.
     const failedAt = Number(/^entry (\d+)/.exec(lastFailure)?.[1])
     const succeededBeforeAt = lastFailure.endsWith(SUCCEEDED_BEFORE) ? failedAt : undefined
-    // Commands in a later term normally show that an entry has succeeded. That does not hold if the node last failed in
-    // one of these entries with a message other than `SUCCEEDED_BEFORE`. While it was replaying a long log, it may have
-    // appended commands in a new term before it reached the failing entry.
+    // `#followedThrough` takes commands in a later term as a sign that an entry has succeeded. But a node that replays
+    // a long log may append commands in a new term before it reaches an entry that fails. So ignore that sign if the
+    // node last stopped at one of these entries, unless `SUCCEEDED_BEFORE` says that the entry had once succeeded.
     const hasFailedInLog = succeededBeforeAt === undefined && failedAt >= (entries[0]?.index ?? 0)
     // For each term, the time of its last entry with commands.
     const lastTimes = new Map<number, number>()

@@ -24,11 +24,13 @@ import { identityPath, latestIdentityPath, temporary } from './layout.ts'
 const MAX_BYTES = 16 * 1024 * 1024
 
 /**
- * A prefix for the run id in `identity.json`. It keeps an earlier version from reporting an outdated id.
+ * A prefix for the run id in `identity.json`. It keeps the cluster from refusing a node after a downgrade of Concord.
  *
- * A starting node tells the other members which run it continues, so that they can refuse an old copy of its data.
+ * A starting node tells the other members the id of its previous run. If they know that another run has already
+ * followed that one, the node must have started on an old copy of its data, and they refuse it.
+ *
  * Suppose that `identity.json` names run A, and the later runs B and C have written only `identity`. An earlier version
- * would claim to continue A, and would look like an old copy. With the prefix, it reports `~A`, which matches no run.
+ * would report A, which B has already followed. With the prefix, it reports `~A`, which B has not followed.
  * COMPAT(data, b806cff)
  */
 const MARK = '~'
@@ -57,7 +59,8 @@ export async function writeIdentity(disk: Disk, dir: string, content: IdentityFi
   let base = await readFile(disk, identityPath(dir))
   if (base === undefined || !suffices(decodeIdentity(base, identityPath(dir)), content)) {
     const { run } = content
-    // `closed` is stored as false, because later runs append to the log without rewriting this file.
+    // `closed: true` would say that the Raft log ends where this run ended. That would become wrong, because later runs
+    // append to the log without rewriting this file.
     base = encodeIdentity({ ...content, run: run && { ...run, id: `${MARK}${run.id}`, closed: false } })
     await replaceFile(disk, identityPath(dir), base)
   }
@@ -86,6 +89,7 @@ function suffices(base: IdentityFile, content: IdentityFile): boolean {
 
 /**
  * Returns the fields that must be up to date in `identity.json`, in a fixed order so that they can be compared as JSON.
+ * They say who owns the directory, whether it must have a log, and whether a power failure can have lost writes.
  *
  * These fields are left out: COMPAT(data, b806cff)
  *
