@@ -187,7 +187,7 @@ class LazyClientStore extends StoreMethods {
   }
 
   override readonly with = (given: StoreDefaults): Store => {
-    // Plugins learn a store's default timeout and signal through `limitsOf` (call-limits.ts), which calls `with` and
+    // Plugins learn a store's default timeout and signal through `limitsOf`, which calls `with` and
     // passes the callback `report`. It discards the returned store, so nothing can overtake an early method through
     // that store. The `RemoteStore` may therefore answer even while other calls must wait.
     const report = (given as LimitsRequest | undefined)?.[REPORT_LIMITS]
