@@ -198,9 +198,9 @@ class Seen implements SeenChange {
 
 /**
  * Returns the value in bytes that stay valid. It makes a copy in the two cases in which the memory may be reused:
- * - The buffer is borrowed from a pool (slabs.ts), which hands it out again later.
- * - The value may lie in the store's own memory for small values (arena.ts), where a later write overwrites it. That is
- *   possible if the value is small enough, and its flag `lasting` does not rule it out.
+ * - The buffer is borrowed from a pool (core/codec/slabs.ts), which hands it out again later.
+ * - The value may lie in the store's own memory for small values (core/machine/keyspace/arena.ts), where a later write
+ *   overwrites it. That is possible if the value is small enough, and its flag `lasting` does not rule it out.
  */
 function permanent(value: Encoded): Encoded {
   const { buffer, from, to, bytes, lasting } = value

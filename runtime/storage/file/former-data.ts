@@ -8,8 +8,8 @@
  * - The cluster removed the member while it was away. The old data stays until the cluster has admitted the new
  *   incarnation.
  * - The cluster has "ended": all its nodes have stopped in an orderly way and for good, and a new cluster is to start
- *   from the saved state (see end-watch.ts). The old data stays at least until the node has been ready to serve calls
- *   in the new cluster.
+ *   from the saved state (see runtime/lifecycle/managed/end-watch.ts). The old data stays at least until the node has
+ *   been ready to serve calls in the new cluster.
  *
  * Normally `before-rejoin/` holds only the latest data that was set aside, but there is one exception. Suppose that
  * cluster A has ended, and its data is in `before-rejoin/`. The node joins cluster B, but has to start empty again
