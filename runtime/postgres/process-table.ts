@@ -7,9 +7,10 @@
  * `live` until its last heartbeat is 12 s old, and `silent` after that. After 20 s it can become `overdue`, which means
  * that its row is about to be removed.
  *
- * The difficulty is that an outage of the database makes all processes look dead. So a process removes a silent row
- * only if its own heartbeats have got through for 20 s, or after a "notice". A notice is a deadline that is written
- * into the silent row, and that the row's owner withdraws with its next heartbeat. `heartbeatOf` has the exact rules.
+ * The difficulty is that an outage of the database makes all processes look dead. So a heartbeat removes a silent row
+ * only if its sender's heartbeats have got through for 20 s, or after a "notice". A notice is a deadline that is
+ * written into the silent row, and that the row's owner withdraws with its next heartbeat. `heartbeatOf` has the exact
+ * rules. Apart from heartbeats, processes.ts removes a row if it is very old, or if its process is known to have ended.
  *
  * The times in the table come from the server's clock. In the functions that build SQL, `s` is the quoted schema, and
  * `$1` is the store's id.

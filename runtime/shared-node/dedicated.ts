@@ -24,7 +24,8 @@ export type DedicatedNode = Pick<OpenNode, 'close' | 'closed' | 'on' | 'plugin' 
 
 /**
  * Opens the node. If another process runs it, this waits until this process has taken over. When an owner closes, it
- * picks the process that takes over. It prefers a dedicated process to others that have as many plugins.
+ * picks the process that takes over. It prefers a dedicated process, unless another has more plugins, or has plugins
+ * that the data needs and the dedicated process lacks.
  *
  * @param act the options that apply only to this start of the node.
  * @param onStandby called if this process has to wait. Its argument has a `close` that gives up waiting.

@@ -96,8 +96,8 @@ export function asStale(entry: Entry, context: CallContext, modules: NextModules
 }
 
 /**
- * Makes a shell (see `Value.postponed`) that has expired fit to be served again. Returns a copy without the cached
- * results of `'use cache'` and `fetch()`, and with a `lastModified` of now.
+ * Makes an expired shell (see `Value.postponed`) fit to be served again, provided that its HTML is empty. Returns a
+ * copy without the cached results of `'use cache'` and `fetch()`, and with a `lastModified` of now.
  *
  * A shell carries these results in two places: at the end of `postponed`, and in `segmentData`, which serves
  * prefetches. For example, a `postponed` of `3:abcDATA` becomes `3:abcnull`.

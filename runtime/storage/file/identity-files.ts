@@ -89,7 +89,8 @@ function suffices(base: IdentityFile, content: IdentityFile): boolean {
 
 /**
  * Returns the fields that must be up to date in `identity.json`, in a fixed order so that they can be compared as JSON.
- * They say who owns the directory, whether it must have a log, and whether a power failure can have lost writes.
+ * Among other things, they say who owns the directory, whether a node may start on it, whether it must have a log, and
+ * whether a power failure can have lost writes.
  *
  * These fields are left out: COMPAT(data, b806cff)
  *

@@ -155,8 +155,8 @@ export class SystemLock implements DirectoryLock {
 
   /**
    * Whether the claim can be trusted without a look at its files. A paused process can miss a challenge and lose the
-   * directory, so this is true only for a short time after each `renew`. While it is false, call `renew` before a
-   * write.
+   * directory, so this is true only for a short time after each look for a challenge. The claim looks once a second,
+   * and also in `renew`. While this is false, call `renew` before a write.
    */
   get isFresh(): boolean {
     return this.#claim!.isFresh
