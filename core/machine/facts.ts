@@ -54,9 +54,9 @@ export function setSettings(
 /**
  * Creates the space of a plugin, at `revision`, with the next free id.
  *
- * The first use of a slice is also recorded by creating a space, an empty one named `$used/NAME`. From then on, every
- * node needs that slice's code. So this function checks the active slices again, and throws `UnsupportedByThisNode` if
- * this node lacks code that it now needs.
+ * A node can do without the code of some slices until their first use. That use is recorded by creating a space, an
+ * empty one named `$used/NAME`. From then on, every node needs that slice's code. So this function checks the active
+ * slices again, and throws `UnsupportedByThisNode` if this node lacks code that it now needs.
  */
 export function makeSpace(machine: Machine, name: string, revision: number): Keyspace {
   const id = FIRST_PLUGIN_SPACE + machine.spaceIds.size

@@ -71,7 +71,8 @@ export interface Peer {
   heardAtMs: number
   /**
    * For how long the follower promised to grant no votes, in its answer to the heartbeat round `ackedRound`. 0 until it
-   * has answered a round in this term. While a quorum's promises last, no other leader can be elected (read.ts).
+   * has answered a round in this term. While a quorum's promises last, no other leader can be elected, unless this
+   * leader hands over its leadership (read.ts).
    */
   promiseMs: number
   /** The follower's last report of its free disk space: `bytes` will be left once it has written up to `index`. */

@@ -150,9 +150,9 @@ export class Lineage {
   supersedes(state: Point, backup: Point): boolean {
     if (this.contains(state, backup) || this.hasPassedOver(state.cluster, backup)) return true
     if (this.isDistantPast(state.cluster, backup)) return true
-    // The remaining case is a line that started empty after the backup was made, and so is unrelated to it. If an
-    // operator asked for that fresh start, with the option `atFounding: 'empty'` or with `recover`, the backup is given
-    // up. If the cluster started empty merely because it found no backup, the backup still counts.
+    // The remaining case is an unrelated line that began after the backup was made. If an operator asked for that fresh
+    // start, with the option `atFounding: 'empty'` or the command `recover`, the backup is given up. If the cluster
+    // started empty merely because it found no backup, the backup still counts.
     return this.#isBeforeLine(state.cluster, backup) && !this.#isUnasked(state.cluster)
   }
 
