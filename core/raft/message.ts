@@ -77,8 +77,9 @@ export interface RequestVoteResult {
   /** Term of the leader that the estimate comes from; 0 without one. */
   readonly clockTerm: Term
   /**
-   * The estimate may be wrong, because the voter has only its wall clock to tell how long it was down, or because it
-   * lacks some of the candidate's entries (clock.ts).
+   * The estimate may be wrong. Either the voter has only its wall clock to tell how long it was down, or it lacks some
+   * of the candidate's entries. In the second case it was out of touch with the last leader, and would not know if
+   * cluster time had paused meanwhile, as it does while the leader's computer sleeps (clock.ts).
    */
   readonly isUncertain: boolean
 }

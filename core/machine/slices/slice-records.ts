@@ -98,8 +98,10 @@ export class RecordedHistory implements SliceHistory {
   #isLossAccepted = false
 
   /**
-   * @param self this member's id. The replay repeats only the failures that this member has recorded. A process of a
-   *   store on PostgreSQL passes a function instead, which picks the failures that the entry's writer has recorded.
+   * @param self this member's id. The replay repeats only the failures that this member has recorded.
+   *   If the log is kept in PostgreSQL, there are no members, and any process may append an entry. That process tells
+   *   the caller whether the write has failed, so the replay must repeat its result. `self` is then a function that
+   *   picks the failures which that process has recorded.
    */
   constructor(self: string | IsOwnFailure) {
     this.#isOwn = typeof self === 'string' ? (member) => member === self : self
@@ -119,9 +121,9 @@ export class RecordedHistory implements SliceHistory {
     // A message about a failed entry begins with its index, as in "entry 110". Otherwise `failedAt` is NaN.
     const failedAt = Number(/^entry (\d+)/.exec(lastFailure)?.[1])
     const succeededBeforeAt = lastFailure.endsWith(SUCCEEDED_BEFORE) ? failedAt : undefined
-    // `#followedThrough` takes commands in a later term as a sign that an entry has succeeded. But a node that replays
-    // a long log may append commands in a new term before it reaches an entry that fails. So ignore that sign if the
-    // node last stopped at one of these entries, unless `SUCCEEDED_BEFORE` says that the entry had once succeeded.
+    // Whether the node last stopped because one of `entries` failed, with no sign that it had ever succeeded. Commands
+    // in a later term then prove nothing for `#followedThrough`: a node can be elected, and append commands, while it
+    // is still replaying the entries before the one that fails.
     const hasFailedInLog = succeededBeforeAt === undefined && failedAt >= (entries[0]?.index ?? 0)
     // For each term, the time of its last entry with commands.
     const lastTimes = new Map<number, number>()

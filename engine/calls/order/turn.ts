@@ -107,8 +107,11 @@ export class Turn implements Linked<Turn> {
   waitsTo: Step = 'start'
   /**
    * Makes later overlapping calls with `rules.readsFirst` wait until this turn ends, so that they read what it has
-   * written. Undefined for a dry run, which writes nothing. Also undefined for a transaction function and for a write
-   * with a condition on the value, because later calls wait only for these to start, not to write.
+   * written. Undefined for a dry run, which writes nothing.
+   *
+   * Also undefined for an "optimistic" call: `db.txn(fn)`, or a write with the option `condition` or `expected`. Such a
+   * call may run a function of the application before it writes. That function may await one of the later calls, and
+   * with a hold neither could go on.
    */
   unappliedHold: Claim | undefined
   /**

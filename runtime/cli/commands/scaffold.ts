@@ -170,7 +170,7 @@ const plugin = definePlugin({
       input: { sequence: { type: 'string', description: 'the name of the sequence' } },
       access: ({ sequence }) => [{ permission: 'write', key: \`${name}/\${sequence}\` }],
       effect: 'write',${verb}
-      // It begins with its only write, so concurrent calls are batched, and delay no other write.
+      // Lets concurrent calls be sent in one batch. Use it only if \`run\` makes one write, and reads nothing first.
       order: 'pipelined',
       touches: ({ sequence }) => [{ space: '${name}', key: sequence }],
       async run(call, { sequence }) {
