@@ -78,8 +78,8 @@ export interface RequestVoteResult {
   readonly clockTerm: Term
   /**
    * The estimate may be wrong. Either the voter has only its wall clock to tell how long it was down, or it lacks some
-   * of the candidate's entries. In the second case it was out of touch with the last leader, and would not know if
-   * cluster time had paused meanwhile, as it does while the leader's computer sleeps (clock.ts).
+   * of the candidate's entries. In the second case it may have been out of touch with the last leader, and so have
+   * missed a pause in cluster time. That time pauses while the leader's computer sleeps (clock.ts).
    */
   readonly isUncertain: boolean
 }

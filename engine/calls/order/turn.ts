@@ -109,9 +109,9 @@ export class Turn implements Linked<Turn> {
    * Makes later overlapping calls with `rules.readsFirst` wait until this turn ends, so that they read what it has
    * written. Undefined for a dry run, which writes nothing.
    *
-   * Also undefined for an "optimistic" call: `db.txn(fn)`, or a write with the option `condition` or `expected`. Such a
-   * call may run a function of the application before it writes. That function may await one of the later calls, and
-   * with a hold neither could go on.
+   * Also undefined for an "optimistic" call: `db.txn(fn)`, or a write with the option `condition` or `expected`. Later
+   * calls wait only for such a call to start. The function of a transaction may await one of the later calls, and with
+   * a hold neither could go on.
    */
   unappliedHold: Claim | undefined
   /**
