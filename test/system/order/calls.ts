@@ -102,13 +102,10 @@ export const CALLS: Readonly<Record<string, RandomCall>> = {
 
 /** The writes that are not generated, by the words of docs/internals/rare-cases.md that exempt them. */
 export const EXCEPTIONS: Readonly<Record<string, readonly string[]>> = {
-  "does not order the renewals of locks, service registrations and scheduled runs, or the audit log's heartbeat":
+  "**Renewals** of locks, service registrations and scheduled runs have no fixed place among your writes. Neither has the audit log's heartbeat":
     ['locks.renew', 'serviceInstances.renew', 'schedules.renew', 'audit.heartbeat'],
-  'operations with a default timeout of their own': ['limits.resetPrefix'],
-  '`schedule` and other methods that read before they call an operation': [
-    'schedule',
-    'schedules.runAndWait',
-  ],
+  'plugin functions that declare their own `timeoutMs`': ['limits.resetPrefix'],
+  '`schedule` and other plugin methods that read first': ['schedule', 'schedules.runAndWait'],
 }
 
 /** Methods declare no effect, so those that only read are listed. */
