@@ -7,6 +7,7 @@ import { type Concord, connect, open, type Store, type WatchBatch } from '../../
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { atEnd, memoryNode, temporary } from '../../support/node.ts'
 import { rejection } from '../../support/outcome.ts'
+import { displace } from './keeping.ts'
 import { config } from './store.ts'
 
 /** Keeps so little that a few large values replace everything. */
@@ -20,6 +21,7 @@ async function nodeWithLittle(t: Parameters<typeof atEnd>[0]): Promise<Concord> 
 
 async function pushOut(db: Store): Promise<void> {
   for (let i = 0; i < 40; i++) await db.put(`k${i % 4}`, `${i}`.padEnd(50_000, 'x'))
+  await displace(db)
 }
 
 /** The copy of a consumer that follows the documentation, and nothing else. */
@@ -76,8 +78,7 @@ test('a watch that falls behind the kept changes continues with another snapshot
 test('following the advice in COMPACTED recovers the state', async (t) => {
   const db = await nodeWithLittle(t)
   const copy = new Copy()
-  await db.put('old', 1)
-  let revision = 0
+  let { revision } = await db.put('old', 1)
   const watch = db.watch({ after: 0 })
   for (let i = 0; i < 2; i++) copy.take((await watch.next()).value!)
   await db.delete('old')

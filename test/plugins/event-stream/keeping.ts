@@ -11,7 +11,10 @@ export const keeping = (keep: object = {}): NonNullable<Config['plugins']> => ({
   'event-stream': { ...SHORT_LOG, keep: { prefixes: ['flags/'], ...keep } },
 })
 
-/** Writes another key until the change log has none of the earlier changes. */
+/**
+ * Writes another key until the change log has none of the earlier changes. On a real disk, no fixed number of writes is
+ * enough, because the log drops only blocks that it has already saved in the background.
+ */
 export async function displace(db: Store, valueBytes = 40_000): Promise<void> {
   const { revision } = await db.put('other', 0)
   while ((await db.history({ key: 'absent' })).oldest < revision)

@@ -44,10 +44,13 @@ async function restartable(t: TestContext, config: Config = {}) {
   return it
 }
 
-/** Publishes 2 MB. Resolves with the last result. */
+/** Publishes 2 MB, and then more until the change log has dropped old changes. Resolves with the last result. */
 async function displace(db: Store): Promise<{ readonly revision: number }> {
   for (const _ of count(19)) await db.publish('busy', randomBytes(100_000))
-  return db.publish('busy', randomBytes(100_000))
+  for (;;) {
+    const result = await db.publish('busy', randomBytes(100_000))
+    if ((await db.history({ key: 'absent' })).oldest > 0) return result
+  }
 }
 
 /** A proxy in front of a node's HTTP port, which can drop the answers. */

@@ -12,6 +12,7 @@ import { stopSystemClock } from '../../support/clock.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { fails } from '../../support/outcome.ts'
+import { displace } from './keeping.ts'
 import { config } from './store.ts'
 
 const on: Config = { plugins: { 'event-stream': true } }
@@ -116,7 +117,7 @@ describe('a mirror', () => {
     const second = await start()
     await second.put('m/changed', 2)
     await second.deleteMany(['m/deleted', 'm/short'])
-    for (let i = 0; i < 40; i++) await second.put('other', 'x'.repeat(50_000))
+    await displace(second)
     await clock.advanceUntil('the mirror is current', () => !mirror.isStale, 200)
     assert.deepEqual(events, ['changed=2 deleted=undefined', 'fresh'])
     assert.equal(mirror.get('same'), same)

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect, open, type Store, type WatchBatch, type WatchOptions } from '../../../runtime/index.ts'
 import { atEnd, temporary } from '../../support/node.ts'
+import { displace } from './keeping.ts'
 
 const config = (dir: string, options: object | true = true) =>
   ({ storage: { dir }, plugins: { 'event-stream': options }, log: { level: 'silent' } }) as const
@@ -140,7 +141,7 @@ test('missing history is reported, and a new snapshot is the way to continue', a
   atEnd(t, () => db.close())
   await db.put('old', 1)
   await db.delete('old')
-  for (let i = 0; i < 40; i++) await db.put(`k${i % 4}`, `${i}`.padEnd(50_000, 'x'))
+  await displace(db)
   const error = await db
     .watch({ after: 1 })
     .next()
