@@ -175,7 +175,9 @@ function inputOf(fields: readonly (readonly [string, Field])[], call: ClientComm
  * is parsed as JSON if it is valid JSON, and otherwise stays text. Whether the result fits the field is not checked
  * here, because the operation checks its input anyway.
  *
+ * @param name the argument or flag, for the error.
  * @throws `INVALID_VALUE` - the text is JSON that Concord refuses, such as an integer that would be rounded.
+ * @throws `INVALID_ARGUMENT` - the text is a JSON list that has lost its quotes (see `itemsIn`).
  */
 function read(name: string, field: Field, found: unknown): unknown {
   if (field.type === 'array') {
