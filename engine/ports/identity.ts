@@ -125,7 +125,7 @@ export interface IdentityStore {
   readonly clusterName?: string | undefined
   /**
    * Set when the node carries on although its log may have lost acknowledged entries, as in a power failure. Either an
-   * operator has accepted that, or the node is the only voter and has nobody to catch up with.
+   * operator has accepted that, or the node is the only voter, so it cannot get the entries back from a leader.
    *
    * The value is the term of the log's last entry at that moment. Until the log has an entry of a later term, the node
    * tells each peer that it may have lost entries. That explains to the peer why the node lacks entries which it once

@@ -53,7 +53,7 @@ const pairOf = ({ index, position, step, plugin, key }: SliceCall): readonly [st
   step === 'expire' ? key! : '-',
 ]
 
-/** For `#followedThrough`: an entry has succeeded if its leader still appended commands more than this much later. */
+/** For `#followedThrough`: an entry has succeeded if its leader went on appending commands for longer than this. */
 const APPLIED_AFTER_MS = 10_000
 
 /**

@@ -170,8 +170,8 @@ export class Keeper implements EndKeeper {
 
   /**
    * Deletes outdated "records". A record is a small file that says that a cluster was founded, and at which revision.
-   * The record of another cluster of this name is outdated if its revision is no higher than that in this cluster's
-   * record (`spentRecords` has the exact rule). The leader of a running cluster calls this method.
+   * The record of another cluster of this name is outdated once this cluster's record has an equal or higher
+   * revision (`spentRecords` has the exact rule). The leader of a running cluster calls this method.
    */
   async removeRecords({ clusterId, signal }: Omit<EndCall, 'term'>): Promise<void> {
     for (const { name } of spentRecords(await this.#parts.read(signal), clusterId)) {

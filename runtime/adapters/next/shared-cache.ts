@@ -11,8 +11,8 @@
  * For this check, an item has a "ticket", which marks a moment before its render began. Every lookup returns a current
  * ticket, as the text `EPOCH.REVISION`. The revision counts the store's writes. For example, an item with the ticket
  * `a.100` is outdated if one of its tags was invalidated at revision 105. The epoch changes when all earlier tickets
- * must become invalid, as when the store has lost the tag history. Once the epoch is no longer `a`, the item is
- * expired.
+ * must become invalid, as when the store has lost the tag history. If the epoch changes from `a` to `b`, the item
+ * in the example is expired.
  *
  * A "built" value is one that `next build` has written to the server's disk. It has no ticket of its own, so it gets
  * the ticket of the moment at which any server first used that build. The servers share such facts through the tag
