@@ -1,15 +1,18 @@
 // The tables in their first format keep opening. test/golden/README.md describes how the dumps were made.
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
+import { globSync, readFileSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { gunzipSync } from 'node:zlib'
 import { open } from '../../../../runtime/index.ts'
 import { assertHistory, assertSchedulesGoOn, assertSeats } from '../../../golden/autopilot-checks.ts'
 import { configWith } from '../../../golden/autopilot-workload.ts'
+import { unpack } from '../../../golden/files.ts'
 import { LONG_TEXT } from '../../../golden/plugins-workload.ts'
 import { assertPermitsCount, assertRetryWaitsForResume } from '../../../golden/reserves-checks.ts'
 import { PARTS } from '../../../golden/reserves-workload.ts'
-import { atEnd } from '../../../support/node.ts'
+import { puts, writerFor } from '../../../plugins/audit-log/written.ts'
+import { atEnd, temporary } from '../../../support/node.ts'
 import { type PostgresServer, startPostgres } from '../../../support/postgres.ts'
 
 async function serverWith(t: TestContext, file: string): Promise<PostgresServer> {
@@ -135,4 +138,36 @@ test('a store of e3792eb9 has its reserved permits, and its paused schedules wit
     await assertRetryWaitsForResume(db, part)
   }
   await db.cluster.snapshot()
+})
+
+test('audit logs of ca9d9f96 that share a node.id verify, and each is held to its own record of keys', async (t) => {
+  const server = await serverWith(t, 'postgres-audit-ids.sql.gz')
+  const [oldKey, key] = ['the signing key of last year', 'the signing key of this year']
+  const problemsOf = async (log: string, tamper?: (dir: string) => void): Promise<string[]> => {
+    // Each copy has a new path, so only its file `log.id` leads to its record.
+    const dir = await temporary(t)
+    unpack(`postgres-audit-ids/${log}`, dir)
+    tamper?.(dir)
+    const db = await open({
+      node: { id: 'n1' },
+      log: { level: 'silent' },
+      timeoutMs: 60_000,
+      storage: { postgres: { url: server.url } },
+      plugins: { 'audit-log': { dir, key, oldKeys: [oldKey], retentionDays: 36_500, deadlineMs: 60_000 } },
+    })
+    atEnd(t, () => db.close())
+    const { problems } = await db.audit.verify()
+    await db.close()
+    return [...new Set(problems.map(({ kind }) => kind))]
+  }
+  const forgeWithOldKey = (dir: string): void => {
+    for (const file of globSync('*.jsonl', { cwd: dir })) rmSync(join(dir, file))
+    const writer = writerFor(dir, { key: oldKey })
+    writer.append(puts(Array.from({ length: 9 }, () => 'forged')))
+    writer.close()
+  }
+  // The forgery comes first, while the store has only the records of the dump.
+  assert.deepEqual(await problemsOf('quiet', forgeWithOldKey), ['old-key'])
+  assert.deepEqual(await problemsOf('quiet'), [])
+  assert.deepEqual(await problemsOf('busy'), [])
 })
