@@ -1,4 +1,4 @@
-/** A link of `concord dev` that can also delay, throttle and count the bytes that pass. */
+/** A link of `concord dev` that can also delay, throttle and count the bytes that pass, and lose large packets. */
 import type { Socket } from 'node:net'
 import type { Clock, Timer } from '../../engine/ports.ts'
 import { type Direction, Link } from '../../runtime/dev/links.ts'
@@ -40,6 +40,15 @@ export class SlowLink extends Link {
     this.#change((lane) => (lane.bytesPerSecond = bytesPerSecond))
   }
 
+  /**
+   * Loses every packet of more than `bytes` in one direction, as a wrong MTU does; Infinity: none. TCP would send such
+   * a packet again and again, so nothing behind it on the same connection arrives either.
+   */
+  limitPackets(direction: Direction, bytes: number): void {
+    this.#lanes[direction].maxPacketBytes = bytes
+    this.wakeAll()
+  }
+
   #change(change: (lane: SlowLane) => void): void {
     for (const lane of Object.values(this.#lanes)) {
       change(lane)
@@ -53,6 +62,7 @@ class SlowLane extends Lane {
   readonly clock: Clock
   delayMs = 0
   bytesPerSecond = Infinity
+  maxPacketBytes = Infinity
   /** Bytes that were passed on. */
   bytes = 0
   #freeAtMs = 0
@@ -115,10 +125,12 @@ class SlowPipe extends Pipe {
 
   /** Takes the next piece if it is due. Otherwise it sets a timer. */
   protected override take(held: Buffer[]): Buffer | undefined {
-    const [next] = held
-    if (next === undefined || this.#timer !== undefined) return undefined
     const lane = this.#lane
+    if (held.length === 0 || this.#timer !== undefined) return undefined
+    if (held[0]!.length > lane.maxPacketBytes) return undefined
     const now = lane.clock.monotonicMs()
+    if (lane.bytesPerSecond < Infinity && this.#placeMs === undefined) this.#fillPiece(held, now)
+    const next = held[0]!
     const dueMs = this.#arrivalsMs[0]! + lane.delayMs
     const size = Math.min(next.length, lane.pieceBytes)
     if (dueMs <= now) this.#placeMs ??= lane.place(now, size)
@@ -137,5 +149,17 @@ class SlowPipe extends Pipe {
     this.#placeMs = undefined
     lane.bytes += size
     return next.subarray(0, size)
+  }
+
+  /**
+   * Joins the first buffers that are due, until they fill a piece. Connections take turns, so if each heartbeat needed
+   * a turn of its own, heartbeats would pile up beside a connection that sends full pieces.
+   */
+  #fillPiece(held: Buffer[], nowMs: number): void {
+    const { pieceBytes, delayMs } = this.#lane
+    while (held.length > 1 && held[0]!.length < pieceBytes && this.#arrivalsMs[1]! + delayMs <= nowMs) {
+      held.splice(0, 2, Buffer.concat(held.slice(0, 2)))
+      this.#arrivalsMs.shift()
+    }
   }
 }

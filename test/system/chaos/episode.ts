@@ -254,7 +254,7 @@ export function summary(history: History, recorder: Recorder): Record<string, un
 }
 
 /** An interrupted run leaves no process and no mounted volume. */
-function endWithProcess(cluster: NodeCluster): () => void {
+export function endWithProcess(cluster: NodeCluster): () => void {
   const interrupt = (): void => {
     for (const node of cluster.nodes.values()) void node.kill()
     for (const volume of cluster.volumes.values()) volume.unmount()

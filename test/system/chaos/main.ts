@@ -11,6 +11,8 @@ import { MEASUREMENTS } from './measure/measurements.ts'
 import { failOverAtEveryBoundary } from './postgres/boundaries.ts'
 import { runPostgresEpisode } from './postgres/episode.ts'
 import { POSTGRES_FAULTS, postgresFaultsNamed } from './postgres/faults.ts'
+import { runScenes } from './slow/run.ts'
+import { SCENES, scenesNamed } from './slow/scenes.ts'
 
 const EPISODE_SECONDS = 240
 
@@ -22,6 +24,7 @@ npm run chaos -- aging          a million calls on shared, a cluster and Postgre
 npm run chaos -- combined       all plugins at once
 npm run chaos -- deploys        an Express application with autopilot is deployed, scaled and killed, on dist/
 npm run chaos -- postgres       the log in PostgreSQL; each episode has every fault once
+npm run chaos -- slow           scenes in which a link, an event loop or a disk is slow
 npm run chaos -- upgrade        combined with --from the previous build, ${PREVIOUS_BUILD}; and both builds side by side
 npm run chaos -- MEASUREMENT    prints one line of JSON: ${Object.keys(MEASUREMENTS).join(', ')}
 
@@ -38,6 +41,8 @@ npm run chaos -- MEASUREMENT    prints one line of JSON: ${Object.keys(MEASUREME
                 aging: tests that version instead of this one
 --short         aging: 16,200 calls
                 combined: four of five bursts have a tenth of the puts
+                slow: only the scenes of the gate, whose result does not depend on the machine's speed
+--scene NAME    slow: only this scene; can be repeated
 --store NAME    aging: only shared, cluster or postgres; can be repeated
 --heap          aging: keeps heap snapshots from the ends of the first and the last third
 --instances N   deploys: how many run between two deploys, 3 to 9; default 6
@@ -54,6 +59,9 @@ disk-full needs root, fsync-error and fsync-slow need gcc; without them these fa
 Faults with postgres: ${namesOf(POSTGRES_FAULTS)}, boundaries.
 boundaries fails over before each distinct statement. It runs once, before the episodes and their minutes.
 
+Scenes of slow: ${namesOf(SCENES)}.
+slow-disk needs gcc; without it the scene is skipped and reported.
+
 Exit code 1: a rule was violated or a limit exceeded; the seed and the directory with the records are printed.
 Exit code 2: the faults had too little effect, so the run proves nothing; or deploys may not create its namespaces.`
 
@@ -68,6 +76,7 @@ const { values, positionals } = parseArgs({
     from: { type: 'string' },
     required: { type: 'boolean', default: false },
     short: { type: 'boolean', default: false },
+    scene: { type: 'string', multiple: true },
     store: { type: 'string', multiple: true },
     heap: { type: 'boolean', default: false },
     instances: { type: 'string', default: '6' },
@@ -90,6 +99,7 @@ else if (what === 'combined') process.exitCode = await combined(values.from)
 else if (what === 'upgrade') process.exitCode = await upgrade()
 else if (what === 'deploys') process.exitCode = await deploys()
 else if (what === 'postgres') process.exitCode = await postgres()
+else if (what === 'slow') process.exitCode = await slow()
 else process.exitCode = await measure(what)
 
 function teller(): (line: string) => void {
@@ -103,6 +113,11 @@ function teller(): (line: string) => void {
 function aging(): Promise<number> {
   const { short, store, from, heap } = values
   return runAging({ isShort: short, stores: store, from, hasHeapSnapshots: heap, tell: teller() })
+}
+
+function slow(): Promise<number> {
+  if (values.scene !== undefined) return runScenes(scenesNamed(values.scene), teller())
+  return runScenes(values.short ? SCENES.filter(({ isInGate }) => isInGate) : SCENES, teller())
 }
 
 async function upgrade(): Promise<number> {

@@ -80,6 +80,12 @@ export class Net {
     this.#link(from, to).delay(ms)
   }
 
+  /** Loses the packets of more than `bytes` from one node to the other. */
+  limitPackets(from: string, to: string, bytes: number): void {
+    this.#link(from, to).limitPackets('forward', bytes)
+    this.#link(to, from).limitPackets('backward', bytes)
+  }
+
   /**
    * Whether the process of a node is running: otherwise connections to it are refused, as without a listening
    * process.
@@ -96,6 +102,8 @@ export class Net {
     const opening = [...this.#links.values()].map((link) => {
       link.throttle(Infinity)
       link.delay(0)
+      link.limitPackets('forward', Infinity)
+      link.limitPackets('backward', Infinity)
       return link.open()
     })
     await Promise.all(opening)

@@ -15,6 +15,7 @@ import { openTransport } from '../../../runtime/lifecycle/node-peers.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { type Routes, rerouted } from './rerouted.ts'
 import { reporter } from './observed-changes.ts'
+import { Application, type Load, type Sample } from './slow/application.ts'
 import { sendHeartbeats } from './watchdog.ts'
 import { type InProcessWatch, watchInside } from './watchers/in-process-watch.ts'
 
@@ -34,6 +35,10 @@ export type Command =
   | { readonly kind: 'wall'; readonly offsetMs: number }
   /** Blocks the event loop, like a busy application. */
   | { readonly kind: 'block'; readonly forMs: number }
+  /** Blocks every pass of the event loop from now on; 0 ends that. */
+  | { readonly kind: 'busy'; readonly passMs: number }
+  /** Begins to make calls in the node's process, and to report samples. */
+  | { readonly kind: 'load'; readonly load: Load }
 
 /** Messages from the node. */
 export type Report =
@@ -41,6 +46,7 @@ export type Report =
   | { readonly kind: 'restart' }
   | { readonly kind: 'leader'; readonly term: number; readonly isSelf: boolean }
   | { readonly kind: 'stall'; readonly durationMs: number }
+  | { readonly kind: 'sample'; readonly sample: Sample }
   | { readonly kind: 'failed'; readonly code: string; readonly message: string }
 
 const orders = JSON.parse(process.argv[2]!) as Orders
@@ -75,7 +81,8 @@ try {
   })
   process.once('SIGTERM', () => void node.close())
   process.once('disconnect', () => process.exit(1))
-  process.on('message', (command: Command) => obey(command))
+  const application = new Application(node, (sample) => say({ kind: 'sample', sample }))
+  process.on('message', (command: Command) => obey(command, application))
   if (inside !== undefined) void watchInside(node, inside)
   sayOpened()
   const { error } = await node.closed
@@ -93,11 +100,14 @@ function failure(error: Error): Report {
   return { kind: 'failed', code: ConcordError.is(error) ? error.code : error.name, message: error.message }
 }
 
-function obey(command: Command): void {
-  if (command.kind === 'wall') {
-    offsetMs = command.offsetMs
-    return
-  }
-  const until = performance.now() + command.forMs
+function obey(command: Command, application: Application): void {
+  if (command.kind === 'wall') offsetMs = command.offsetMs
+  else if (command.kind === 'busy') application.keepBusy(command.passMs)
+  else if (command.kind === 'load') application.start(command.load)
+  else block(command.forMs)
+}
+
+function block(forMs: number): void {
+  const until = performance.now() + forMs
   while (performance.now() < until);
 }

@@ -9,6 +9,7 @@ import type { Config } from '../../../runtime/index.ts'
 import type { DiskFaults } from './disk-shim.ts'
 import type { Command, Orders, Report } from './node.ts'
 import type { Routes } from './rerouted.ts'
+import type { Sample } from './slow/application.ts'
 import { watchEventLoop } from './watchdog.ts'
 import type { InProcessWatch } from './watchers/in-process-watch.ts'
 
@@ -65,6 +66,8 @@ export class NodeProcess {
   #mayEnd = false
   /** The file with the recorded changes of each run. */
   readonly histories: { readonly source: string; readonly file: string }[] = []
+  /** What its application has reported since the command `load`, in all runs. */
+  readonly samples: Sample[] = []
   /** Where clients connect: the data directory, or on PostgreSQL a directory of the last run. */
   socketDir: string
   /** How often a node has started again within a process. */
@@ -119,6 +122,7 @@ export class NodeProcess {
         opened.resolve()
       } else if (report.kind === 'failed') failure = report
       else if (report.kind === 'restart') this.restarts++
+      else if (report.kind === 'sample') this.samples.push(report.sample)
       else if (report.kind === 'stall') this.#news.stall(name, report.durationMs)
       else if (report.kind === 'leader' && report.isSelf) this.#news.leads(name, report.term)
     })

@@ -24,7 +24,7 @@ const VALUE = 'v'.repeat(1000)
 const RATE = 200
 
 /** Commit latency at the leader with one follower behind 1 Mbit/s, compared with a fast one. */
-export const slow: Measurement = (tries = 4) =>
+export const follower: Measurement = (tries = 4) =>
   withCluster(async ({ cluster, ready, connect }): Promise<Measured> => {
     const { leader, others } = await ready()
     const victim = others[0]!

@@ -58,7 +58,7 @@ export async function withCluster<R>(
 }
 
 /** Waits until all three agree on the leader, and have applied the same entries. */
-async function whoLeads(cluster: NodeCluster): Promise<{ leader: string; others: readonly string[] }> {
+export async function whoLeads(cluster: NodeCluster): Promise<{ leader: string; others: readonly string[] }> {
   let leader: string | undefined
   const agree = await soon(async () => {
     const states = await Promise.all(

@@ -1,5 +1,5 @@
 /** All measurements by name. */
-import { busy, idle, slow } from './load.ts'
+import { busy, follower, idle } from './load.ts'
 import { failover, partition, transfer } from './leadership.ts'
 import { locks } from './locks.ts'
 import type { Measurement } from './measure.ts'
@@ -11,7 +11,7 @@ export const MEASUREMENTS: Readonly<Record<string, Measurement>> = {
   partition,
   transfer,
   pause: pauses,
-  slow,
+  follower,
   busy,
   idle,
   readers,
