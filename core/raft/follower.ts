@@ -167,7 +167,7 @@ export function sendResult(raft: RaftState, role: Follower, round: number, refus
     type: 'appendEntriesResult',
     term: raft.term,
     round,
-    matchIndex: Math.min(receivedIndex, raft.log.durableIndex),
+    matchIndex: Math.min(receivedIndex, raft.log.durableIndex, raft.acknowledgeThrough),
     receivedIndex,
     refusal,
     promiseMs: raft.config.leaseMs,

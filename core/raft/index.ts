@@ -20,9 +20,9 @@
 import { proposeMembership as proposeMembershipIn, type MembershipProposal } from './membership-change.ts'
 import { clusterTimeNow as clusterTimeIn } from './clock.ts'
 import { commitRecord as commitRecordOf } from './committed-conflict.ts'
-import { type Storing, contactAtMs, storing as storingIn } from './contact.ts'
+import { type LogProgress, contactAtMs, logProgress as logProgressIn } from './contact.ts'
 import type { Input } from './input.ts'
-import { effectiveMembership, lastStamp } from './log.ts'
+import { bytesBetween, effectiveMembership, lastStamp } from './log.ts'
 import { isJoint, isSoleVoter, isVoter, type MembershipChange } from './membership.ts'
 import type { CurrentMembership } from './next-membership.ts'
 import { membershipDue as membershipDueIn, promotable as promotableIn } from './promotion.ts'
@@ -65,6 +65,7 @@ export interface Raft {
 
 export type * from './types.ts'
 export type * from './message.ts'
+export type { LogProgress } from './contact.ts'
 export type { Input } from './input.ts'
 export type {
   EntryRead,
@@ -153,6 +154,12 @@ export function uncommittedBytes(raft: Raft): number {
   return uncommittedIn(inside(raft))
 }
 
+/** Bytes of the committed entries above `index` in the log, by which a driver limits what waits to be applied. */
+export function committedBytesAfter(raft: Raft, index: Index): number {
+  const { log, commitIndex } = inside(raft)
+  return bytesBetween(log, index, commitIndex)
+}
+
 /**
  * The current membership, and the index that it came from. Returns the same object until the membership
  * changes.
@@ -222,6 +229,25 @@ export function setAbstaining(raft: Raft, abstains: boolean, staysFollower = fal
  */
 export function setRoom(raft: Raft, room: Room): void {
   inside(raft).room = room
+}
+
+/**
+ * Makes a follower acknowledge no entry beyond `index`, even if it has stored more. The leader then stops sending once
+ * `inflightBytes` are unacknowledged. Infinity lifts the limit, which the leader learns with the next heartbeat.
+ */
+export function limitAcknowledgements(raft: Raft, index: Index): void {
+  inside(raft).acknowledgeThrough = index
+}
+
+/**
+ * Tells a leader to which peers entries are still on their way, so that it does not take these entries for lost when a
+ * heartbeat overtakes them. Call it before each turn. It is not needed if messages cannot overtake each other.
+ */
+export function setInTransit(raft: Raft, network: { hasEntriesInTransit?(to: NodeId): boolean }): void {
+  const { role } = inside(raft)
+  if (role.kind !== 'leader') return
+  for (const peer of role.peers.values())
+    peer.hasEntriesInTransit = network.hasEntriesInTransit?.(peer.id) === true
 }
 
 /**
@@ -304,9 +330,9 @@ export function contactMs(raft: Raft, { monotonicMs }: Time): number {
   return Math.max(0, monotonicMs - contactAtMs(inside(raft)))
 }
 
-/** How far this node's disk is behind: see contact.ts. */
-export function storing(raft: Raft): Storing {
-  return storingIn(inside(raft))
+/** How far this node's log is behind that of the cluster. */
+export function logProgress(raft: Raft): LogProgress {
+  return logProgressIn(inside(raft))
 }
 
 /** Returns the cluster time in milliseconds. On a node that does not lead, this is an estimate. */

@@ -37,7 +37,8 @@ export interface Replicate {
   nextIndex: Index
   /**
    * Detects lost entries. The entries up to `sentIndex` were sent before the heartbeat of `round`. If the follower
-   * answers that round or a later one without having them, the leader takes them as lost.
+   * answers that round or a later one without having them, the leader takes them as lost. No mark is set while the
+   * peer `hasEntriesInTransit`.
    */
   mark: { readonly round: number; readonly sentIndex: Index } | null
 }
@@ -84,6 +85,10 @@ export interface Peer {
   /** The follower's current catch-up round (4.2.1). */
   readonly round: Round
   progress: Progress
+  /** The driver knows that entries are still on their way to the follower, so a heartbeat may overtake them. */
+  hasEntriesInTransit: boolean
+  /** Set while entries for the follower get lost, and none arrives (delivery.ts). */
+  losses: { readonly receivedIndex: Index; readonly firstAtMs: number; lastAtMs: number } | null
 }
 
 /**
@@ -109,6 +114,8 @@ export function createPeer(id: NodeId, nextIndex: Index, nowMs: number): Peer {
     sentCommitIndex: 0,
     round: { throughIndex: nextIndex - 1, startedAtMs: nowMs, wasQuick: false },
     progress: { kind: 'probe', nextIndex, sent: null },
+    hasEntriesInTransit: false,
+    losses: null,
   }
 }
 
@@ -176,9 +183,11 @@ export function accepted(peer: Peer, receivedIndex: Index, round: number): void 
   if (progress.kind === 'probe') {
     if (receivedIndex < progress.nextIndex - 1) return
     // The logs agree. The entries that were sent with the probe may still be on their way, so continue after them. But
-    // if this response answers a heartbeat that was sent after the probe, those entries should have arrived by now. In
-    // that case, continue after `receivedIndex`.
-    const sentIndex = progress.sent === null || round > progress.sent.round ? 0 : progress.sent.throughIndex
+    // if this response answers a heartbeat that was sent after the probe, those entries should have arrived by now,
+    // unless they are known to be in transit. In that case, continue after `receivedIndex`.
+    const { sent } = progress
+    const mayArrive = sent !== null && (round <= sent.round || peer.hasEntriesInTransit)
+    const sentIndex = mayArrive ? sent.throughIndex : 0
     becomeReplicate(peer, Math.max(receivedIndex, sentIndex) + 1)
   } else if (progress.kind === 'replicate' && progress.mark !== null && round >= progress.mark.round) {
     if (receivedIndex < progress.mark.sentIndex) becomeProbe(peer, receivedIndex + 1)

@@ -32,7 +32,7 @@ export function isAnswering(raft: RaftState, peer: Peer): boolean {
  * Whether the peer has not responded for an election timeout. Before its first response, the time counts from when this
  * leader began to track the peer. So just after an election, both `isSilent` and `isAnswering` are false.
  */
-function isSilent(raft: RaftState, peer: Peer | undefined): boolean {
+export function isSilent(raft: RaftState, peer: Peer | undefined): boolean {
   return peer === undefined || raft.time.monotonicMs - peer.heardAtMs >= raft.config.electionTimeoutMs
 }
 

@@ -86,12 +86,14 @@ function joinRound(raft: RaftState, leader: Leader): void {
 /**
  * Sends an AppendEntries without entries. If the leader is still probing (searching for the point where the two logs
  * agree), the heartbeat repeats the probe's question. Otherwise, if entries are in flight, `mark` records how far they
- * go, so that the response reveals whether they were lost.
+ * go, so that the response reveals whether they were lost. That would be wrong for entries that are still in transit on
+ * a slow link. The leader would send them again, and the copies would delay further entries (H10).
  */
 function sendHeartbeat(raft: RaftState, leader: Leader, peer: Peer): void {
   const { progress } = peer
   const prev = progress.kind === 'probe' ? entryBefore(raft, progress.nextIndex) : provenEntry(raft, peer)
-  if (progress.kind === 'replicate' && progress.mark === null && progress.nextIndex - 1 > peer.matchIndex) {
+  const hasUnacknowledged = progress.kind === 'replicate' && progress.nextIndex - 1 > peer.matchIndex
+  if (hasUnacknowledged && progress.mark === null && !peer.hasEntriesInTransit) {
     progress.mark = { round: leader.round, sentIndex: progress.nextIndex - 1 }
   }
   sendAppend(raft, leader, peer, prev, [], leader.round)

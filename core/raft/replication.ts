@@ -19,6 +19,7 @@
  */
 import { assert } from '../base/assert.ts'
 import { clusterTimeNow } from './clock.ts'
+import { noteLoss, noteReceived } from './delivery.ts'
 import {
   append,
   bytesBetween,
@@ -173,6 +174,7 @@ export function onAppendEntriesResult(
   const { matchIndex, receivedIndex, refusal, round, roomBytes } = message
   peer.room = { bytes: roomBytes, index: receivedIndex }
   const rose = acknowledge(peer, Math.min(matchIndex, lastIndex(log)))
+  const wasStreaming = peer.progress.kind === 'replicate'
   if (peer.progress.kind === 'snapshot') resumeFromLog(raft, peer)
   else if (refusal === null) accepted(peer, receivedIndex, round)
   else
@@ -182,6 +184,10 @@ export function onAppendEntriesResult(
       lastCommonIndex(raft, refusal.hintIndex, refusal.hintTerm),
       receivedIndex,
     )
+  noteReceived(peer, receivedIndex)
+  // A follower whose disk is full drops entries itself. Another leader could not change that.
+  const hasLostEntries = wasStreaming && peer.progress.kind === 'probe' && roomOf(raft, peer) > 0
+  if (hasLostEntries) noteLoss(raft, peer, receivedIndex)
   if (rose) advanceCommit(raft, leader)
   answerRound(raft, leader, peer, message)
 }

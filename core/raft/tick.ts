@@ -2,6 +2,7 @@
  * Handles a tick (3.4, 6.2): a leader sends heartbeats, and checks whether it still has a quorum; any other
  * node checks whether it still has a leader.
  */
+import { cannotDeliver, stepAside } from './delivery.ts'
 import { releaseRemoved } from './membership-change.ts'
 import { isAlone, onElectionTimeout } from './election.ts'
 import type { RaftState } from './raft.ts'
@@ -30,6 +31,7 @@ function onLeaderTick(raft: RaftState, leader: Leader, stoodStill: boolean): voi
     leader.quorumGraceUntilMs = now + raft.config.electionTimeoutMs
   }
   if (now >= quorumDeadline(raft, leader)) return becomeFollower(raft, raft.term, null)
+  if (cannotDeliver(raft, leader)) return stepAside(raft)
   if (leader.transfer !== null && now >= leader.transfer.deadlineMs) {
     const { isLeaving } = leader.transfer
     endPending(raft, leader, 'timedOut')

@@ -29,13 +29,14 @@ import {
 import type { CommittedEntry, Recorder, Restored, SliceHistory } from '../../core/machine/index.ts'
 import type { Entry, SnapshotMeta } from '../../core/raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
+import { catchUpMs } from './catch-up.ts'
 import type { NodeStart, NodeState } from './node-state.ts'
 import { Replay } from './replay.ts'
 import { type RestoreSteps, restoreSteps } from './restore-steps.ts'
 import type { Installed } from './snapshots.ts'
 import { unusableStateError } from './state-errors.ts'
 
-/** Maximum time on a restore or the backlog before yielding to the event loop. */
+/** The time on a restore or the backlog before yielding to the event loop, unless that is busy (catch-up.ts). */
 const TIME_SLICE_MS = 4
 /** This much of a replay is applied at once, which takes about one time slice. The rest goes through the backlog. */
 const DIRECT_REPLAY_BYTES = 16 * 1024
@@ -138,6 +139,10 @@ export class Applier {
   /** Whether committed entries wait to be applied. */
   get isBusy(): boolean {
     return this.#restore !== undefined || this.#backlog.length > 0 || this.#next.length > 0
+  }
+
+  get isRestoring(): boolean {
+    return this.#restore !== undefined
   }
 
   #applyOrBeginRestore(entry: Entry, atMs: number): void {
@@ -306,20 +311,21 @@ export class Applier {
 
   #scheduleTimeSlice(): void {
     const generation = this.#generation
+    const scheduledAtMs = this.#node.nowMs()
     this.#node.ports.clock.soon(() => {
       if (generation !== this.#generation) return
       try {
-        this.#runTimeSlice()
+        this.#runTimeSlice(Math.max(TIME_SLICE_MS, catchUpMs(this.#node.nowMs() - scheduledAtMs)))
       } catch (error) {
         this.#node.fail(error as Error)
       }
     })
   }
 
-  #runTimeSlice(): void {
+  #runTimeSlice(lengthMs: number): void {
     const node = this.#node
     const generation = this.#generation
-    const slice = new TimeSlice(node.ports.clock, TIME_SLICE_MS)
+    const slice = new TimeSlice(node.ports.clock, lengthMs)
     let awaited: Promise<unknown> | void = undefined
     do {
       if (this.#restore === undefined) this.#takeFromBacklog()

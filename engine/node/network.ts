@@ -4,7 +4,7 @@ import type { ConfirmedVersions, PeerStats, Transport } from '../ports.ts'
 import type { NodeId } from '../../core/raft/index.ts'
 import type { AuthorizedCall } from './replicated-log.ts'
 
-export interface Network extends Pick<Transport, 'send' | 'call'> {
+export interface Network extends Pick<Transport, 'send' | 'call' | 'hasEntriesInTransit'> {
   /** On the leader: admits the empty node at an address, and resolves with its id. */
   invite(address: string, call: AuthorizedCall): Promise<NodeId>
   /** Statistics of the connections to the members; for metrics. */

@@ -82,9 +82,21 @@ export class ReadWaiters {
     return { id, point: this.#wait(id, deadline, { level, isForPeer }) }
   }
 
-  /** How read `id` is to be confirmed; undefined when no caller waits for it any more. */
+  /** How read `id` is to be confirmed; undefined when it is confirmed, or no caller waits for it any more. */
   levelOf(id: number): 'leader' | 'strong' | undefined {
-    return this.#waiting.get(id)?.level
+    return this.#unconfirmed(id)?.level
+  }
+
+  /** The latest deadline of these reads, or -Infinity if none of them waits to be confirmed. */
+  latestDeadlineMs(ids: readonly number[]): number {
+    let latestMs = -Infinity
+    for (const id of ids) latestMs = Math.max(latestMs, this.#unconfirmed(id)?.deadlineMs ?? -Infinity)
+    return latestMs
+  }
+
+  #unconfirmed(id: number): Waiting | undefined {
+    const read = this.#waiting.get(id)
+    return read?.point === undefined ? read : undefined
   }
 
   /** Waits until this node has applied the log up to `point`, and has also reached `minRevision`. */
@@ -113,9 +125,12 @@ export class ReadWaiters {
     await read
   }
 
-  /** Gives read `id` its confirmed point. A peer's read is answered now, and any other read waits for `advance`. */
+  /**
+   * Gives read `id` its confirmed point, unless it has one. A peer's read is answered now, and any other read waits for
+   * `advance`.
+   */
   confirm(id: number, point: ReadPoint): void {
-    const read = this.#waiting.get(id)
+    const read = this.#unconfirmed(id)
     if (read === undefined) return
     read.point = point
     if (!read.isForPeer) return
@@ -140,7 +155,7 @@ export class ReadWaiters {
 
   /** Holds a read that the node cannot confirm yet, until `takeHeld` or the read's deadline. */
   hold(id: number): void {
-    if (this.#waiting.has(id)) this.#held.add(id)
+    if (this.#unconfirmed(id) !== undefined) this.#held.add(id)
   }
 
   get hasHeld(): boolean {

@@ -52,6 +52,11 @@ export class Turns {
     this.#turn = turn
   }
 
+  /** Whether `pause` holds the turns back. */
+  get isPaused(): boolean {
+    return this.#isPaused
+  }
+
   /**
    * Requests a turn, which is an early one if this pass has one left. Unless turns are paused, the turn runs before any
    * function that is passed to `Clock.soon` after this call.

@@ -114,6 +114,11 @@ export interface TransportStats {
   readonly refused: number
 }
 
+export interface PeerCallOptions extends Deadline {
+  /** The request must not overtake a large one that was sent to the same peer before it. */
+  readonly followsLargeCalls?: boolean | undefined
+}
+
 /** Connections to the other nodes. Their background work does not keep the process alive. */
 export interface Transport {
   /**
@@ -143,6 +148,11 @@ export interface Transport {
    */
   send(to: NodeId, message: Message): void
   /**
+   * Whether log entries were sent to this peer that have not arrived yet, and still will unless their connection ends.
+   * A transport on which heartbeats can overtake entries for long must implement this.
+   */
+  hasEntriesInTransit?(to: NodeId): boolean
+  /**
    * Sends a request to a member by its id, or to whichever node is at an address, and resolves with the answer. If the
    * call fails, the `outcome` of the error says whether the peer may have acted on it.
    *
@@ -159,7 +169,7 @@ export interface Transport {
   call(
     to: NodeId | { readonly address: string },
     request: Uint8Array,
-    deadline: Deadline,
+    options: PeerCallOptions,
   ): Promise<Uint8Array>
   /** Uses these certificates for new connections. Existing connections stay open. */
   renewCertificates?(certificates: PeerCertificates): void

@@ -166,8 +166,14 @@ export class Rounds {
   measureLag(): void {
     const { lag, applier } = this.#node
     const { index } = this.position
-    if (this.#needsSnapshot) lag.measure(index, index + 1, 'a snapshot from the database')
-    else lag.measure(index, applier.isBusy ? 0 : this.headIndex, 'writes from the database')
+    if (this.#needsSnapshot)
+      lag.measure('log', { done: index, due: index + 1 }, 'a snapshot from the database')
+    else
+      lag.measure(
+        'log',
+        { done: index, due: applier.isBusy ? 0 : this.headIndex },
+        'writes from the database',
+      )
   }
 
   /** Makes the next round due now. */

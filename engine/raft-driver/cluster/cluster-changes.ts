@@ -350,6 +350,14 @@ export class ClusterChanges implements Leader {
     if (to !== undefined) this.#node.events.slowDisk?.(to)
   }
 
+  /**
+   * If this node leads, hands leadership to a voter that keeps up, if there is one. Called at every tick while this
+   * node is so far behind in applying entries that it refuses the writes of all members.
+   */
+  maybeYieldForBacklog(): void {
+    this.#yieldTo(successorWithRoom)
+  }
+
   #yieldTo(find: typeof successorWithRoom): NodeId | undefined {
     const { monotonicMs } = this.#node.time()
     if (!this.#node.leads || monotonicMs < this.#yieldsFromMs) return undefined

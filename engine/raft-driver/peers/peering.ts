@@ -23,6 +23,7 @@ import type {
   IdentityStore,
   NodeDescriptor,
   HandshakeInfo,
+  PeerCallOptions,
   PeerStats,
   Transport,
   TransportHandlers,
@@ -198,12 +199,16 @@ export class Peering implements Network, TransportHandlers {
     this.#parts.transport.send(to, message)
   }
 
+  hasEntriesInTransit(to: NodeId): boolean {
+    return this.#parts.transport.hasEntriesInTransit?.(to) === true
+  }
+
   call(
     to: NodeId | { readonly address: string },
     request: Uint8Array,
-    deadline: CallDeadline,
+    options: PeerCallOptions,
   ): Promise<Uint8Array> {
-    return this.#parts.transport.call(to, request, deadline)
+    return this.#parts.transport.call(to, request, options)
   }
 
   invite(address: string, deadline: CallDeadline): Promise<NodeId> {

@@ -41,8 +41,6 @@ import type { Divergence } from '../divergence.ts'
 const TIMEOUT_MS = 10_000
 /** The maximum number of change log bytes in one answer. A larger block is sent in several pieces. */
 const PIECE_BYTES = 1024 * 1024
-/** The timeout of a `read` call. It is short because the calling node asks again after a second anyway (../read.ts). */
-const READ_TIMEOUT_MS = 1000
 
 /** The parts of the node that are needed to answer calls. */
 export interface ServingNode {
@@ -81,8 +79,7 @@ export async function serve(node: ServingNode, request: Uint8Array): Promise<Uin
 }
 
 async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
-  const timeoutMs = call.kind === 'read' ? READ_TIMEOUT_MS : TIMEOUT_MS
-  const deadline = { deadlineMs: node.nowMs() + timeoutMs }
+  const deadline = { deadlineMs: node.nowMs() + TIMEOUT_MS }
   const { memberQueries } = node
   if (call.kind === 'state') return encodeState(memberQueries.state)
   if (

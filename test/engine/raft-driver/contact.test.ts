@@ -61,7 +61,7 @@ test('a node that is still replacing its keys does not count as up to date, what
     clock.nowMs += 100
     if (raftNode.machine.appliedIndex === appliedIndex) ages.push(raftNode.contactMs())
   }
-  clock.stepMs = 3
+  clock.stepMs = 20
   const plan = { staged: 'r/', parts: 1, prefix: '', spaces: {}, clusterTime: 0, elapsedMs: 0 }
   const { restored } = await propose<{ restored: number }>((w) => encodeRestore(w, { space }, plan))
   clock.stepMs = 0

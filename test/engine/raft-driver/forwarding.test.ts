@@ -218,7 +218,8 @@ test('H31: no write applies twice if a snapshot ends between the entries of a ca
   onNextWrite((request) => (cutOff(follower), leader.raftNode.answer(request).then(lost)), lost)
   outcome(follower.db.put('large', 'x'.repeat(1500), LONG))
   const split = await count(1)
-  await cluster.clock.advance(3000)
+  // The leader has given the follower up by then, and has not yet stepped down because of the lost entries.
+  await cluster.clock.advance(1500)
   void leader.raftNode.snapshot()
   await cluster.clock.advance(200)
   lastIndex = Infinity

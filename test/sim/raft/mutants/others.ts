@@ -39,8 +39,8 @@ export const otherMutants: readonly Mutant[] = [
     edits: [
       edit(
         'follower.ts',
-        'matchIndex: Math.min(receivedIndex, raft.log.durableIndex)',
-        'matchIndex: receivedIndex',
+        'matchIndex: Math.min(receivedIndex, raft.log.durableIndex,',
+        'matchIndex: Math.min(receivedIndex,',
       ),
     ],
   },

@@ -1,0 +1,18 @@
+/**
+ * Lets work that must keep up with the writes, such as applying entries, do so in a busy application.
+ *
+ * Such work yields to the event loop after a few milliseconds, so that it does not delay the application. But if each
+ * pass of the event loop takes 200 ms, a few milliseconds in each pass are only 1 % of the time, and the work falls
+ * behind for good. So work that had to wait goes on for a share of its wait. In an idle process, the waits are short and
+ * nothing changes.
+ *
+ * Use this only for work of which a node runs one at a time. Many tasks that each count the others' time as a wait
+ * would lengthen each other's turns.
+ */
+
+const SHARE_OF_WAIT = 0.25
+/** The manual states this bound. */
+const LONGEST_MS = 50
+
+/** Returns for how many milliseconds unfinished work may occupy the event loop after it has waited `waitedMs`. */
+export const catchUpMs = (waitedMs: number): number => Math.min(LONGEST_MS, waitedMs * SHARE_OF_WAIT)
