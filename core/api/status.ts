@@ -170,7 +170,8 @@ export interface MemberStatus extends Member {
  * - `stopped`: The node has stopped.
  * - `leaving`: The node is leaving its cluster.
  * - `no-leader`: The node knows no leader. On PostgreSQL, it has no contact with the database.
- * - `catching-up`: The node has not yet applied everything that was committed before it started.
+ * - `catching-up`: The node has not yet applied everything that was committed before it started. Or it has freed
+ *   its data to load a snapshot.
  * - `lagging`: The node is more than 5 seconds behind in storing committed writes, for example because its disk hangs.
  * - `awaiting-state`: The cluster still lacks its initial data: a backup has yet to be restored, or the token in the
  *   option `bootstrapToken` has yet to be created.

@@ -92,6 +92,8 @@ export interface Machine {
    * must not be saved as a snapshot.
    */
   hashWithParts: string | undefined
+  /** Whether `freeData` has given up this machine's data. The machine then only waits to be replaced by a snapshot. */
+  isFreed: boolean
   /** The slices that have run a command since the state was loaded. Not replicated. */
   readonly calledSlices: Set<string>
 }
@@ -127,6 +129,7 @@ export function createMachine(slices: readonly Slice[] = []): Machine {
     retiredIndex: 0,
     retiredSlices: new Set(),
     hashWithParts: undefined,
+    isFreed: false,
     calledSlices: new Set(),
   }
 }

@@ -15,13 +15,13 @@
  * A "slice" without "time" is something else: a plugin's part of the machine. The change log is the history of changes
  * that watches read.
  */
-import { assert } from '../../core/base/assert.ts'
 import { TimeSlice } from '../../core/base/time.ts'
 import { isPooled } from '../../core/codec/slabs.ts'
 import {
   apply,
   compactedRevision,
   deferSorting,
+  freeData,
   kindsIn,
   sortDeferred,
   tracesIn,
@@ -33,6 +33,7 @@ import { catchUpMs } from './catch-up.ts'
 import type { NodeStart, NodeState } from './node-state.ts'
 import { Replay } from './replay.ts'
 import { type RestoreSteps, restoreSteps } from './restore-steps.ts'
+import { mostKept } from './snapshot-room.ts'
 import type { Installed } from './snapshots.ts'
 import { unusableStateError } from './state-errors.ts'
 
@@ -105,8 +106,9 @@ export class Applier {
     return this.#backlogBytes > MAX_BACKLOG_BYTES
   }
 
-  /** How long ago the machine was last known to be up to date, in ms. It is 0 if no committed entry waits. */
+  /** How long ago the machine was last known to be up to date, in ms. It is 0 if no committed entry or snapshot waits. */
   get behindMs(): number {
+    if (this.#node.machine.isFreed) return Infinity
     const oldest = this.#restore ?? this.#next.at(-1) ?? this.#backlog[0]
     return oldest === undefined ? 0 : this.#node.nowMs() - oldest.atMs
   }
@@ -123,7 +125,7 @@ export class Applier {
     this.replay.committed(entry, this.#node.machine)
     const isReplay = entry.index <= this.#recoveredIndex
     if (isReplay) this.#replayedBytes += entry.data.length
-    const isBusy = this.isBusy
+    const isBusy = this.isBusy || this.#node.machine.isFreed
     const isLongReplay = isReplay && this.#replayedBytes > DIRECT_REPLAY_BYTES
     if (isLongReplay && !this.#node.snapshots.awaitsReplay) this.#deferWork()
     if (isBusy || isLongReplay) {
@@ -267,11 +269,21 @@ export class Applier {
     })
   }
 
-  /** Replaces the machine by a received snapshot, whose entries this node has not applied one by one. */
-  install(meta: SnapshotMeta, installed: Installed | undefined): void {
-    const node = this.#node
+  /**
+   * Frees the machine's data, to make room for a snapshot that does not fit beside it (snapshot-room.ts). The snapshot
+   * must cover all entries that were added so far. Later entries wait in the backlog until `install` is called.
+   */
+  freeData(): void {
     this.clearBacklog()
-    assert(installed !== undefined, `the snapshot at ${meta.index} was loaded before it counted as received`)
+    freeData(this.#node.machine, mostKept(this.#node))
+  }
+
+  /** Replaces the machine by a received snapshot, whose entries this node has not applied one by one. */
+  install(installed: Installed): void {
+    const node = this.#node
+    const { meta } = installed
+    if (!node.machine.isFreed) this.clearBacklog()
+    else if (this.isBusy) this.#scheduleTimeSlice()
     // If this ends the replay, streams "from now" begin at the revision passed here. They must not miss a write made
     // since the start, so the snapshot's revision is used only if the snapshot is older than the start.
     this.replay.installed(meta, (this.#predatesStart(meta) ? installed : node).machine.revision)

@@ -247,6 +247,8 @@ export interface NodeListener {
    * again until a read has succeeded.
    */
   unreadableLog?(error: Error): void
+  /** The snapshot that this leader was sending to a follower is damaged on the disk. The node takes a new one. */
+  damagedSnapshot?(error: Error): void
   /** A leader's snapshot has replaced the state. The changes that it covers are not reported through `applied`. */
   installed(installed: Installed): void
   /**

@@ -33,6 +33,8 @@ interface ReadyingNode {
   /** Why all calls are refused; undefined while the node runs. */
   readonly refusal: ConcordError | undefined
   readonly isStopped: boolean
+  /** `machine.isFreed` is set while the node loads a snapshot for which it has freed its data. */
+  readonly machine: { readonly isFreed: boolean }
   /** A leader that takes commands is known, or the database answers. */
   readonly hasLeader: boolean
   /** Everything that was committed before the node started is applied. */
@@ -74,6 +76,7 @@ export class Readiness {
     if (node.isStopped) return 'stopped'
     if (node.managed?.isLeaving === true) return 'leaving'
     if (!node.hasLeader) return 'no-leader'
+    if (node.machine.isFreed) return 'catching-up'
     if (!node.hasCaughtUp || node.ports.network?.isBelowFloor === true) return 'catching-up'
     if (node.lag.awaited !== undefined) return 'lagging'
     if (this.owner?.awaitedState() !== undefined) return 'awaiting-state'
@@ -96,6 +99,7 @@ export class Readiness {
   }
 
   #awaitedIn(state: ReadinessState): string | undefined {
+    if (state === 'catching-up' && this.#node.machine.isFreed) return 'a snapshot to be loaded'
     if (state === 'catching-up') return 'the writes that were committed before it started'
     if (state === 'lagging') return this.#node.lag.awaited
     if (state === 'awaiting-state') return this.owner?.awaitedState()

@@ -20,6 +20,7 @@ import {
   createMachine,
   snapshotLoader,
   type Machine,
+  type MemoryUse,
   type Slice,
 } from '../../core/machine/index.ts'
 import type { Clock, RecoveredLog, SnapshotReader } from '../ports.ts'
@@ -116,12 +117,17 @@ async function load(
   }
 }
 
-/** Builds the machine from the bytes of the snapshot at `index`. Throws like `recover`. */
+/**
+ * Builds the machine from the bytes of the snapshot at `index`. Throws like `recover`.
+ *
+ * @param onProgress called after each piece, with the memory that the new machine takes so far.
+ */
 export async function loadMachine(
   chunks: AsyncIterable<Uint8Array>,
   index: number,
   slices: readonly Slice[],
   { clock, dataDir }: Pick<RecoveryPorts, 'clock' | 'dataDir'>,
+  onProgress?: (loaded: MemoryUse) => void,
 ): Promise<Machine> {
   const loader = snapshotLoader(slices)
   try {
@@ -129,6 +135,7 @@ export async function loadMachine(
     for await (const chunk of chunks) {
       for (let at = 0; at < chunk.length; at += PIECE_BYTES) {
         loader.push(chunk.subarray(at, at + PIECE_BYTES))
+        onProgress?.(loader.memoryUse)
         if (timeSlice.isOver) await timeSlice.next()
       }
     }

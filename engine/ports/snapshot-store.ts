@@ -23,8 +23,12 @@ export interface SnapshotReader {
 }
 
 export interface SnapshotStore {
-  /** The newest complete snapshot; undefined when there is none. Rejects with `CORRUPTED`. */
-  latest(): Promise<SnapshotReader | undefined>
+  /**
+   * The newest complete snapshot; undefined when there is none. Rejects with `CORRUPTED`.
+   *
+   * @param options `verify` checks the whole file first, even if this process has written it. A damaged one is skipped.
+   */
+  latest(options?: { readonly verify: boolean }): Promise<SnapshotReader | undefined>
   create(meta: SnapshotMeta): Promise<SnapshotWriter>
   /** Deletes snapshots older than the newest one that are not open for reading. */
   prune(): Promise<void>

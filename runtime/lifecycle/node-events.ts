@@ -111,6 +111,8 @@ export function nodeListener({
         { err: error },
         'cannot read the log for a follower: it gets a snapshot instead. Check the disk',
       ),
+    damagedSnapshot: (error) =>
+      log.warn({ err: error }, 'the snapshot for a follower is damaged: a new one is taken. Check the disk'),
     membership: (membership) => {
       const { voters, learners } = membership
       log.info({ voters, learners }, 'membership')

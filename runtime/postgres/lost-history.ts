@@ -227,6 +227,23 @@ function lostError(loss: Loss): ConcordError {
 }
 
 /**
+ * The error for a process that has freed its data to load a snapshot, if the database has then lost that snapshot. The
+ * log continues after the freed state, so the process can go on only by starting again.
+ */
+export function lostSnapshotError({ appliedIndex: index, revision, wallTime }: Machine): ConcordError {
+  const loss: Loss = {
+    index,
+    entries: 0,
+    keptRevision: revision,
+    revision,
+    fromMs: wallTime,
+    untilMs: wallTime,
+  }
+  const text = `the database has lost the snapshot that this process was loading, and may have lost writes after revision ${revision}: a standby that was behind was promoted, or a backup of the database was restored`
+  return new ConcordError('DIVERGED', text, { details: { reason: 'history-lost', ...loss } })
+}
+
+/**
  * The error for a store that is gone altogether. A node does not restart by itself after this error. It would create an
  * empty store, without the access tokens that protected the old one.
  */

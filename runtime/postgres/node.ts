@@ -167,7 +167,7 @@ export class PostgresNode extends Node implements ManagedLog {
   }
 
   canReadNow(consistency: Consistency): boolean {
-    return consistency === 'eventual' && this.stopCause === undefined
+    return consistency === 'eventual' && this.stopCause === undefined && !this.machine.isFreed
   }
 
   readPoint(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint> {

@@ -50,17 +50,17 @@ export class PostgresReader {
 
   /**
    * Resolves when a read may use the machine. An `eventual` read needs no barrier, and accepts what the process has
-   * applied so far. Any read also waits until the store's revision (its counter of changes) has reached `minRevision`.
+   * applied so far, unless the process has freed its data to load a snapshot. Any read also waits until the store's
+   * revision (its counter of changes) has reached `minRevision`.
    */
   async point(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint> {
     const node = this.#node
     const { signal } = deadline
     if (node.refusal !== undefined) throw node.refusal
     if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
-    const point =
-      consistency === 'eventual'
-        ? { index: node.machine.appliedIndex, clusterTime: node.clusterTimeNow() }
-        : await this.#barrier(consistency, deadline)
+    const point = node.canReadNow(consistency)
+      ? { index: node.machine.appliedIndex, clusterTime: node.clusterTimeNow() }
+      : await this.#barrier(consistency === 'eventual' ? 'leader' : consistency, deadline)
     if (minRevision <= node.machine.revision) return point
     // Another process has probably written that revision already. Fetch it now, instead of at the next regular poll.
     node.rounds.request()

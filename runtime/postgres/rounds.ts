@@ -22,13 +22,14 @@
  */
 import { Backoff } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
-import { tracesIn } from '../../core/machine/index.ts'
+import { type MemoryUse, tracesIn } from '../../core/machine/index.ts'
 import type { TakenBatches } from '../../engine/node/proposals.ts'
+import { fitsBeside } from '../../engine/node/snapshot-room.ts'
 import { skippedBySnapshot } from '../../engine/node/waiters.ts'
 import { isTransient } from './availability.ts'
 import { TERM, entryOf, originPrefixOf } from './entries.ts'
 import type { LogRow, LogTable, Position, Round } from './log-table.ts'
-import type { SeenHistory } from './lost-history.ts'
+import { type SeenHistory, lostSnapshotError } from './lost-history.ts'
 import type { PostgresNode } from './node.ts'
 
 /** Delays between attempts while the database fails. */
@@ -277,6 +278,7 @@ export class Rounds {
       node.reader.putBack(reads)
       return this.#reload()
     }
+    if (node.machine.isFreed) throw lostSnapshotError(node.machine)
     this.#reads.backoff.reset()
     if (entry !== undefined) this.#appends.backoff.reset()
     const rows = this.#receivable(round.rows)
@@ -382,8 +384,11 @@ export class Rounds {
     else if (entry !== undefined) node.proposals.failUnknown(entry.taken, skippedBySnapshot)
     this.#pending = undefined
     this.#isRequested = true
+    const makeRoom = (loadedUse: MemoryUse): void => {
+      if (!node.machine.isFreed && !fitsBeside(node, loadedUse)) node.applier.freeData()
+    }
     const loaded = await node.sharedSnapshots
-      .load(this.position)
+      .load(this.position, makeRoom)
       .catch((error: unknown) => this.#failed(error))
     // The load has failed, or has reached another server after a failover. The next round shows what to do.
     if (loaded === undefined || node.isStopped) return
@@ -391,7 +396,7 @@ export class Rounds {
     this.position = loaded.position
     this.#seen.received(this.position)
     this.headIndex = Math.max(this.headIndex, loaded.position.index)
-    node.applier.install(loaded.meta, loaded)
+    node.applier.install(loaded)
     node.reader.advance()
   }
 }

@@ -152,6 +152,12 @@ export function rebuildIndex(machine: Machine, owner: string, name: string): boo
   return true
 }
 
+/** Frees the entries of all indexes, and keeps their definitions. Call this when the users' keys have been freed. */
+export function emptyIndexes(machine: Machine): void {
+  for (const [id, { definition, building }] of Array.from(machine.indexes))
+    addIndex(machine, id, definition, building)
+}
+
 export function dropIndexesOf(machine: Machine, owner: string): void {
   for (const id of machine.indexes.keys()) {
     if (id.startsWith(`${owner}/`)) dropIndex(machine, owner, id.slice(owner.length + 1))

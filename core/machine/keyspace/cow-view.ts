@@ -53,8 +53,11 @@ export interface ViewReader {
   lost: Loss | undefined
 }
 
-/** Why a reader was dropped: the budget was exceeded, nothing was read for `idleMs`, or the node has closed. */
-export type Loss = 'limit' | { readonly idleMs: number } | 'closed'
+/**
+ * Why a reader was dropped: the budget was exceeded, nothing was read for `idleMs`, the node has freed its data to load
+ * a snapshot, or the node has closed.
+ */
+export type Loss = 'limit' | { readonly idleMs: number } | 'freed' | 'closed'
 
 /** A saved record, as it was when the view was opened. */
 interface Kept {

@@ -16,6 +16,7 @@
  * if it has a deadline. `order` may lag behind, and is brought up to date before it is read.
  */
 import { type Encoded, openedBytes, type Stored } from '../../codec/index.ts'
+import { ConcordError } from '../../errors.ts'
 import type { Columns } from './columns.ts'
 import * as columns from './columns.ts'
 import { type Deadlines, collectSlots, createDeadlines, earliest, schedule } from './deadlines.ts'
@@ -57,6 +58,8 @@ export interface Keyspace {
   /** `hashA` and `hashB` are the two halves of a hash of all records, by which nodes compare their states. */
   hashA: number
   hashB: number
+  /** Set once the records have been freed, to the memory that they took (free-data.ts). The space cannot be read then. */
+  freedUse: { readonly bytes: number; readonly heapBytes: number } | undefined
 }
 
 /** An index or other data that is derived from a space. It is notified when a key is added, set or removed. */
@@ -85,14 +88,20 @@ export function createKeyspace(id: number, { isLarge = false, ordersTies = false
     derived: undefined,
     hashA: 0,
     hashB: 0,
+    freedUse: undefined,
   }
 }
 
 // ---------------------------------------------------------------------------------------------- reading
 
 /** The slot of a key, valid until the space changes; -1 when the key is absent. */
-export const find = (space: Keyspace, key: string): number =>
-  findSlot(space.table, space.columns, key, keyHash(space.id, key))
+export function find(space: Keyspace, key: string): number {
+  if (space.freedUse !== undefined) throw freedError()
+  return findSlot(space.table, space.columns, key, keyHash(space.id, key))
+}
+
+const freedError = (): ConcordError =>
+  new ConcordError('NOT_READY', 'this node has freed its old data, and is loading a snapshot')
 
 export const keyAt = (space: Keyspace, slot: number): string => columns.keyAt(space.columns, slot)
 
@@ -138,6 +147,7 @@ export function findRecord(space: Keyspace, key: string): RecordView | undefined
 
 /** Returns up to `max` keys in order, from `bound` on. The key `bound` itself is included only if `inclusive`. */
 export function keysInOrder(space: Keyspace, bound: string, inclusive: boolean, max: number): string[] {
+  if (space.freedUse !== undefined) throw freedError()
   mergeOrder(space)
   sortFrom(space.order, bound, max + 1, existsIn(space))
   return keysFrom(space.order, bound, inclusive, max)
@@ -148,6 +158,7 @@ export function keysInOrder(space: Keyspace, bound: string, inclusive: boolean, 
  * the lengths of chunks instead of visiting each key.
  */
 export function countKeys(space: Keyspace, prefix: string): number {
+  if (space.freedUse !== undefined) throw freedError()
   mergeOrder(space)
   if (prefix === '') return space.count
   const { from, to } = beginningWith(prefix)

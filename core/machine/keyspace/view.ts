@@ -273,6 +273,10 @@ export class View {
 
   #lost({ lost, budget: { limitBytes } }: ViewReader): ConcordError {
     if (lost === 'closed') return new ConcordError('STOPPED', 'this node has closed')
+    if (lost === 'freed') {
+      const text = 'this node has freed its old data to load a snapshot; continue after details.cursor'
+      return new ConcordError('SNAPSHOT_TOO_OLD', text, { details: { cursor: this.#last } })
+    }
     if (typeof lost === 'object') {
       const text = `nothing was read for ${lost.idleMs} ms, and keys have changed since; continue after details.cursor`
       return new ConcordError('SNAPSHOT_TOO_OLD', text, { details: { cursor: this.#last } })

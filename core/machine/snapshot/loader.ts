@@ -15,8 +15,10 @@
  */
 import { MalformedError, type Reader } from '../../codec/bytes.ts'
 import { restoreFacts, restoreSettings, restoreSpaces } from '../facts.ts'
+import { freeData } from '../free-data.ts'
 import { type Keyspace, restore } from '../keyspace/keyspace.ts'
 import { type Machine, FACTS, FIRST_PLUGIN_SPACE, REQUESTS, createMachine, stateHash } from '../machine.ts'
+import { type MemoryUse, memoryUse, noUse } from '../memory-use.ts'
 import { isBefore } from '../keyspace/order.ts'
 import { GROUP, preloadPlaces } from '../keyspace/preload.ts'
 import type { Slice } from '../slices/slice.ts'
@@ -49,6 +51,20 @@ export class SnapshotLoader {
   /** Loads the next bytes of the snapshot. The caller may reuse the array afterwards. */
   push(chunk: Uint8Array): void {
     for (const frame of this.#frames.read(chunk)) this.#load(frame)
+    if (this.#machine.isFreed) freeData(this.#machine, noUse())
+  }
+
+  /** The memory that the records take which have been loaded so far. */
+  get memoryUse(): MemoryUse {
+    return memoryUse(this.#machine)
+  }
+
+  /**
+   * Makes the loader only check the snapshot, which takes almost no memory. It frees the records that it has loaded, and
+   * from now on frees them after each `push`. `finish` then returns a machine that `isFreed`.
+   */
+  checkOnly(): void {
+    if (!this.#machine.isFreed) freeData(this.#machine, noUse())
   }
 
   /** Returns the machine. Throws `MalformedError` unless the whole snapshot has been pushed. */

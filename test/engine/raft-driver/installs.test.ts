@@ -19,8 +19,10 @@ function receiver() {
   const owner = {
     input: (input: Input) => inputs.push(input),
     fail: (error: Error) => failures.push(error),
+    machine: createMachine(),
+    limits: {},
   }
-  const installs = new Installs({ clock, snapshots }, [], owner)
+  const installs = new Installs({ clock, snapshots }, [], owner as never)
   const come = (data: Uint8Array): void =>
     installs.write([{ kind: 'chunk', meta, offset: 0, data, done: true }])
   const seen = (): string[] => inputs.map(({ type }) => type)
@@ -51,6 +53,7 @@ test('H37: a snapshot that finds no space is refused after a delay, the node con
   come(whole())
   await clock.settle()
   assert.deepEqual(seen(), ['snapshotRejected', 'snapshotReceived'])
+  installs.dropSkipped()
   assert.equal(installs.take(meta), undefined, 'a snapshot that the core did not install is released')
   await installs.stop()
 })

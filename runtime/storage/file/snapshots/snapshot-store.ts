@@ -106,14 +106,21 @@ export class FileSnapshots implements SnapshotStore {
     return newest === undefined || newest.isReplaced === true ? [] : [newest]
   }
 
-  async latest(): Promise<SnapshotReader | undefined> {
+  async latest({ verify } = { verify: false }): Promise<SnapshotReader | undefined> {
     for (const known of this.#known) {
       if (known.damage !== undefined) continue
-      const file = await this.#openWhole(known)
+      if (verify) known.verified = false
+      // Count the reader already, or `prune` could delete the file while it is being opened.
+      known.readers++
+      let file: SnapshotFile | undefined
+      try {
+        file = await this.#openWhole(known)
+      } finally {
+        if (file === undefined) await this.#release(known)
+      }
       if (file === undefined) continue
       this.#options.space.snapshotTaken(file.payloadBytes)
       known.bytes = file.payloadBytes
-      known.readers++
       return new FileSnapshotReader(file, () => this.#release(known))
     }
     return undefined

@@ -350,6 +350,73 @@ test('a process is not ready while it takes long to load the snapshot that it ne
   assert.equal(b.local.get('n'), await a.get('n'))
 })
 
+/** A process whose data takes most of its quota, and which is held up before the last part of the snapshot that it needs. */
+async function withFreedData(t: TestContext) {
+  const proxy = await proxied(t)
+  const store = newStore(t, { limits: { memoryBytes: 4 * MiB }, snapshot: { keepBytes: 0 } })
+  const [a, b] = [await store.join(), await store.join({}, proxy.url)]
+  await fill(a, 50)
+  await a.put('mode', 'old')
+  await b.get('mode')
+  proxy.refuse()
+  await until('b has noticed', async () => !(await b.status()).ready)
+  await a.put('mode', 'new')
+  await a.put('other', 1)
+  await a.cluster.snapshot()
+  const [reached, lastPart] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  t.after(() => lastPart.resolve())
+  // oxlint-disable-next-line typescript/unbound-method -- called with its `this` below
+  const { readPart } = SnapshotTable.prototype
+  t.mock.method(
+    SnapshotTable.prototype,
+    'readPart',
+    async function (this: SnapshotTable, ...[snapshot, part]: Parameters<typeof readPart>) {
+      if (part === snapshot.parts - 1) {
+        reached.resolve()
+        await lastPart.promise
+      }
+      return readPart.call(this, snapshot, part)
+    },
+  )
+  proxy.restore()
+  await reached.promise
+  return { a, b, proxy, goOn: lastPart.resolve }
+}
+
+test('a process frees its data if the snapshot does not fit beside it, and no read sees an empty store', async (t) => {
+  const { a, b, goOn } = await withFreedData(t)
+  assert.throws(() => b.local.get('mode'), { code: 'NOT_READY' })
+  assert.equal((await b.status()).readiness, 'catching-up')
+  const eventual = b.get('mode', { consistency: 'eventual' })
+  goOn()
+  assert.equal(await eventual, 'new')
+  await b.ready()
+  assert.deepEqual(await whole(b), await whole(a))
+})
+
+test('a process that has freed its data loads the snapshot again after an outage', async (t) => {
+  const { a, b, proxy, goOn } = await withFreedData(t)
+  proxy.refuse()
+  goOn()
+  await until('b has noticed', async () => (await b.status()).readiness === 'no-leader')
+  assert.throws(() => b.local.get('mode'), { code: 'NOT_READY' })
+  proxy.restore()
+  assert.deepEqual(await whole(b), await whole(a))
+})
+
+test('snapshots go on while the erasure of changes keeps failing', async (t) => {
+  const { join, sql } = newStore(t, WATCHES)
+  const a = await join()
+  const { revision } = await a.put('password', 'hunter2')
+  await a.cluster.snapshot()
+  await sql(`create function S.refuse() returns trigger language plpgsql as $$ begin raise 'refused'; end $$`)
+  await sql('create trigger refuse before delete on S.changes for each row execute function S.refuse()')
+  await a.compactHistory({ revision })
+  const { appliedIndex } = await a.status()
+  await fill(a, 20)
+  await until('a snapshot is taken', async () => (await a.status()).snapshotIndex > appliedIndex)
+})
+
 test('a write whose answer was lost is not applied again after a reload', async (t) => {
   const proxy = await proxied(t)
   const { join, sql, number } = newStore(t)
