@@ -39,8 +39,11 @@ import type { Divergence } from '../divergence.ts'
  * itself.
  */
 const TIMEOUT_MS = 10_000
-/** The maximum number of change log bytes in one answer. A larger block is sent in several pieces. */
-const PIECE_BYTES = 1024 * 1024
+/**
+ * The maximum number of change log bytes in one answer. A usual block fits. A larger block is sent in several pieces, so
+ * that one answer does not occupy a narrow link for long.
+ */
+const PIECE_BYTES = 192 * 1024
 
 /** The parts of the node that are needed to answer calls. */
 export interface ServingNode {

@@ -42,14 +42,23 @@ interface Asking {
   readonly asked: string[]
 }
 
-function asking(node: Kept, others: Readonly<Record<string, Kept | 'off' | 'away'>>): Asking {
+function asking(
+  node: Kept,
+  others: Readonly<Record<string, Kept | 'off' | 'away'>>,
+  { readPoint = async (): Promise<void> => {}, answerMs = 0 } = {},
+): Asking {
   const clock = new ManualClock()
   const asked: string[] = []
-  const call = (to: string | { readonly address: string }, request: Uint8Array): Promise<Uint8Array> => {
+  const call = (
+    to: string | { readonly address: string },
+    request: Uint8Array,
+    { deadlineMs }: { readonly deadlineMs: number },
+  ): Promise<Uint8Array> => {
     const name = typeof to === 'string' ? to : to.address
     const other = others[name]!
     asked.push(name)
     if (other === 'away') return Promise.reject(new ConcordError('CANNOT_CONNECT', 'not reached'))
+    if (deadlineMs < clock.nowMs + answerMs) return Promise.reject(new ConcordError('TIMEOUT', 'too late'))
     const changeLog = other === 'off' ? undefined : other.log
     return serve({ nowMs: () => 0, changeLog } as unknown as ServingNode, request)
   }
@@ -63,6 +72,7 @@ function asking(node: Kept, others: Readonly<Record<string, Kept | 'off' | 'away
       membership: { voters, outgoing: [], learners: [], members: {}, removed: [] },
       nowMs: () => clock.nowMs,
       refusal: undefined,
+      readPoint,
       fail: (error) => assert.fail(error),
     },
   )
@@ -270,4 +280,53 @@ test('pieces of different blocks are never joined', async () => {
   }
   await untilDone(asking(node, others), node)
   assert.deepEqual(await node.revisions(0), [1, 2, 3, 4])
+})
+
+test('a member that cannot read its history is passed over, and does not stop the node that asks', async (t) => {
+  const node = await member(130, 70)
+  const [leader, second] = [await member(800, 90), await member(800, 90)]
+  t.mock.method(leader.log, 'load', () => Promise.reject(new ConcordError('STORAGE_FAILED', 'EIO')))
+  install(node, leader)
+  await untilDone(asking(node, { leader, second }), node)
+  assert.deepEqual(await node.revisions(0), upTo(800))
+})
+
+test('a snapshot that is older than the recorded changes hides none of them, also after a restart', async () => {
+  const disk = new CrashDisk()
+  await member(500, 70, undefined, disk)
+  const restartedDisk = disk.processCrash()
+  const node = await keptOn(restartedDisk, entries)
+  install(node, await member(300, 100))
+  node.apply(entries.slice(300, 600))
+  await node.saved()
+  assert.deepEqual(await node.revisions(0), upTo(600))
+
+  const restarted = await keptOn(restartedDisk.processCrash(), entries)
+  restarted.apply(entries.slice(0, 600))
+  assert.deepEqual(await restarted.revisions(0), upTo(600))
+})
+
+test('each gap gets all its rounds, even if the gap before it was given up', async () => {
+  const node = await member(100, 50)
+  const roundsFor = async (applied: number): Promise<number> => {
+    install(node, await member(applied, 100))
+    await untilDone(asks, node)
+    return asks.asked.splice(0).length
+  }
+  const asks = asking(node, { leader: 'away' })
+  assert.deepEqual([await roundsFor(200), await roundsFor(300)], [30, 30])
+})
+
+test('the fetching waits for the entries that the node lacks, and gives a slow answer more time', async () => {
+  const node = await member(130, 70)
+  const leader = await member(300, 90)
+  install(node, leader)
+  const caughtUp = Promise.withResolvers<void>()
+  const asks = asking(node, { leader }, { readPoint: () => caughtUp.promise, answerMs: 8000 })
+  asks.missing.maybeFetch()
+  await settled()
+  assert.deepEqual(asks.asked, [])
+  caughtUp.resolve()
+  await untilDone(asks, node)
+  assert.deepEqual(await node.revisions(0), upTo(300))
 })

@@ -116,12 +116,7 @@ export const changeMutants: readonly Mutant[] = [
     id: 'W10',
     name: 'continues after a leader’s snapshot as if it had the changes before it',
     needs,
-    edits: [
-      inLog(
-        '    this.#blocks.dropOpen()\n    this.#revision = machine.revision\n    this.#beginAfter(machine, snapshot)\n',
-        '    this.#revision = machine.revision\n',
-      ),
-    ],
+    edits: [inLog('      this.#blocks.dropOpen()\n      this.#beginAfter(machine, snapshot)\n', '')],
   },
   {
     id: 'W11',
