@@ -7,8 +7,9 @@
  * - On PostgreSQL, one process normally does. Another process steps in after a delay, or if its own read finds a due
  *   key.
  *
- * A command names a limited number of keys, and a node has only one such command under way at a time. The cost depends
- * only on the keys that expire, not on the size of the store.
+ * A command names a limited number of keys. A node proposes its commands in rounds, and has one round under way at a
+ * time. A round normally has one command. It has more if commits are slow, because due keys would otherwise pile up.
+ * The cost depends only on the keys that expire, not on the size of the store.
  *
  * A command carries the term in which its keys were chosen, and has no effect in any other term. So a leader's decision
  * is not applied after the leadership has changed (H23 in docs/internals/hazards.md).
@@ -28,6 +29,11 @@ import type { NodeState } from './node-state.ts'
 
 /** Timeout of an `expire` command. Reads that wait for it have their own deadlines. */
 const EXPIRE_TIMEOUT_MS = 60_000
+/**
+ * A round gets one command for each `msPerCommand` that the previous round has taken. The other two limits keep a round
+ * from blocking the event loop for long.
+ */
+const ROUND = { msPerCommand: 8, mostCommands: 20, mostKeys: 10_000 }
 /** The pause between two attempts of `retryExpiry`. It is shorter than an election. */
 const RETRY_MS = 50
 /**
@@ -37,7 +43,7 @@ const RETRY_MS = 50
  * Two codes are left out on purpose:
  *
  * - `TIMEOUT`: an attempt may use all the time of its read, so none remains for another attempt.
- * - `STOPPED`: it may come from this node, and a read that kept trying would delay the node's close.
+ * - `STOPPED`: it comes from this node, and a read that kept trying would delay the node's close. See `asLostLeader`.
  */
 export const TRANSIENT = codesOf(['noLeader', 'overloaded', 'connectionLost'], { also: ['CANNOT_CONNECT'] })
 
@@ -67,7 +73,8 @@ export class Expiry {
   readonly #cleanup: TelemetryEvent<TelemetryEvents['ttl.cleanup']>
   /** The keys that reads wait for, by `idOf`, in the order in which the reads have found them. */
   readonly #awaited = new Map<string, Awaited>()
-  #underWay = false
+  #commandsUnderWay = 0
+  #lastRoundMs = 0
 
   constructor(
     node: NodeState,
@@ -79,41 +86,48 @@ export class Expiry {
     this.#cleanup = cleanup
   }
 
-  /** Whether an `expire` command has been proposed, and has neither been applied nor failed yet. */
-  get isUnderWay(): boolean {
-    return this.#underWay
+  /** How many `expire` commands have been proposed, and have neither been applied nor failed yet. */
+  get commandsUnderWay(): number {
+    return this.#commandsUnderWay
   }
 
   /**
-   * Proposes a command for the due keys, unless one is under way. If this node may not expire keys, rejects the waiting
+   * Begins a round for the due keys, unless one is under way. If this node may not expire keys, rejects the waiting
    * reads instead. Called at every tick of the node's timer, by `gone`, and after each successful command.
    */
   maybeExpire(): void {
     const term = this.#policy.term()
-    if (this.#underWay) return
+    if (this.#commandsUnderWay > 0) return
     if (term === undefined) {
       if (this.#awaited.size === 0) return
       const error = new ConcordError('NO_LEADER', 'this node no longer leads')
       this.#answer([...this.#awaited.keys()], ({ gone }) => gone.reject(error))
       return
     }
-    const keys = this.#collect()
+    const keys = this.#collectRound()
     // Even without due keys, propose a command if expired request ids take memory that writes may need. The store
     // remembers request ids to recognize repeated writes, and each log entry removes a few expired ones. A store that
     // refuses writes gets no other entries, so it needs this empty command to remove them.
-    if (keys.size === 0 && !this.#node.memory.hasExpiredRequests(this.#policy.dueTime())) return
-    this.#underWay = true
-    this.#propose(term, [...keys.values()]).then(
+    if (keys.length === 0 && !this.#node.memory.hasExpiredRequests(this.#policy.dueTime())) return
+    const { batch } = this.#node.machine.settings
+    do this.#expire(term, keys.splice(0, batch))
+    while (keys.length > 0)
+  }
+
+  /** Proposes one command, and tells its outcome to the reads that wait for its keys. */
+  #expire(term: number, keys: readonly DueKey[]): void {
+    this.#commandsUnderWay++
+    this.#propose(term, keys).then(
       () => {
-        this.#underWay = false
-        this.#answer(keys.keys(), ({ gone }) => gone.resolve())
+        this.#commandsUnderWay--
+        this.#answer(keys.map(idOf), ({ gone }) => gone.resolve())
         this.maybeExpire()
       },
       // The command has failed, for example because the node has stopped or lost leadership. Keys that were not deleted
       // stay due, so a later command or the next leader finds them again.
       (error: Error) => {
-        this.#underWay = false
-        this.#answer(keys.keys(), ({ gone }) => gone.reject(error))
+        this.#commandsUnderWay--
+        this.#answer(keys.map(idOf), ({ gone }) => gone.reject(error))
       },
     )
   }
@@ -142,18 +156,31 @@ export class Expiry {
     }
   }
 
-  /** Chooses at most `batch` keys for the next command: first the keys that reads wait for, then other due keys. */
-  #collect(): Map<string, DueKey> {
+  /** Chooses the keys for the next round. A full disk keeps only a small reserve, so it gets a single command. */
+  #collectRound(): DueKey[] {
+    const { batch } = this.#node.machine.settings
+    const commands = Math.min(
+      this.#lastRoundMs / ROUND.msPerCommand,
+      ROUND.mostCommands,
+      ROUND.mostKeys / batch,
+    )
+    const keys = [...this.#collect(batch * Math.max(1, Math.floor(commands))).values()]
+    if (keys.length <= batch) return keys
+    const bytes = keys.reduce((sum, due) => sum + mostBytesOf(due), 0)
+    return this.#node.hasSpaceFor(bytes) ? keys : keys.slice(0, batch)
+  }
+
+  /** Chooses at most `limit` keys: first the keys that reads wait for, then other due keys. */
+  #collect(limit: number): Map<string, DueKey> {
     const machine = this.#node.machine
-    const { batch } = machine.settings
     const keys = new Map<string, DueKey>()
     for (const [id, { due }] of this.#awaited) {
-      if (keys.size === batch) return keys
+      if (keys.size === limit) return keys
       keys.set(id, due)
     }
     const now = this.#policy.dueTime()
     if (nextDue(machine) > now) return keys
-    for (const due of collectDue(machine, now, batch - keys.size)) keys.set(idOf(due), due)
+    for (const due of collectDue(machine, now, limit - keys.size)) keys.set(idOf(due), due)
     return keys
   }
 
@@ -161,12 +188,16 @@ export class Expiry {
     const startedMs = this.#node.nowMs()
     const encode = (writer: Writer): void => encodeExpire(writer, term, keys)
     const { expired } = await this.#node.proposeInternal<ExpireDone>(encode, EXPIRE_TIMEOUT_MS)
+    this.#lastRoundMs = this.#node.nowMs() - startedMs
     if (keys.length === 0 || !this.#cleanup.isWanted) return
-    this.#cleanup.emit({ durationMs: this.#node.nowMs() - startedMs, deletedCount: expired })
+    this.#cleanup.emit({ durationMs: this.#lastRoundMs, deletedCount: expired })
   }
 }
 
 const idOf = ({ space, key }: DueKey): string => `${space}/${key}`
+
+/** The most that a key takes in a command: three bytes for each character, and its length and space. */
+const mostBytesOf = ({ key }: DueKey): number => 3 * key.length + 8
 
 /**
  * Calls `ask`, which requests the expiry of keys, and repeats it after a `TRANSIENT` error until the deadline is near.
@@ -187,4 +218,13 @@ export async function retryExpiry(
     }
     await sleep(clock, RETRY_MS, { keepAlive: false })
   }
+}
+
+/**
+ * Rethrows the error with which a leader has refused to expire keys. `STOPPED` becomes `NO_LEADER`, so that the read
+ * asks the next leader, instead of telling its caller that this node has stopped.
+ */
+export function asLostLeader(error: unknown): never {
+  if (!ConcordError.is(error) || error.code !== 'STOPPED') throw error
+  throw new ConcordError('NO_LEADER', 'the leader has stopped', { cause: error })
 }

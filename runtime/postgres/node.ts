@@ -286,7 +286,9 @@ export class PostgresNode extends Node implements ManagedLog {
     const { proposals, expiry } = this
     // Do not wait for the deletion of an expired key on a read-only server. The server would refuse it until the
     // command times out, and reads on such a server do not wait for it.
-    const isOnlyExpiring = this.isReadOnly && expiry.isUnderWay && proposals.awaitedCount === 1
+    const { commandsUnderWay } = expiry
+    const isOnlyExpiring =
+      this.isReadOnly && commandsUnderWay > 0 && proposals.awaitedCount === commandsUnderWay
     return (proposals.isIdle || isOnlyExpiring) && this.reader.isIdle
   }
 
