@@ -231,10 +231,14 @@ export function bytesBetween(log: Log, after: Index, through: Index): number {
   return Math.max(0, endAt(log, through) - endAt(log, after))
 }
 
-/** Approximate bytes of the log in memory: released entries count without their data. */
-export function memoryBytes(log: Log): number {
-  const released = log.releasedIndex - log.base.index
-  return released * ENTRY_OVERHEAD_BYTES + bytesBetween(log, log.releasedIndex, lastIndex(log))
+/** Approximate memory of the log, or of a range as in `bytesBetween`. Released entries count without their data. */
+export function memoryBytes(
+  log: Log,
+  after: Index = log.base.index,
+  through: Index = lastIndex(log),
+): number {
+  const released = Math.max(0, Math.min(log.releasedIndex, through) - after)
+  return released * ENTRY_OVERHEAD_BYTES + bytesBetween(log, after + released, through)
 }
 
 function endAt(log: Log, index: Index): number {

@@ -84,6 +84,8 @@ export interface Peer {
   sentCommitIndex: Index
   /** The follower's current catch-up round (4.2.1). */
   readonly round: Round
+  /** How much of the log it lacked when its last snapshot had arrived. It is 0 once the follower has caught up. */
+  lagAfterSnapshotBytes: number
   progress: Progress
   /** The driver knows that entries are still on their way to the follower, so a heartbeat may overtake them. */
   hasEntriesInTransit: boolean
@@ -113,6 +115,7 @@ export function createPeer(id: NodeId, nextIndex: Index, nowMs: number): Peer {
     ackedRound: 0,
     sentCommitIndex: 0,
     round: { throughIndex: nextIndex - 1, startedAtMs: nowMs, wasQuick: false },
+    lagAfterSnapshotBytes: 0,
     progress: { kind: 'probe', nextIndex, sent: null },
     hasEntriesInTransit: false,
     losses: null,
@@ -162,14 +165,11 @@ export function acknowledge(peer: Peer, matchIndex: Index): boolean {
  * Likewise, a round counts as quick if the follower has every committed entry, however long it took. Under load, the
  * voters themselves may need more than `quickMs` for an entry.
  */
-export function noteRound(
-  { round, matchIndex }: Peer,
-  commitIndex: Index,
-  nowMs: number,
-  quickMs: number,
-): void {
+export function noteRound(peer: Peer, commitIndex: Index, nowMs: number, quickMs: number): void {
+  const { round, matchIndex } = peer
   if (matchIndex < round.throughIndex) return
   round.wasQuick = nowMs - round.startedAtMs < quickMs || matchIndex >= commitIndex
+  if (round.wasQuick) peer.lagAfterSnapshotBytes = 0
   round.throughIndex = commitIndex
   round.startedAtMs = nowMs
 }

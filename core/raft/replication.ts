@@ -240,6 +240,7 @@ function lastCommonIndex(raft: RaftState, hintIndex: Index, hintTerm: number): I
 /** Ends a snapshot transfer if the log still has all entries that the follower lacks. */
 export function resumeFromLog(raft: RaftState, peer: Peer): void {
   if (peer.progress.kind !== 'snapshot' || peer.matchIndex < raft.log.base.index) return
+  peer.lagAfterSnapshotBytes = bytesBetween(raft.log, peer.matchIndex, lastIndex(raft.log))
   becomeProbe(peer, peer.matchIndex + 1)
 }
 

@@ -196,6 +196,14 @@ export interface RaftConfig {
   readonly seed: number
 }
 
+/** The most that a leader may keep of the entries that its snapshot covers, for followers that catch up by a snapshot. */
+export interface CatchUpRoom {
+  /** The size of these entries. */
+  readonly logBytes: number
+  /** The memory that they take. This is less than their size if their data is only on disk. */
+  readonly memoryBytes: number
+}
+
 /** The data on this node's disk when it started. */
 export interface Recovered {
   readonly hardState: HardState

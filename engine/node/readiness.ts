@@ -41,6 +41,8 @@ interface ReadyingNode {
   readonly hasCaughtUp: boolean
   /** `lag.awaited` is set while the node has fallen behind the log, and says what the node waits for. */
   readonly lag: Pick<Lag, 'awaited'>
+  /** Whether this follower refuses writes that the other members accept, because its snapshots are too slow. */
+  readonly awaitsSnapshot?: boolean
   /**
    * Present if a plugin, such as `autopilot`, adds and removes the members. The node is then not ready until a leader
    * has confirmed that the node votes or could be given a vote. See `ManagedMembership.isConfirmed` for an exception.
@@ -78,9 +80,21 @@ export class Readiness {
     if (!node.hasLeader) return 'no-leader'
     if (node.machine.isFreed) return 'catching-up'
     if (!node.hasCaughtUp || node.ports.network?.isBelowFloor === true) return 'catching-up'
-    if (node.lag.awaited !== undefined) return 'lagging'
+    if (this.#lagsFor !== undefined) return 'lagging'
     if (this.owner?.awaitedState() !== undefined) return 'awaiting-state'
     return node.managed?.isConfirmed === false ? 'awaiting-vote' : 'ready'
+  }
+
+  /**
+   * What a lagging node waits for, or undefined if the node does not lag. A snapshot does not delay the first readiness,
+   * because it may need space that only the application's deletes can free.
+   */
+  get #lagsFor(): string | undefined {
+    const node = this.#node
+    if (node.lag.awaited !== undefined) return node.lag.awaited
+    return this.#wasReady && node.awaitsSnapshot === true
+      ? 'a snapshot: its log is over its limit'
+      : undefined
   }
 
   get wasReady(): boolean {
@@ -101,7 +115,7 @@ export class Readiness {
   #awaitedIn(state: ReadinessState): string | undefined {
     if (state === 'catching-up' && this.#node.machine.isFreed) return 'a snapshot to be loaded'
     if (state === 'catching-up') return 'the writes that were committed before it started'
-    if (state === 'lagging') return this.#node.lag.awaited
+    if (state === 'lagging') return this.#lagsFor
     if (state === 'awaiting-state') return this.owner?.awaitedState()
     return state === 'awaiting-vote' ? this.#node.managed?.waitsFor : undefined
   }

@@ -25,7 +25,7 @@ import { waitAtMost } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { type Machine, memoryUse, snapshotSource } from '../../core/machine/index.ts'
 import type { Clock, SnapshotStore } from '../ports.ts'
-import type { SnapshotMeta } from '../../core/raft/index.ts'
+import type { CatchUpRoom, SnapshotMeta } from '../../core/raft/index.ts'
 import type { NodePorts, NodeState } from './node-state.ts'
 import { type EntryWork, FILE_BYTE_US, RecoveryCost } from './recovery-cost.ts'
 
@@ -58,6 +58,11 @@ const LONGEST_CLOSING_MS = 1000
  * more memory to spare. pacing.ts slows writes down before they reach the limit.
  */
 const FAR_BEHIND = { least: 2, most: 8 }
+/**
+ * For a member that catches up by a snapshot, the leader keeps a log of up to `factor` times the size of the snapshot
+ * and `snapshot.logBytes` together. That log may take the share `ofSpareMemory` of the memory that the data leaves free.
+ */
+const CATCH_UP = { factor: 4, ofSpareMemory: 1 / 4 }
 /** A snapshot fails if the old versions that it has to keep grow beyond this size. */
 const OLD_VERSIONS_BYTES = 256 * 1024 * 1024
 /**
@@ -103,6 +108,7 @@ export interface Installed {
 type SnapshottingNode = Pick<
   NodeState,
   | 'machine'
+  | 'memory'
   | 'lacksSpace'
   | 'earlySnapshotBytes'
   | 'snapshotIndex'
@@ -249,10 +255,13 @@ export class Snapshots {
    * Returns the error for new writes if the log is over its limit, and otherwise undefined. `spareBytes`: see `lag`.
    */
   refusal(spareBytes: number): ConcordError | undefined {
-    const limitBytes = this.#limitBytes(spareBytes)
-    if (this.#sinceLast <= limitBytes) return undefined
-    const size = `the log since the last snapshot exceeds ${Math.floor(limitBytes)} bytes`
+    if (!this.isOverLimit(spareBytes)) return undefined
+    const size = `the log since the last snapshot exceeds ${Math.floor(this.#limitBytes(spareBytes))} bytes`
     return new ConcordError('OVERLOADED', `${size}, and ${this.#whyBehind}; writes resume after a snapshot`)
+  }
+
+  isOverLimit(spareBytes: number): boolean {
+    return this.#sinceLast > this.#limitBytes(spareBytes)
   }
 
   get #whyBehind(): string {
@@ -267,6 +276,16 @@ export class Snapshots {
     // The log may use only half of the spare memory, because the memory of dropped entries is freed late.
     const mostBytes = Math.min(this.#thresholdBytes * FAR_BEHIND.most, spareBytes / 2)
     return Math.max(this.#thresholdBytes * FAR_BEHIND.least, mostBytes)
+  }
+
+  /** Returns how much log a leader may keep for members that catch up by a snapshot of `sizeBytes`. */
+  catchUpRoom(sizeBytes: number): CatchUpRoom {
+    const { status, spareBytes } = this.#node.memory
+    const freeBytes = Math.min(spareBytes, status.heapQuotaBytes - status.heapUsedBytes)
+    return {
+      logBytes: CATCH_UP.factor * (sizeBytes + this.#thresholdBytes),
+      memoryBytes: freeBytes * CATCH_UP.ofSpareMemory,
+    }
   }
 
   /** Begins a snapshot if one is due and may begin. Called in every round of Raft's main loop. */

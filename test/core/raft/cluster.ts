@@ -16,6 +16,7 @@ import {
   takeReady,
 } from '../../../core/raft/index.ts'
 import type {
+  CatchUpRoom,
   CommitRecord,
   Entry,
   EntryId,
@@ -364,11 +365,11 @@ export class Cluster {
     node.chunksToWrite.length = 0
   }
 
-  snapshot(id: NodeId): void {
+  snapshot(id: NodeId, catchUpRoom?: CatchUpRoom): void {
     const node = this.node(id)
     const meta = snapshotMeta(node.raft, status(node.raft).appliedIndex)
     node.disk.snapshot = meta
-    const readies = this.step(id, { type: 'snapshotTaken', meta })
+    const readies = this.step(id, { type: 'snapshotTaken', meta, catchUpRoom })
     const through = Math.max(0, ...readies.map((ready) => ready.compact ?? 0))
     node.disk.entries = node.disk.entries.filter((entry) => entry.index > through)
   }

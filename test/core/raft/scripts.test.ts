@@ -137,7 +137,10 @@ const commands: Readonly<Record<string, Command>> = {
   written: (cluster, { words }) => cluster.finishWrite(words[0]!),
   'disk-fails': (cluster, { words }) => void cluster.step(words[0]!, { type: 'storageFailed' }),
   restart: (cluster, { words }) => cluster.restart(words[0]!),
-  snapshot: (cluster, { words }) => cluster.snapshot(words[0]!),
+  snapshot(cluster, { words, named: { room, memory = room } }) {
+    const catchUpRoom = { logBytes: Number(room), memoryBytes: Number(memory) }
+    cluster.snapshot(words[0]!, room === undefined ? undefined : catchUpRoom)
+  },
   chunks: (cluster, { words }) => void cluster.doChunks(words[0]!),
   'chunk-fails'(cluster, { words }) {
     const [request] = cluster.node(words[0]!).chunksToRead.splice(0, 1)

@@ -197,7 +197,12 @@ export function takeSnapshot(cluster: SimulatedCluster, node: Node): void {
     storeSnapshot(node, snapshot)
     cluster.counters.snapshotsTaken++
     traceLine(cluster, () => `${node.id} has taken a snapshot at ${meta.index}`)
-    return { type: 'snapshotTaken', meta } as const
+    const roomBytes = 16 * cluster.profile.retainBytes
+    return {
+      type: 'snapshotTaken',
+      meta,
+      catchUpRoom: { logBytes: roomBytes, memoryBytes: roomBytes },
+    } as const
   }
   later(cluster, 2 * latency(cluster, node), 'snapshot taken', run, node)
 }

@@ -107,7 +107,7 @@ export const coreMutants: readonly Mutant[] = [
     edits: [
       edit(
         'snapshot.ts',
-        '  const target = Math.min(Math.max(compactionTarget(raft, keepAfter), dropThrough), log.stagedIndex)\n',
+        '  const target = Math.min(Math.max(unneeded, dropThrough), log.stagedIndex)\n',
         '  const target = Math.min(raft.appliedIndex, log.stagedIndex)\n',
       ),
       edit(

@@ -341,4 +341,19 @@ export const otherMutants: readonly Mutant[] = [
       },
     ],
   },
+  {
+    id: 'R05',
+    name: 'drops the entries with which a follower would continue after its snapshot',
+    test: { file: 'test/core/raft/scripts.test.ts', pattern: /log.stays.while.a.follower.catches.up/ },
+    edits: [edit('snapshot.ts', 'oldestCatchUp(raft, room))', 'Infinity)')],
+  },
+  {
+    id: 'R06',
+    name: 'keeps any amount of log for a follower that catches up',
+    test: {
+      file: 'test/core/raft/scripts.test.ts',
+      pattern: /log.for.a.follower.that.catches.up.is.bounded/,
+    },
+    edits: [edit('snapshot.ts', 'Math.min(usefulBytes, room.logBytes)', 'Infinity')],
+  },
 ]
