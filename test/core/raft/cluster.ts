@@ -119,6 +119,8 @@ export class Cluster {
   readonly network: { from: NodeId; to: NodeId; message: Message }[] = []
   /** Links that lose everything, in both directions: `a-b`. */
   readonly cuts = new Set<string>()
+  /** Links that lose the messages with entries, in one direction: `a->b`. */
+  readonly entryCuts = new Set<string>()
   readonly lines: string[] = []
   readonly options: Options
   monotonicMs = 1000
@@ -228,8 +230,10 @@ export class Cluster {
     const { id, raft } = node
     if (ready.leadership !== undefined) this.record(`${id} ${showLeadership(ready.leadership)}`, true)
     for (const { to, message } of ready.send) {
-      if (!this.cuts.has(`${id}-${to}`) && !this.cuts.has(`${to}-${id}`))
-        this.network.push({ from: id, to, message })
+      const isCut = this.cuts.has(`${id}-${to}`) || this.cuts.has(`${to}-${id}`)
+      const hasEntries = message.type === 'appendEntries' && message.entries.length > 0
+      const isLost = isCut || (hasEntries && this.entryCuts.has(`${id}->${to}`))
+      if (!isLost) this.network.push({ from: id, to, message })
       this.record(`${id}->${to} ${showMessage(message)}`)
     }
     if (ready.installed !== undefined) {

@@ -11,8 +11,11 @@ import { describe, test } from 'node:test'
 import {
   clusterTimeNow,
   leaseRead,
+  limitAcknowledgements,
+  logProgress,
   membershipDue,
   promotable,
+  setInTransit,
   uncommittedBytes,
 } from '../../../core/raft/index.ts'
 import type { Message } from '../../../core/raft/index.ts'
@@ -101,7 +104,17 @@ const commands: Readonly<Record<string, Command>> = {
   again: (cluster, { words }) => void cluster.deliver(link(words[0]), true),
   /** Until `mend`. */
   cut: (cluster, { words }) => words.forEach((pair) => cluster.cuts.add(pair)),
-  mend: (cluster) => cluster.cuts.clear(),
+  'lose-entries': (cluster, { words }) => words.forEach((pair) => cluster.entryCuts.add(pair)),
+  mend: (cluster) => [cluster.cuts, cluster.entryCuts].forEach((cuts) => cuts.clear()),
+  'in-transit'(cluster, { words: [id, ...peers] }) {
+    setInTransit(cluster.node(id!).raft, { hasEntriesInTransit: (to) => peers.includes(to) })
+  },
+  acknowledge(cluster, { words }) {
+    limitAcknowledgements(cluster.node(words[0]!).raft, Number(words[1] ?? Infinity))
+  },
+  'known-commit'(cluster, { words }) {
+    cluster.record(`known commit index ${logProgress(cluster.node(words[0]!).raft).knownCommitIndex}`)
+  },
   drop(cluster, { words }) {
     cluster.record(`dropped ${cluster.drop(link(words[0]))}`)
   },

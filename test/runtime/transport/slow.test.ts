@@ -82,6 +82,44 @@ test('H10: entries are not sent again while they are under way', async (t) => {
   )
 })
 
+test('H10: of a longer message, only the entries are sent that are not under way', async (t) => {
+  const { a, b, proxy } = await slowPair(t)
+  assert.equal(a.transport.hasEntriesInTransit!(b.id), false)
+  for (const count of [2, 3, 5]) a.transport.send(b.id, entries(0, count, 64 * 1024))
+  assert.equal(a.transport.hasEntriesInTransit!(b.id), true)
+  proxy.bytesPerSecond = undefined
+  await until('the receipt has come', () => !a.transport.hasEntriesInTransit!(b.id))
+  const arrived = b.messages.map(({ message }) => message as AppendEntries)
+  assert.deepEqual(
+    arrived.map((message) => [message.prevIndex, message.prevTerm, message.entries.length]),
+    [
+      [0, 0, 2],
+      [2, 3, 1],
+      [3, 3, 2],
+    ],
+  )
+})
+
+test('entries are no longer in transit when their connection has ended', async (t) => {
+  const { a, b, proxy } = await slowPair(t)
+  proxy.silent = true
+  a.transport.send(b.id, entries(0, 1, 64 * 1024))
+  assert.equal(a.transport.hasEntriesInTransit!(b.id), true)
+  proxy.cut()
+  await until('the entries count as lost', () => !a.transport.hasEntriesInTransit!(b.id))
+})
+
+test('a small call can be made to follow a large one', async (t) => {
+  const { a, b } = await slowPair(t)
+  const sizes: number[] = []
+  b.answer = (_from, request) => (sizes.push(request.length), Promise.resolve(bytes('')))
+  await Promise.all([
+    a.transport.call(b.id, Buffer.alloc(30_000), inTime()),
+    a.transport.call(b.id, bytes('x'), { ...inTime(), followsLargeCalls: true }),
+  ])
+  assert.deepEqual(sizes, [30_000, 1])
+})
+
 test('H10: the chunks of a snapshot are sent again only after they have arrived', async (t) => {
   const { a, b, proxy } = await slowPair(t)
   const data = Buffer.alloc(64 * 1024)

@@ -10,12 +10,14 @@ import { coreMutants, nodeMutants } from './numbered.ts'
 import { olderCopyMutants } from './older-copy.ts'
 import { otherMutants } from './others.ts'
 import { scheduleMutants } from './schedules.ts'
+import { slowMemberMutants } from './slow-members.ts'
 
 export const allMutants: readonly Mutant[] = [
   ...coreMutants,
   ...otherMutants,
   ...nodeMutants,
   ...forwardMutants,
+  ...slowMemberMutants,
   ...messageMutants,
   ...cacheMutants,
   ...changeMutants,
