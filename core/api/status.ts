@@ -172,7 +172,8 @@ export interface MemberStatus extends Member {
  * - `no-leader`: The node knows no leader. On PostgreSQL, it has no contact with the database.
  * - `catching-up`: The node has not yet applied everything that was committed before it started. Or it has freed
  *   its data to load a snapshot.
- * - `lagging`: The node is more than 5 seconds behind in storing committed writes, for example because its disk hangs.
+ * - `lagging`: The node is more than 5 seconds behind in applying committed writes, for example because its disk hangs.
+ *   Or its own calls have waited that long for the leader, or for a majority of the voting members.
  * - `awaiting-state`: The cluster still lacks its initial data: a backup has yet to be restored, or the token in the
  *   option `bootstrapToken` has yet to be created.
  * - `awaiting-vote`: The node is waiting for the leader to confirm that it is, or can become, a voting member. This

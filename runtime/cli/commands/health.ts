@@ -5,7 +5,7 @@
  * - With `--live`: is the node alive? Any node that answers is alive, even if its cluster is down.
  * - By default: does the cluster also serve requests? The command tests this with a strong (linearizable) read, which
  *   succeeds only if a leader and a majority of the voting members respond now. The check also fails if the node lags,
- *   which means that it is seconds behind in storing writes.
+ *   which means that it is seconds behind in applying writes.
  *
  * The output also lists the node's warnings about settings that may lose data or secrets (`unsafe`). They do not affect
  * the exit code.
