@@ -32,8 +32,8 @@ export type ToThread =
   | { readonly kind: 'connect'; readonly port: MessagePort }
   /** With `shared`: asks the thread to use a new config. */
   | { readonly kind: 'reconfigure'; readonly source: ConfigSource }
-  /** With `shared`: this process must no longer take over the node. */
-  | { readonly kind: 'withdraw' }
+  /** With `shared`: this process is closing, and must take over only if no other process does. */
+  | { readonly kind: 'holdBack' }
   /** Closes the node if the thread runs it, and ends the thread. */
   | { readonly kind: 'close' }
 

@@ -39,7 +39,7 @@ export class ThreadParticipant implements JoinableAccess {
   #source: ConfigSource
   #thread: NodeThread
   #restart: Timer | undefined
-  #isWithdrawn = false
+  #isClosed = false
 
   /**
    * @param given the config as the application passed it to `open`.
@@ -91,15 +91,13 @@ export class ThreadParticipant implements JoinableAccess {
     await this.#participant.catchUp(config)
   }
 
-  /** Stops this process from taking over. No new worker is started from now on. */
-  withdraw(): void {
-    this.#isWithdrawn = true
-    systemPorts.clock.cancel(this.#restart)
-    this.#thread.post({ kind: 'withdraw' })
+  holdBack(): void {
+    this.#thread.post({ kind: 'holdBack' })
   }
 
   async close(): Promise<void> {
-    this.withdraw()
+    this.#isClosed = true
+    systemPorts.clock.cancel(this.#restart)
     await this.#participant.close()
     await this.#thread.close()
   }
@@ -124,9 +122,9 @@ export class ThreadParticipant implements JoinableAccess {
   }
 
   #restartLater(): void {
-    if (this.#isWithdrawn) return
+    if (this.#isClosed) return
     const report = (err: unknown): void => {
-      if (!this.#isWithdrawn) this.log.error({ err }, "the node's thread cannot start, and will try again")
+      if (!this.#isClosed) this.log.error({ err }, "the node's thread cannot start, and will try again")
     }
     this.#restart = systemPorts.clock.after(this.#failurePause.next(), () => {
       try {
