@@ -38,6 +38,11 @@ const PROGRESS_MS = 5000
 /** How often a watch whose heartbeat is overdue checks whether it has caught up, in milliseconds. */
 const CATCH_UP_MS = 20
 /**
+ * A heartbeat reports that the watch is behind only beyond this many milliseconds. Less is normal, because even a healthy
+ * node hears from its leader or database only at intervals.
+ */
+const BEHIND_MS = 1000
+/**
  * The watch fails when this many snapshots in a row have ended with `SNAPSHOT_TOO_OLD`. Its caller evidently reads too
  * slowly to finish one.
  */
@@ -201,7 +206,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
       beatMs = this.#nextBeatMs(sinceMs)
       if (sinceMs < Math.min(beatMs, progressMs)) continue
       if (sinceMs >= beatMs || this.#reading!.position !== this.#delivered)
-        return { done: false, value: await this.#marked(this.#positionReport()) }
+        return { done: false, value: await this.#marked(await this.#positionReport()) }
       progressMs = sinceMs + PROGRESS_MS
     }
   }
@@ -227,15 +232,21 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
   /**
    * Delivers an empty batch, which tells the caller that it has got all selected changes up to the batch's revision.
    */
-  #positionReport(): WatchBatch {
+  async #positionReport(): Promise<WatchBatch> {
     const { changes, contact } = this.#parts.watching
     const { heartbeatMs } = this.#parts.options
     const revision = this.#reading!.position
     this.#setDelivered(revision)
     this.#beatMs = undefined
     const { clusterTimeNow: clusterTime } = changes.range
-    const leaderless = heartbeatMs !== undefined && { leaderlessMs: contact.leaderlessMs }
-    return { revision, clusterTime, changes: [], ...leaderless }
+    if (heartbeatMs === undefined) return { revision, clusterTime, changes: [] }
+    const heartbeat = { revision, clusterTime, changes: [], leaderlessMs: contact.leaderlessMs }
+    // The node may be behind the cluster, and this watch may be behind the node.
+    const nodeBehindMs = contact.measureBehindMs()
+    const firstUnread = revision < changes.range.newest ? await changes.lastBatch(revision + 1) : undefined
+    const unreadMs = firstUnread?.revision === revision + 1 ? clusterTime - firstUnread.clusterTime : 0
+    const behindMs = Math.round(Math.max(nodeBehindMs, unreadMs))
+    return behindMs > BEHIND_MS ? { ...heartbeat, behindMs } : heartbeat
   }
 
   #deliver(batch: WatchBatch): WatchBatch {

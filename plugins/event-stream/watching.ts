@@ -16,16 +16,21 @@ export interface Watching {
 }
 
 /**
- * Measures for how long this node has had no leader: an isolated node receives no changes, and its watchers could not
- * tell why.
+ * Measures for how long this node has had no leader, and how far it is behind. An isolated or slow node delivers no
+ * changes, and its watchers could not tell that from a store in which nothing changes.
  */
 export class LeaderContact {
   readonly #clock: Clock
   /** When the leader was lost; undefined while there is one. */
   #lostMs: number | undefined
+  readonly #contactMs: Context['contactMs']
+  /** The latest time at which the node was found to be current. `contactMs` alone forgets it in an election. */
+  #currentAtMs: number
 
-  constructor({ clock, on }: Pick<Context, 'clock' | 'on'>) {
+  constructor({ clock, on, contactMs }: Pick<Context, 'clock' | 'on' | 'contactMs'>) {
     this.#clock = clock
+    this.#contactMs = contactMs
+    this.#currentAtMs = clock.monotonicMs()
     this.#lostMs = clock.monotonicMs()
     on('leader', ({ leader }) => {
       this.#lostMs = leader === null ? (this.#lostMs ?? clock.monotonicMs()) : undefined
@@ -35,5 +40,12 @@ export class LeaderContact {
   /** In ms; 0 while there is a leader. */
   get leaderlessMs(): number {
     return this.#lostMs === undefined ? 0 : Math.round(this.#clock.monotonicMs() - this.#lostMs)
+  }
+
+  /** Returns how many ms ago this node was last known to have applied all committed writes. */
+  measureBehindMs(): number {
+    const nowMs = this.#clock.monotonicMs()
+    this.#currentAtMs = Math.max(this.#currentAtMs, nowMs - this.#contactMs())
+    return nowMs - this.#currentAtMs
   }
 }
