@@ -1,5 +1,4 @@
 // Clients that stop reading or sending must not make a closing node wait for the time limit of its plugins.
-import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
