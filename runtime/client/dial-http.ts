@@ -14,7 +14,9 @@
 import { type IncomingMessage, request as requestHttp } from 'node:http'
 import { request as requestHttps } from 'node:https'
 import type { Socket } from 'node:net'
+import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 import { ConcordError } from '../../core/errors.ts'
+import { withDeadline } from '../../core/base/time.ts'
 import type { Clock } from '../../engine/ports.ts'
 import { nodesShareOf } from './request.ts'
 import { CONNECT_PATH, CONNECT_PROTOCOL } from '../../engine/plugin-host/routes/routes.ts'
@@ -22,6 +24,7 @@ import { KEEP_ALIVE_MS } from '../protocol/frames.ts'
 import { errorOf } from '../protocol/messages.ts'
 import { outside } from '../system/system-ports.ts'
 import { untraced } from '../../engine/helpers/untraced.ts'
+import type { OverdueDial } from './client.ts'
 import type { Endpoint } from './dialer.ts'
 
 /** The error codes of Node.js for a certificate that no trusted authority has signed. */
@@ -47,12 +50,17 @@ export interface HttpDialOptions {
 /** Returns an endpoint whose `dial` opens a new socket to the node at `url`, or rejects with a `ConcordError`. */
 export function httpEndpoint(url: URL, options: HttpDialOptions): Endpoint {
   let hasServed = false
-  const dial = async (timeoutMs: number, signal: AbortSignal): Promise<Socket> => {
+  const markServed = (): void => {
+    hasServed = true
+  }
+  const dial: Endpoint['dial'] = async (timeoutMs, signal, onOverdue) => {
+    const handOver = ({ socket, accepted }: OverdueDial): void =>
+      onOverdue({ socket, accepted: accepted.then(markServed) })
     try {
       // The socket outlives the call that needs it first. So create it outside of that call's `AsyncLocalStorage`
       // context, which it would keep in memory, and with tracing turned off.
-      const socket = await outside(untraced, () => upgrade(url, options, timeoutMs, signal))
-      hasServed = true
+      const socket = await outside(untraced, () => upgrade(url, options, timeoutMs, signal, handOver))
+      markServed()
       return socket
     } catch (error) {
       throw hasServed ? asOutage(url, error as ConcordError) : error
@@ -78,14 +86,18 @@ function asOutage(endpoint: URL, error: ConcordError): ConcordError {
   return new ConcordError('CANNOT_CONNECT', message, { retryable: true, details, cause: error })
 }
 
-/** Sends the upgrade request. Resolves with the socket once the server has switched to Concord's protocol. */
+/**
+ * Sends the upgrade request. Resolves with the socket once the server has switched to Concord's protocol. Rejects after
+ * `timeoutMs`. If the socket is connected by then, the request stays open, and `onOverdue` takes it over.
+ */
 function upgrade(
   endpoint: URL,
   { token, ca, clock }: HttpDialOptions,
   timeoutMs: number,
   signal: AbortSignal,
+  onOverdue: (dial: OverdueDial) => void,
 ): Promise<Socket> {
-  const { promise, resolve, reject } = Promise.withResolvers<Socket>()
+  const { promise: accepted, resolve, reject } = Promise.withResolvers<Socket>()
   const isTls = endpoint.protocol === 'https:'
   const url = new URL(CONNECT_PATH, endpoint)
   // Give the node a slightly shorter timeout than the timer below. If the node cannot accept the client in time, the
@@ -96,7 +108,6 @@ function upgrade(
     // Check the certificate even if `NODE_TLS_REJECT_UNAUTHORIZED=0` is set, because the token must reach only a
     // trusted server.
     rejectUnauthorized: true,
-    signal,
     headers: {
       connection: 'Upgrade',
       upgrade: CONNECT_PROTOCOL,
@@ -105,12 +116,8 @@ function upgrade(
     },
     ...(isTls && ca !== undefined && { ca }),
   })
-  const timer = clock.after(timeoutMs, () => request.destroy(new Error(`no answer within ${timeoutMs} ms`)), {
-    keepAlive: true,
-  })
   request.on('error', (cause) => reject(unreachable(endpoint, cause)))
   request.on('upgrade', ({ headers }, socket, head) => {
-    clock.cancel(timer)
     if (headers.upgrade?.toLowerCase() !== CONNECT_PROTOCOL) {
       socket.destroy()
       return reject(noNode(endpoint, 101))
@@ -124,9 +131,16 @@ function upgrade(
   request.on('response', (response) => {
     refusalOf(endpoint, response).then(reject, (cause: Error) => reject(unreachable(endpoint, cause)))
   })
-  request.on('close', () => clock.cancel(timer))
   request.end()
-  return promise
+  const onTimeout = (): never => {
+    const { socket } = request
+    if (socket?.connecting === false) onOverdue({ socket, accepted })
+    else request.destroy()
+    throw unreachable(endpoint, new Error(`no answer within ${timeoutMs} ms`))
+  }
+  const abort = (): void => void request.destroy()
+  addAbortListener(signal, abort)
+  return withDeadline(clock, timeoutMs, accepted, onTimeout).finally(() => removeAbortListener(signal, abort))
 }
 
 /** Reads a response that is not an upgrade, and returns the error that it stands for. */
