@@ -2,7 +2,7 @@
  * The causes of errors that may pass by themselves. A retry loop names the causes that it waits out, so a new code is
  * added here once. Plugins go by `retryable` and `outcome` of an error, which `ERROR_CODES` sets.
  */
-import type { ErrorCode } from '../../core/errors.ts'
+import type { ConcordError, ErrorCode } from '../../core/errors.ts'
 
 export const CAUSES = {
   /** An election is in progress, or the request reached a former leader. */
@@ -41,3 +41,13 @@ export function codesOf<C extends Cause>(
  * application has closed stays closed.
  */
 export const stoppedByNode = new WeakSet<Error>()
+
+/** The errors such as `NOT_READY` that a client has received from a node which was ready when it sent them. */
+export const fromReadyNode = new WeakSet<Error>()
+
+/**
+ * Whether a plugin has marked an error as being about the call alone. The code `NOT_READY` normally says that the node
+ * is unavailable, but for an archived backup every node would give the same answer.
+ */
+export const isNodeFine = (error: ConcordError | undefined): boolean =>
+  error?.details?.['isNodeFine'] === true

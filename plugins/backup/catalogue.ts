@@ -179,7 +179,8 @@ export class Catalogue {
 export async function mustFind(place: BackupPlace, name: string): Promise<KeptFile> {
   const files = (await place.list()).filter((file) => isBackupName(file.name))
   const found = files.find((file) => file.name === name)
-  if (found?.unreadable !== undefined) throw new ConcordError('NOT_READY', `${name}: ${found.unreadable}`)
+  if (found?.unreadable !== undefined)
+    throw new ConcordError('NOT_READY', `${name}: ${found.unreadable}`, { details: { isNodeFine: true } })
   if (found !== undefined) return found
   const [newest] = files.toSorted((a, b) => b.modifiedMs - a.modifiedMs)
   const hint = newest === undefined ? 'there is none' : `the newest is ${newest.name}`

@@ -342,6 +342,7 @@ class NodeBuilder {
       reads: this.reads,
       machine,
       contactMs: () => log.contactMs(),
+      isReady: () => log.readiness.state === 'ready',
       clusterId: () => storage.identity.clusterId || undefined,
       firstState,
       succession,

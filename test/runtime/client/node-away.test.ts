@@ -18,7 +18,7 @@ import { until } from '../../support/until.ts'
 
 const LONG = { timeoutMs: 60_000 }
 
-async function clientOf(t: TestContext, dir: string, options?: ConnectOptions): Promise<Remote> {
+async function clientOf(t: TestContext, dir: string | string[], options?: ConnectOptions): Promise<Remote> {
   const db = await connect(dir, { ...LONG, ...options })
   atEnd(t, () => db.close())
   return db
@@ -86,7 +86,8 @@ test('watches that are opened between failing calls do not use up the connection
   const dir = await temporary(t)
   const plugins = { 'event-stream': true, unready: true }
   const node = await fileNode(t, dir, { use: [unready], plugins, limits: { connections: 8 } })
-  const db = (await clientOf(t, join(dir, 'data'))) as Remote & { unready(): Promise<never> }
+  // Only a client with a list of endpoints leaves a connection after such an error.
+  const db = (await clientOf(t, [join(dir, 'data')])) as Remote & { unready(): Promise<never> }
   const seen: unknown[][] = Array.from({ length: 16 }, () => [])
   const watching: Promise<unknown>[] = []
   for (const [round, values] of seen.entries()) {
