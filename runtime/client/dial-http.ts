@@ -140,7 +140,8 @@ function upgrade(
   }
   const abort = (): void => void request.destroy()
   addAbortListener(signal, abort)
-  return withDeadline(clock, timeoutMs, accepted, onTimeout).finally(() => removeAbortListener(signal, abort))
+  const inTime = withDeadline(clock, timeoutMs, accepted, onTimeout, { keepAlive: true })
+  return inTime.finally(() => removeAbortListener(signal, abort))
 }
 
 /** Reads a response that is not an upgrade, and returns the error that it stands for. */

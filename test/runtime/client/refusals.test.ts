@@ -130,7 +130,8 @@ test('a long operation that a ready node keeps refusing is repeated for seconds,
     }),
   })
   const dir = await temporary(t)
-  await fileNode(t, dir, { use: [reports], plugins: { reports: true }, shutdownMs: 0 })
+  const plugins = { 'event-stream': false, reports: true }
+  await fileNode(t, dir, { use: [reports], plugins, shutdownMs: 0 })
   const db = await clientOf(t, join(dir, 'data'), { lazy: true })
   await db.ready()
   const report = outcome((db as Remote & { report(): Promise<never> }).report())
