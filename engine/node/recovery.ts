@@ -12,7 +12,6 @@
  * A "slice" is a plugin's part of the machine. A snapshot can be loaded only with the code of the slices that it uses.
  * `TimeSlice` is unrelated: it measures how long the present step has run.
  */
-import { TimeSlice } from '../../core/base/time.ts'
 import type { NodeChangeLog } from '../change-log/change-log.ts'
 import { ConcordError } from '../../core/errors.ts'
 import {
@@ -28,6 +27,7 @@ import type { Entry, SnapshotMeta } from '../../core/raft/index.ts'
 import { startOfLog } from './initial-state.ts'
 import type { NodePorts } from './node-state.ts'
 import { unusableStateError } from './state-errors.ts'
+import { CatchUpSlice } from './catch-up.ts'
 
 /** Maximum time before yielding to the event loop. */
 const TIME_SLICE_MS = 5
@@ -97,7 +97,7 @@ function* checkEntries(entries: readonly Entry[], snapshotIndex: number): Genera
  * Runs an iterator to its end, and returns its result. Yields to the event loop after every `TIME_SLICE_MS` of work.
  */
 export async function inSteps<R>(steps: Iterator<void, R>, clock: Clock): Promise<R> {
-  const timeSlice = new TimeSlice(clock, TIME_SLICE_MS)
+  const timeSlice = new CatchUpSlice(clock, TIME_SLICE_MS)
   for (;;) {
     const step = steps.next()
     if (step.done === true) return step.value
@@ -131,7 +131,7 @@ export async function loadMachine(
 ): Promise<Machine> {
   const loader = snapshotLoader(slices)
   try {
-    const timeSlice = new TimeSlice(clock, TIME_SLICE_MS)
+    const timeSlice = new CatchUpSlice(clock, TIME_SLICE_MS)
     for await (const chunk of chunks) {
       for (let at = 0; at < chunk.length; at += PIECE_BYTES) {
         loader.push(chunk.subarray(at, at + PIECE_BYTES))

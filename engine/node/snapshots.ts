@@ -28,6 +28,7 @@ import type { Clock, SnapshotStore } from '../ports.ts'
 import type { CatchUpRoom, SnapshotMeta } from '../../core/raft/index.ts'
 import type { NodePorts, NodeState } from './node-state.ts'
 import { type EntryWork, FILE_BYTE_US, RecoveryCost } from './recovery-cost.ts'
+import { CatchUpSlice } from './catch-up.ts'
 
 /** One step's worth of encoding: about half a millisecond for small records. */
 const CHUNK_BYTES = 64 * 1024
@@ -450,13 +451,14 @@ export class Snapshots {
     try {
       const writer = await this.#store.create(meta)
       try {
+        const timeSlice = new CatchUpSlice(this.#clock, 0)
         for (let chunk = source.next(CHUNK_BYTES); chunk !== undefined; chunk = source.next(CHUNK_BYTES)) {
           this.#throwIfStopping()
           sizeBytes += chunk.length
           await writer.write(chunk)
           this.advanced()
           // Yield to the event loop. If the store only buffers the chunk, the `await` above does not do that.
-          await new Promise<void>((resolve) => this.#clock.soon(resolve))
+          if (timeSlice.isOver) await timeSlice.next()
         }
         // A restart does not replay the entries that the snapshot covers, so it cannot record their changes again. The
         // change log must therefore have them on disk before the snapshot is committed.

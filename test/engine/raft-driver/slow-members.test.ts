@@ -85,6 +85,32 @@ test('catching up takes a quarter of the time that the application has taken, an
   assert.deepEqual([0, 40, 100, 900, 0].map(turnMsAfter), [1, 10, 25, 50, 1])
 })
 
+test('a snapshot is taken and sent in few passes of a busy event loop', async (t) => {
+  const { cluster, clock, leader, follower, other, busyPass } = await start(t, { raft: { retainBytes: 0 } })
+  cluster.network.groups = [[leader.id, other.id]]
+  for (let at = 0; at < 4000; at++) outcome(leader.db.put(`k${at}`, VALUE))
+  await clock.advance(1500)
+  const passesUntil = async (isDone: () => boolean): Promise<number> => {
+    let passes = 0
+    for (; !isDone() && passes < 200; passes++) await busyPass(100)
+    return passes
+  }
+  // The snapshot has over 60 chunks.
+  const snapshot = outcome(leader.raftNode.snapshot())
+  assert.ok((await passesUntil(() => snapshot.value !== undefined)) < 10)
+
+  const { snapshots } = leader.raftNode.ports
+  const latest = snapshots.latest.bind(snapshots)
+  snapshots.latest = async () => {
+    const reader = (await latest())!
+    const read = reader.read.bind(reader)
+    reader.read = (...args) => new Promise((resolve) => clock.soon(() => resolve(read(...args))))
+    return reader
+  }
+  cluster.network.groups = []
+  assert.ok((await passesUntil(() => follower.installed.length > 0)) < 35)
+})
+
 test('a follower that cannot keep up holds a bounded backlog, lags, and returns by itself', async (t) => {
   const { clock, leader, follower, busyPass, slowApplying } = await start(t, SMALL)
   const speedUp = slowApplying(follower, 60)
