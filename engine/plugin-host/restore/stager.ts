@@ -10,6 +10,7 @@
  */
 import * as zlib from 'node:zlib'
 import { retry, isTransient } from '../../helpers/retry.ts'
+import { Backoff } from '../../../core/base/time.ts'
 import { Writer } from '../../../core/codec/bytes.ts'
 import { type Packed, encodeValue, packCompressed, valueBody } from '../../../core/codec/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -18,12 +19,19 @@ import type { PluginSpace } from '../context-types.ts'
 
 /** The room that a part needs for its type tag and its length when it is encoded as a value. */
 export const PART_OVERHEAD_BYTES = 16
-/** How many parts are written at the same time. */
+/** The most parts that are written at the same time. */
 const MAX_IN_FLIGHT = 4
+/**
+ * The application's writes wait behind the parts that are on their way. So one more part may be written at a time after
+ * a part that was committed within this time, and one fewer after a slower part.
+ */
+const QUICK_PART_MS = 1000
 /** The time to live of a part, in seconds. It removes the parts if the restoring node is killed. */
 const PART_TTL = 6 * 3600
-/** The time limit for one attempt to write a part. `discard` also retries its deletions for this long. */
+/** The time limit for the first attempt to write a part. `discard` also retries its deletions for this long. */
 const PUT_MS = 10_000
+/** The longest time limit for a later attempt. */
+const MAX_PUT_MS = 160_000
 /** How many parts are deleted at the same time. */
 const MAX_DELETED = 64
 
@@ -58,6 +66,8 @@ export class Stager {
   #parts = 0
   /** The writes under way. These promises do not reject. The first error is kept in `#failure` instead. */
   readonly #inFlight = new Set<Promise<void>>()
+  /** How many writes may be under way now. See `QUICK_PART_MS`. */
+  #allowedInFlight = 1
   #failure: unknown
   /** Set when the restore is abandoned. */
   #isDiscarded = false
@@ -104,7 +114,7 @@ export class Stager {
     }
   }
 
-  /** Starts to write the collected part. Waits only if `MAX_IN_FLIGHT` writes are then under way. */
+  /** Starts to write the collected part. Then waits until another write may start. */
   async #send(): Promise<void> {
     // Copy the bytes, because the buffer is reused for the next part.
     const value = new Uint8Array(this.#part.subarray(0, this.#filled))
@@ -114,7 +124,7 @@ export class Stager {
       .catch((error: unknown) => void (this.#failure ??= error))
       .finally(() => this.#inFlight.delete(put))
     this.#inFlight.add(put)
-    if (this.#inFlight.size >= MAX_IN_FLIGHT) await Promise.race(this.#inFlight)
+    while (this.#inFlight.size >= this.#allowedInFlight) await Promise.race(this.#inFlight)
     if (this.#failure !== undefined) throw this.#failure
   }
 
@@ -122,14 +132,20 @@ export class Stager {
     const [packed, bytes] = packedOf(value)
     this.storedBytes += bytes
     const { clock, timeoutMs, signal } = this.#options
-    const deadline: Deadline = { deadlineMs: clock.monotonicMs() + timeoutMs, signal }
-    // Writing a part is idempotent, so it can be retried after an unknown outcome.
+    const startedMs = clock.monotonicMs()
+    const deadline: Deadline = { deadlineMs: startedMs + timeoutMs, signal }
+    // Writing a part is idempotent, so it can be retried after an unknown outcome. But a part that has timed out may
+    // still be on its way over a narrow link, and its copy has to wait behind it. So each attempt gets more time.
+    const attemptTimes = new Backoff(PUT_MS, MAX_PUT_MS)
     await retry(
       clock,
       deadline,
-      () => this.#space.put(key, packed, { ttl: PART_TTL, signal, timeoutMs: PUT_MS }),
+      () => this.#space.put(key, packed, { ttl: PART_TTL, signal, timeoutMs: attemptTimes.next() }),
       (error) => isWorthRetrying(error) && !this.#isDiscarded && this.#failure === undefined,
     )
+    const isQuick = clock.monotonicMs() - startedMs <= QUICK_PART_MS
+    const allowed = this.#allowedInFlight + (isQuick ? 1 : -1)
+    this.#allowedInFlight = Math.min(Math.max(allowed, 1), MAX_IN_FLIGHT)
   }
 }
 
