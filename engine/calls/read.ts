@@ -346,7 +346,7 @@ export async function* readEntries(
   // in memory for as long as the reader keeps this generator.
   const view = openRange(backend, prefix, after, viewRevision)
   const slice = new TimeSlice(clock, STEP_MS)
-  const pause = (): Promise<void> => slice.next().then(() => throwIfAborted(call))
+  const pause = (): Promise<void> => slice.nextOfJob().then(() => throwIfAborted(call))
   const reader = new MonitoredView(view)
   const monitoring = monitor.start(reader, current)
   const memory = memoryIn(call.options)

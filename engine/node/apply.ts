@@ -29,7 +29,7 @@ import {
 import type { CommittedEntry, Recorder, Restored, SliceHistory } from '../../core/machine/index.ts'
 import type { Entry, SnapshotMeta } from '../../core/raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
-import { catchUpMs } from './catch-up.ts'
+import { catchUpMs } from '../../core/base/catch-up.ts'
 import type { NodeStart, NodeState } from './node-state.ts'
 import { Replay } from './replay.ts'
 import { type RestoreSteps, restoreSteps } from './restore-steps.ts'

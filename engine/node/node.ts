@@ -19,6 +19,7 @@
 import type { Consistency } from '../../core/api/types.ts'
 import type { MemberStatus } from '../../core/api/status.ts'
 import { keepAliveDuring, within } from '../helpers/deadline.ts'
+import { pauseJob } from '../../core/base/pause-job.ts'
 import { waitAtMost } from '../../core/base/time.ts'
 import type { Writer } from '../../core/codec/bytes.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -230,7 +231,7 @@ export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']
   }
 
   pause(): Promise<void> {
-    return new Promise((resolve) => this.ports.clock.soon(resolve))
+    return pauseJob(this.ports.clock)
   }
 
   // ----------------------------------------------------------------------------- the other members

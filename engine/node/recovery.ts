@@ -27,7 +27,7 @@ import type { Entry, SnapshotMeta } from '../../core/raft/index.ts'
 import { startOfLog } from './initial-state.ts'
 import type { NodePorts } from './node-state.ts'
 import { unusableStateError } from './state-errors.ts'
-import { CatchUpSlice } from './catch-up.ts'
+import { CatchUpSlice } from '../../core/base/catch-up.ts'
 
 /** Maximum time before yielding to the event loop. */
 const TIME_SLICE_MS = 5

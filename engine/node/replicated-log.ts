@@ -109,7 +109,10 @@ export interface ReplicatedLog {
   expireDue(keys: readonly DueKey[], deadline: CallDeadline): Promise<void>
   /** Waits for `work`, such as a caller's function or a plugin's hook, until the call's deadline or its abort. */
   within<R>(work: PromiseLike<R>, deadline: CallDeadline): Promise<R>
-  /** Yields to timers, sockets and the disk. For callers that read a great many keys. */
+  /**
+   * Call it between the steps of a long job. It yields to timers, sockets and the disk, but in a busy event loop not
+   * after every step: see core/base/pause-job.ts.
+   */
   pause(): Promise<void>
   status(): LogStatus
   readonly memory: Pick<MemoryQuota, 'refusalOfIndex'>

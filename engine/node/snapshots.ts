@@ -28,7 +28,7 @@ import type { Clock, SnapshotStore } from '../ports.ts'
 import type { CatchUpRoom, SnapshotMeta } from '../../core/raft/index.ts'
 import type { NodePorts, NodeState } from './node-state.ts'
 import { type EntryWork, FILE_BYTE_US, RecoveryCost } from './recovery-cost.ts'
-import { CatchUpSlice } from './catch-up.ts'
+import { CatchUpSlice } from '../../core/base/catch-up.ts'
 
 /** One step's worth of encoding: about half a millisecond for small records. */
 const CHUNK_BYTES = 64 * 1024

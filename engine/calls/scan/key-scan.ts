@@ -122,7 +122,7 @@ export class KeyScan<T> implements Scan<T> {
     this.#opening ??= this.#open()
     const { call, clusterTime } = await this.#opening
     const slice = new TimeSlice(clock, STEP_MS)
-    const pause = (): Promise<void> => slice.next().then(() => throwIfAborted(call))
+    const pause = (): Promise<void> => slice.nextOfJob().then(() => throwIfAborted(call))
     const begun = await this.#begin(clusterTime, slice, pause)
     if (begun === undefined) return undefined
     const { view, step } = begun

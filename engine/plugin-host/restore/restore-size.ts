@@ -137,7 +137,7 @@ async function useOfKeys(machine: Machine, { prefix, clock }: Scope): Promise<Me
     const encoded = encodedOf(value)
     addUse(use, memoryUseOfRecord(key, encoded.bytes))
     addUse(use, memoryUseOfEntries(indexes, key, encoded))
-    if (slice.isOver) await slice.next()
+    if (slice.isOver) await slice.nextOfJob()
   }
   return use
 }

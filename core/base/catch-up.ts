@@ -7,9 +7,9 @@
  * nothing changes.
  *
  * Use this only for work of which a node runs one at a time. Many tasks that each count the others' time as a wait
- * would lengthen each other's turns.
+ * would lengthen each other's turns. Such tasks use `pauseJob` (pause-job.ts), which grants the time to all together.
  */
-import type { Clock } from '../ports.ts'
+import type { Clock } from './time.ts'
 
 const SHARE_OF_WAIT = 0.25
 /** The manual states this bound. */
