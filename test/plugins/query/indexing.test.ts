@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Indexing } from '../../../plugins/query/indexes/indexing.ts'
 import { cheapest, inOrder } from '../../../plugins/query/indexes/look-up.ts'
+import { ManualClock } from '../../support/clock.ts'
 
 test('create waits for an index that replaces the one being built', async () => {
   const index = { name: 'mail', prefix: '', paths: [['mail']], unique: false, multi: false, isReady: true }
@@ -15,6 +16,7 @@ test('create waits for an index that replaces the one being built', async () => 
     reports: () => {},
     onDrain: () => {},
     signal: new AbortController().signal,
+    clock: new ManualClock(),
     slice: {
       indexes: {
         list: () => all,
