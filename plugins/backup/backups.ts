@@ -18,6 +18,7 @@
  */
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
+import { pauseJob } from '../../core/base/pause-job.ts'
 import { OneAtATime } from '../../engine/helpers/one-at-a-time.ts'
 import {
   ConcordError,
@@ -30,6 +31,7 @@ import {
   sleep,
 } from '../../engine/plugin.ts'
 import { type Caller, isCancelled } from './caller.ts'
+import { inSmallChunks } from './file-streams.ts'
 import { forksOf } from './forks.ts'
 import { Catalogue, type Listed, isRecentName, mustFind, nameOf, recentNameOf } from './catalogue.ts'
 import { formatFor, type Header } from './format/header.ts'
@@ -392,13 +394,13 @@ export class Backups {
     return undefined
   }
 
-  async verify(name: string, from = this.#configured): Promise<BackupReport> {
+  async verify(name: string, from = this.#configured, signal?: AbortSignal): Promise<BackupReport> {
     const file = await mustFind(from.place, name)
-    if (from !== this.#configured) return from.catalogue.verify(file)
+    if (from !== this.#configured) return from.catalogue.verify(file, signal)
     const { verdicts } = from.catalogue
     verdicts.load(this.#ctx.space)
     const former = verdicts.problemOf(file)
-    const report = await from.catalogue.verify(file)
+    const report = await from.catalogue.verify(file, signal)
     this.outcomes.verified(report.isValid)
     if (report.problem !== former) await this.#shareVerdicts()
     return report
@@ -497,9 +499,10 @@ export class Backups {
   /** Returns a backup file for a download, exactly as it is stored. */
   async contentOf(name: string): Promise<Download> {
     const temporaryBytes = this.temporary.sizeOf(name)
-    if (temporaryBytes !== undefined) return { sizeBytes: temporaryBytes, content: this.temporary.read(name) }
+    if (temporaryBytes !== undefined)
+      return { sizeBytes: temporaryBytes, content: inSmallChunks(this.temporary.read(name)) }
     const { sizeBytes } = await mustFind(this.place, name)
-    return { sizeBytes, content: this.place.read(name) }
+    return { sizeBytes, content: inSmallChunks(this.place.read(name)) }
   }
 
   /** Receives an uploaded backup file, and stores it once it is complete and verified. */
@@ -510,7 +513,8 @@ export class Backups {
     isTemporary = false,
   ): Promise<Received> {
     const journal = isTemporary ? this.temporary : this.#journal
-    const to = { place: this.place, journal, spool: this.spool, keyring: this.#keyring, isTemporary }
+    const pause = (): Promise<void> => pauseJob(this.#ctx.clock)
+    const to = { place: this.place, journal, spool: this.spool, keyring: this.#keyring, pause, isTemporary }
     return receive(to, name, content, signal)
   }
 

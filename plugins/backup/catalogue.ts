@@ -10,8 +10,9 @@
  * "verdict", so that later listings show the damage too.
  */
 import { createHash } from 'node:crypto'
+import { pauseJob } from '../../core/base/pause-job.ts'
 import { isDesktopFile } from '../../engine/helpers/desktop-files.ts'
-import { type Clock, ConcordError, abridge, quote, sleep } from '../../engine/plugin.ts'
+import { type Clock, ConcordError, abridge, quote } from '../../engine/plugin.ts'
 import { usersKeys } from './format/contents.ts'
 import { type Header, LINE_BYTES_MAX, headerOf, problemOf, trailerOf } from './format/header.ts'
 import type { Keyring } from './format/keyring.ts'
@@ -123,14 +124,15 @@ export class Catalogue {
    */
   async verify(file: KeptFile, signal?: AbortSignal): Promise<BackupReport> {
     const { name } = file
+    const pause = (): Promise<void> => pauseJob(this.#clock)
     let keys = 0
     let problem: string | null = null
     try {
-      const { header, state } = await readBackup(this.#place.read(name), this.#keyring)
+      const { header, state } = await readBackup(this.#place.read(name), this.#keyring, pause)
       for await (const _ of usersKeys(header, state)) {
         signal?.throwIfAborted()
         // Pause now and then, so that a large backup does not block the event loop.
-        if (++keys % 1024 === 0) await sleep(this.#clock, 0, { keepAlive: true })
+        if (++keys % 1024 === 0) await pause()
       }
     } catch (error) {
       if (!ConcordError.is(error) || error.code !== 'CORRUPTED') throw error

@@ -9,7 +9,7 @@
  * killed, the next start deletes these files. A node without a data directory uses the system's temporary directory
  * instead. Other processes may have their files there too, so the node deletes its own when the process exits.
  */
-import { createWriteStream, rmSync } from 'node:fs'
+import { rmSync } from 'node:fs'
 import fs, { mkdtemp, readdir, rename, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -17,6 +17,7 @@ import { pipeline } from 'node:stream/promises'
 import { retryWhileBusy } from '../../engine/helpers/busy-files.ts'
 import { isDesktopFile } from '../../engine/helpers/desktop-files.ts'
 import { ConcordError, makeDirectory } from '../../engine/plugin.ts'
+import { writeStream } from './file-streams.ts'
 
 const PREFIX = 'backup-'
 /** Matches the names of our directories: `mkdtemp` appends six random characters to `PREFIX`. */
@@ -77,7 +78,7 @@ export class Spool {
     const dir = await this.#newDirectory()
     try {
       const file = join(dir, FILE)
-      await pipeline(content, createWriteStream(file, { mode: 0o600 }), { signal }).catch((error: Error) => {
+      await pipeline(content, writeStream(file), { signal }).catch((error: Error) => {
         throw fullOr(error, this.dir)
       })
       return await use(file)

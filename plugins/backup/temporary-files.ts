@@ -2,8 +2,8 @@
  * Backups that only pass through the node, on their way to or from a file of the user. They stay in the spool, so they
  * are never listed, never reach the storage place, and are deleted after a crash like all other files there.
  */
-import { createReadStream } from 'node:fs'
 import { ConcordError, type Context, type Timer } from '../../engine/plugin.ts'
+import { readStream } from './file-streams.ts'
 import type { Spool, SpooledFile } from './spool.ts'
 
 const MAX_FILES = 4
@@ -51,7 +51,7 @@ export class TemporaryFiles {
     if (file === undefined)
       throw new ConcordError('INVALID_ARGUMENT', `name: this node has removed the temporary file ${name}`)
     try {
-      yield* createReadStream(file.path)
+      yield* readStream(file.path)
     } finally {
       await file.remove()
     }

@@ -11,19 +11,14 @@
  * part of the state until the iteration has finished without an error.
  */
 import { createHash } from 'node:crypto'
-import { promisify } from 'node:util'
 import * as zlib from 'node:zlib'
 import { type Header, LINE_BYTES_MAX, damaged, headerOf, trailerOf } from './header.ts'
 import type { Keyring } from './keyring.ts'
 import type { FileCipher } from './encryption.ts'
-import { BLOCK_BYTES, LENGTH_BYTES } from './write-file.ts'
+import { BLOCK_BYTES, LENGTH_BYTES, MAX_BLOCK_BYTES } from './write-file.ts'
 
-/** The largest valid block in a file. Compression and encryption can enlarge a block, but by less than 4096 bytes. */
-const MAX_BLOCK_BYTES = BLOCK_BYTES + 4096
 const END_TAG_BYTES = 16
 const NEWLINE = 10
-
-const decompress = promisify(zlib.zstdDecompress)
 
 export interface BackupFile {
   readonly header: Header
@@ -37,15 +32,20 @@ export interface BackupFile {
 /**
  * Reads and checks the header. The rest of the file is read when the caller iterates over `state`.
  *
+ * @param pause lets other work run. It is awaited after each block.
  * @throws `CORRUPTED`, `UNSUPPORTED` for a newer format, and `INVALID_ARGUMENT` if `keyring` lacks the key of the
  *   backup.
  */
-export async function readBackup(file: AsyncIterable<Uint8Array>, keyring: Keyring): Promise<BackupFile> {
+export async function readBackup(
+  file: AsyncIterable<Uint8Array>,
+  keyring: Keyring,
+  pause?: () => Promise<void>,
+): Promise<BackupFile> {
   const bytes = new ByteSource(file)
   try {
     const line = await bytes.line()
     const { header, cipher } = await openedHeader(line, keyring)
-    return { header, state: stateIn(bytes, cipher) }
+    return { header, state: stateIn(bytes, cipher, pause) }
   } catch (error) {
     await bytes.close()
     throw error
@@ -71,9 +71,13 @@ export async function openedHeader(
 async function* stateIn(
   bytes: ByteSource,
   cipher: FileCipher | undefined,
+  pause: (() => Promise<void>) | undefined,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   try {
-    yield* blocksIn(bytes, cipher)
+    for await (const block of blocksIn(bytes, cipher)) {
+      yield block
+      await pause?.()
+    }
   } finally {
     await bytes.close()
   }
@@ -89,7 +93,7 @@ async function* blocksIn(
     if (length === 0) break
     if (length > MAX_BLOCK_BYTES) throw damaged(`block ${blocks} says that it has ${length} bytes`)
     const packed = await bytes.take(length)
-    yield await unpacked(cipher?.decrypt(packed, blocks, false) ?? packed, blocks)
+    yield unpacked(cipher?.decrypt(packed, blocks, false) ?? packed, blocks)
     blocks++
   }
   // Check the tag at the end. It is an encrypted empty block that depends on the number of blocks, so this throws if
@@ -102,9 +106,13 @@ async function* blocksIn(
   if (!(await bytes.isAtEnd())) throw damaged('there are bytes after its last line')
 }
 
-async function unpacked(block: Buffer, at: number): Promise<Buffer> {
+/**
+ * Decompresses a block on the event loop, which takes less than a millisecond. A job in the thread pool would take at
+ * least a pass of the event loop, however long that is.
+ */
+function unpacked(block: Buffer, at: number): Buffer {
   try {
-    return await decompress(block, { maxOutputLength: BLOCK_BYTES })
+    return zlib.zstdDecompressSync(block, { maxOutputLength: BLOCK_BYTES })
   } catch {
     throw damaged(`block ${at} does not decompress`)
   }
