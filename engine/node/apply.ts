@@ -37,7 +37,7 @@ import { mostKept } from './snapshot-room.ts'
 import type { Installed } from './snapshots.ts'
 import { unusableStateError } from './state-errors.ts'
 
-/** The time on a restore or the backlog before yielding to the event loop, unless that is busy (catch-up.ts). */
+/** The time on a restore or the backlog before yielding to the event loop, unless that is busy (`catchUpMs`). */
 const TIME_SLICE_MS = 4
 /** This much of a replay is applied at once, which takes about one time slice. The rest goes through the backlog. */
 const DIRECT_REPLAY_BYTES = 16 * 1024
