@@ -1,6 +1,7 @@
 /** Members whose disks are slow, or whose leader fails, while the writes go on. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { pino } from 'pino'
 import { ConcordError } from '../../../core/errors.ts'
 import { encodeRefusal } from '../../../engine/raft-driver/peers/peer-answers.ts'
 import { decodeCall } from '../../../engine/raft-driver/peers/peer-calls.ts'
@@ -12,12 +13,14 @@ const KIB = 1024
 
 test('a returning member catches up with one snapshot, although the leader takes others meanwhile', async (t) => {
   const snapshot = { logBytes: 1024 * KIB, keepBytes: 0 }
-  const cluster = await testCluster({ seed: 3, config: { snapshot } })
+  const lines: string[] = []
+  const logger = pino({ level: 'info' }, { write: (line) => void lines.push(line) })
+  const cluster = await testCluster({ seed: 3, config: { snapshot, log: { logger } } })
   t.after(() => cluster.close())
   const leader = await cluster.leader()
   const { name } = cluster.nodes.find((node) => node.name !== leader.name)!
   let count = 0
-  const write = (): Promise<unknown> => leader.db.put(`key/${count++ % 30}`, new Uint8Array(100 * KIB))
+  const write = (): Promise<unknown> => leader.db.put(`key/${count++ % 30}`, new Uint8Array(10 * KIB))
   cluster.crash(name)
   await cluster.advance(15_000)
   while (count < 30) await write()
@@ -25,18 +28,17 @@ test('a returning member catches up with one snapshot, although the leader takes
 
   const { db } = await cluster.start(name)
   cluster.slowDisk(name, 200)
-  const installed = new Set<number>()
   const isClose = async (): Promise<boolean> => {
-    const { snapshotIndex, appliedIndex } = await db.status()
-    if (installed.size === 0 && snapshotIndex > 0) installed.add(snapshotIndex)
-    return (await leader.db.status()).appliedIndex - appliedIndex <= 5
+    const { appliedIndex } = await db.status()
+    return (await leader.db.status()).appliedIndex - appliedIndex <= 2
   }
   while (!(await isClose())) {
-    assert.ok(count < 200, 'the member has not caught up')
+    assert.ok(count < 80, 'the member has not caught up')
     await write()
+    await leader.db.cluster.snapshot()
     await cluster.advance(200)
   }
-  assert.deepEqual([...installed], [sentIndex])
+  assert.equal(lines.filter((line) => line.includes('caught up from a snapshot')).length, 1)
   assert.ok((await leader.db.status()).snapshotIndex > sentIndex)
 })
 
