@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { type TestContext, test } from 'node:test'
+import { toArray } from '../../../engine/helpers/to-array.ts'
 import { RaftNode } from '../../../engine/raft-driver/node.ts'
 import type { Concord, Config } from '../../../runtime/index.ts'
 import { writeAll } from '../../../runtime/storage/file/disk.ts'
@@ -44,12 +45,6 @@ async function withMemberBehind(
   await other!.db.get('other')
   await other!.db.cluster.snapshot()
   return { cluster, leader: leader.db, name, db, faults: slowSnapshotFiles(t, cluster) }
-}
-
-async function collect(items: AsyncIterable<unknown>): Promise<unknown[]> {
-  const collected: unknown[] = []
-  for await (const item of items) collected.push(item)
-  return collected
 }
 
 /** What `db.local` has for `mode`, or the code of its error. */
@@ -116,8 +111,8 @@ test('if two copies do not fit, a member frees its data, and no read sees an emp
   assert.equal(mirror.get('mode'), 'old')
   const asked = db.status()
   const eventual = db.get('mode', { consistency: 'eventual' })
-  const listed = collect(db.entries({ prefix: 'k/', consistency: 'eventual' }))
-  const continued = outcome(collect({ [Symbol.asyncIterator]: () => iterator }))
+  const listed = toArray(db.entries({ prefix: 'k/', consistency: 'eventual' }))
+  const continued = outcome(toArray({ [Symbol.asyncIterator]: () => iterator }))
   const written = leader.put('meanwhile', 1)
   const { readiness, waitsFor, keys, stateHash } = await asked
   assert.deepEqual([readiness, waitsFor], ['catching-up', 'a snapshot to be loaded'])
