@@ -108,7 +108,7 @@ test('if two copies do not fit, a member frees its data, and no read sees an emp
   await cluster.until(() => localMode(db) !== 'old')
 
   assert.equal(localMode(db), 'NOT_READY')
-  assert.equal(mirror.get('mode'), 'old')
+  assert.deepEqual([mirror.get('mode'), mirror.isStale], ['old', true])
   const asked = db.status()
   const eventual = db.get('mode', { consistency: 'eventual' })
   const listed = toArray(db.entries({ prefix: 'k/', consistency: 'eventual' }))

@@ -362,6 +362,7 @@ async function withFreedData(t: TestContext) {
   await until('b has noticed', async () => !(await b.status()).ready)
   await a.put('mode', 'new')
   await a.put('other', 1)
+  await store.sql('create table S.uncompacted as select * from S.log')
   await a.cluster.snapshot()
   const [reached, lastPart] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
   t.after(() => lastPart.resolve())
@@ -380,7 +381,7 @@ async function withFreedData(t: TestContext) {
   )
   proxy.restore()
   await reached.promise
-  return { a, b, proxy, goOn: lastPart.resolve }
+  return { a, b, proxy, sql: store.sql, goOn: lastPart.resolve }
 }
 
 test('a process frees its data if the snapshot does not fit beside it, and no read sees an empty store', async (t) => {
@@ -401,6 +402,17 @@ test('a process that has freed its data loads the snapshot again after an outage
   await until('b has noticed', async () => (await b.status()).readiness === 'no-leader')
   assert.throws(() => b.local.get('mode'), { code: 'NOT_READY' })
   proxy.restore()
+  assert.deepEqual(await whole(b), await whole(a))
+})
+
+test('a process that has freed its data starts again if the database loses the snapshot', async (t) => {
+  const { a, b, sql, goOn } = await withFreedData(t)
+  const restarted = new Promise((resolve) => b.on('restart', ({ reason }) => resolve(reason)))
+  await sql('insert into S.log select * from S.uncompacted on conflict do nothing')
+  await sql('delete from S.snapshot_parts')
+  await sql('delete from S.snapshots')
+  goOn()
+  assert.equal(await restarted, 'history-lost')
   assert.deepEqual(await whole(b), await whole(a))
 })
 
