@@ -145,6 +145,17 @@ test('a snapshot outlasts the loss of its connection', async (t) => {
   assert.equal(proxy.beforeStatement, undefined)
 })
 
+test('a large write that takes longer than its first attempt may gets more time when it is sent again', async (t) => {
+  const db = await node(t, server.url, 500, 'narrow')
+  // To the process, a server that is silent for 2 s looks like an upload of 2 s.
+  await server.query(`create function concord.slow() returns trigger language plpgsql as
+    $$ begin perform pg_sleep(2); return new; end $$`)
+  atEnd(t, async () => void (await server.query('drop function concord.slow cascade')))
+  await server.query(`create trigger slow before insert on concord.log
+    for each row when (length(new.data) > 500000) execute function concord.slow()`)
+  await db.put('large', randomBytes(1_000_000))
+})
+
 test('a statement at which the server works keeps its connection, and the server is seldom asked', async (t) => {
   const proxy = await startProxy(server)
   atEnd(t, () => proxy.close())
