@@ -189,6 +189,23 @@ test('H51: a snapshot is not pruned while it is read, but afterwards', async () 
   assert.ok(!disk.names.has(SNAPSHOT(5, 1)) && disk.names.has(SNAPSHOT(8, 1)))
 })
 
+test('H51: a snapshot is not pruned while it is being opened', async (t) => {
+  const disk = new CrashDisk()
+  const { storage } = await recoverOn(disk)
+  await takeSnapshot(storage, metaAt(5, 1), bytesOf(1000))
+  const pruned = Promise.withResolvers<void>()
+  const open = disk.open.bind(disk)
+  t.mock.method(disk, 'open', async (...args: Parameters<typeof open>) => {
+    if (args[1] === 'read') await pruned.promise
+    return open(...args)
+  })
+  const opening = storage.snapshots.latest()
+  await takeSnapshot(storage, metaAt(8, 1), Buffer.from('newer'))
+  await storage.snapshots.prune()
+  pruned.resolve()
+  assert.ok((await readSnapshot((await opening)!)).equals(bytesOf(1000)))
+})
+
 test('H34: after a failed fsync of a snapshot no more snapshots are taken, and that one does not exist', async () => {
   const disk = new CrashDisk()
   const { storage } = await recoverOn(disk)

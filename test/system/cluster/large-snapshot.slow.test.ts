@@ -128,6 +128,21 @@ test('if two copies do not fit, a member frees its data, and no read sees an emp
   await assert.rejects(db.put('k/again', { n: 7 }), { code: 'NOT_UNIQUE' })
 })
 
+test('a member also frees its data if only the heap has no room for two copies', async (t) => {
+  // Concord derives a quota of 2.5 MiB from this flag. It does not limit the heap of the running process.
+  process.execArgv.push('--max-old-space-size=10')
+  t.after(() => process.execArgv.pop())
+  const longKeys = Array.from({ length: 450 }, (_, n) => `${n}/`.padEnd(1000, 'k'))
+  const { cluster, db } = await withMemberBehind(t, 64 * MiB, async (member) => {
+    for (const prefix of 'abcd')
+      await member.putMany(longKeys.map((key) => ({ key: prefix + key, value: 1 })))
+  })
+  cluster.heal()
+  await cluster.until(() => localMode(db) !== 'old')
+  assert.equal(localMode(db), 'NOT_READY')
+  assert.equal(await db.get('mode'), 'new')
+})
+
 test('a member installs a snapshot that is complete while its loop pauses, as for a slow disk', async (t) => {
   const { cluster, db } = await withMemberBehind(t, 8 * MiB)
   // oxlint-disable-next-line typescript/unbound-method -- called with its `this` below
