@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { type TestContext, suite, test } from 'node:test'
 
 import type { Concord } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
 import { passesOf } from '../../support/busy-loop.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { memoryNode } from '../../support/node.ts'
@@ -16,11 +17,11 @@ function putBatch(db: Concord, batch: number, firstId = batch * BATCH): Promise<
     key: `user/${batch}/${at}`,
     value: { id: firstId + at },
   }))
-  return db.putMany(items)
+  return Promise.all([db.putMany(items.slice(0, BATCH / 2)), db.putMany(items.slice(BATCH / 2))])
 }
 
 async function filledNode(t: TestContext): Promise<Concord> {
-  const db = await memoryNode(t, { plugins: { query: true }, limits: { batch: BATCH } })
+  const db = await memoryNode(t, { plugins: { query: true } })
   for (let batch = 0; batch < BATCHES; batch++) await putBatch(db, batch)
   return db
 }
@@ -35,6 +36,18 @@ suite('indexes in a busy application', () => {
       assert.ok(passes < 15, `${passes} passes`)
     })
   }
+
+  test('a unique index is built in few commits if each is slow', async (t) => {
+    const config = { plugins: { query: true } }
+    const cluster = await testCluster({ nodes: 1, seed: 1, config })
+    t.after(() => cluster.close())
+    const { db, name } = await cluster.leader()
+    for (let batch = 0; batch < BATCHES; batch++) await putBatch(db, batch)
+    // Thirty commits would take longer than the call may.
+    cluster.slowDisk(name, 200)
+    const index = { name: 'id', prefix: 'user/', path: 'id', unique: true }
+    assert.deepEqual(await db.indexes.create(index), { created: true })
+  })
 
   test('a query gets its index although each pass changes more keys than a step updates', async (t) => {
     const clock = stopSystemClock(t)
