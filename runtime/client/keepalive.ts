@@ -9,7 +9,8 @@
  * - A request without a deadline is open, such as the read of a stream, and nothing has arrived for 5 seconds.
  *
  * The client then sends a ping, which is a small request that a node answers at once. (A node that has paused reading
- * from this client cannot see the ping, so it sends a sign of life every second by itself.) Any data that arrives ends
+ * from this client cannot see the ping, so it sends a sign of life every second by itself. A node
+ * that is still receiving a large upload sends receipts for it.) Any data that arrives ends
  * the suspicion. If none arrives within about 3 seconds, the connection is reported as lost.
  */
 import type { Clock, Timer } from '../../engine/ports.ts'

@@ -12,6 +12,10 @@ export class Fifo<Key, Item> {
     return this.#items.has(key)
   }
 
+  get(key: Key): Item | undefined {
+    return this.#items.get(key)
+  }
+
   /** The key must not be in the queue. */
   push(key: Key, item: Item): void {
     this.#items.set(key, item)

@@ -65,6 +65,12 @@ export interface HelloToStandby extends NodeHello, NodeProfile {}
 export interface ClosingNotice {
   /** Requests up to this id are answered. Later ones have no effect. */
   readonly lastId: number
+  /**
+   * The highest id that the node has received, apart from requests that pass all others. On a paced connection, such a
+   * request may have overtaken earlier ones that are still on their way. Those have no effect either. Absent if the
+   * connection is not paced.
+   */
+  readonly lastOrderedId?: number | undefined
   /** This client takes over at once; the others give it time. */
   readonly isSuccessor: boolean
 }
