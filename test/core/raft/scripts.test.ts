@@ -10,6 +10,7 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
 import {
   clusterTimeNow,
+  contactMs,
   leaseRead,
   limitAcknowledgements,
   logProgress,
@@ -114,6 +115,9 @@ const commands: Readonly<Record<string, Command>> = {
   },
   'known-commit'(cluster, { words }) {
     cluster.record(`known commit index ${logProgress(cluster.node(words[0]!).raft).knownCommitIndex}`)
+  },
+  contact(cluster, { words }) {
+    cluster.record(`up to date ${contactMs(cluster.node(words[0]!).raft, cluster.time())} ms ago`)
   },
   drop(cluster, { words }) {
     cluster.record(`dropped ${cluster.drop(link(words[0]))}`)
