@@ -60,6 +60,8 @@ export interface SimulatedEnvironment {
   readonly segmentBytes: number
   /** Duration of a disk operation, in milliseconds. */
   readonly diskMs: (work: Work) => number
+  /** Lets a test hold back a disk operation after `diskMs` has passed. The operation takes effect when it calls `run`. */
+  readonly queueAtDisk?: DiskScheduler['later'] | undefined
 }
 
 export const hostOf = (address: string): string => address.slice(0, address.lastIndexOf(':'))
@@ -91,9 +93,9 @@ export class Computer {
    * gets the results only when it resumes.
    */
   #scheduler(): DiskScheduler {
-    const { simulation, diskMs } = this.#around
+    const { simulation, diskMs, queueAtDisk = (run) => run() } = this.#around
     return {
-      later: (run, work) => void simulation.after(diskMs(work), run),
+      later: (run, work, bytes) => void simulation.after(diskMs(work), () => queueAtDisk(run, work, bytes)),
       hand: (answer) => {
         if (this.process === undefined) answer()
         else this.process.reach(answer)

@@ -42,8 +42,8 @@ export interface Faults {
 
 /** When a disk performs an operation, and how it delivers the result. */
 export interface DiskScheduler {
-  /** Calls `run` at the time when the operation is to take effect. */
-  later(run: () => void, work: Work): void
+  /** Calls `run` at the time when the operation is to take effect. `bytes` is the size of a write, or else 0. */
+  later(run: () => void, work: Work, bytes: number): void
   /** Calls `answer`, which gives the result to the caller. A simulation delays this while the process is paused. */
   hand(answer: () => void): void
 }
@@ -135,19 +135,24 @@ export class CrashDisk implements Disk {
     done: (value: T) => void,
     failed: (error: Error) => void,
     started: () => unknown = operation,
+    bytes = 0,
   ): void {
     this.#pending.set(operation, started)
-    this.scheduler.later(() => {
-      if (!this.#pending.delete(operation)) return
-      let value: T
-      try {
-        value = operation()
-      } catch (error) {
-        this.scheduler.hand(() => failed(error as Error))
-        return
-      }
-      this.scheduler.hand(() => done(value))
-    }, work)
+    this.scheduler.later(
+      () => {
+        if (!this.#pending.delete(operation)) return
+        let value: T
+        try {
+          value = operation()
+        } catch (error) {
+          this.scheduler.hand(() => failed(error as Error))
+          return
+        }
+        this.scheduler.hand(() => done(value))
+      },
+      work,
+      bytes,
+    )
   }
 
   // ----------------------------------------------------------------------------------------- after a crash
@@ -257,6 +262,7 @@ export class CrashDisk implements Disk {
       (written) => done(null, written),
       (error) => done(error, 0),
       put,
+      bytes.length,
     )
   }
 

@@ -8,11 +8,23 @@
  * - If the process was killed, the callback is dropped. So the node simply stops, without any cleanup.
  * - If the process is paused, as by SIGSTOP or a blocked event loop, the callback waits. When the process resumes, the
  *   waiting callbacks run in the order of a real event loop: timers first, then network and disk.
+ * - If a test has given the process an `EventLoop`, that loop decides when the callback runs.
  */
 import type { Clock, Entropy } from '../../engine/ports.ts'
 import { type Clocks, readClocks } from './clocks.ts'
 import type { Stream } from './prng.ts'
 import { type Event, type Simulation, callOff } from './simulation.ts'
+
+/** The phases of a pass of the event loop: timers, then network and disk, then the callbacks of `Clock.soon`. */
+export type Phase = 'timers' | 'arrivals' | 'soon'
+
+/** An event loop whose passes take time. */
+export interface EventLoop {
+  /** How much longer the present work blocks the loop. The clocks of the process show the time at the end of that work. */
+  readonly blockedForMs: number
+  /** Calls `run` when the loop next reaches this phase. */
+  add(phase: Phase, run: () => void): void
+}
 
 export class SimulatedProcess {
   /** The time and the timers for the node in this process. */
@@ -21,6 +33,8 @@ export class SimulatedProcess {
   readonly entropy: Entropy
   isAlive = true
   isPaused = false
+  /** Without a loop, each callback runs as soon as it is due, and takes no time. */
+  loop: EventLoop | undefined
   readonly #simulation: Simulation
   /** The callbacks of timers that became due during a pause. */
   #timers: (() => void)[] = []
@@ -55,7 +69,13 @@ export class SimulatedProcess {
 
   /** Delivers an event to the process. `run` is called now, or after a pause, or never if the process was killed. */
   reach(run: () => void): void {
-    this.#meet(run, this.#arrivals)
+    this.#enter('arrivals', run)
+  }
+
+  #enter(phase: Phase, run: () => void): void {
+    const waiting = phase === 'timers' ? this.#timers : this.#arrivals
+    if (this.loop === undefined) this.#meet(run, waiting)
+    else this.loop.add(phase, () => this.#meet(run, waiting))
   }
 
   /** Calls `run`, or adds it to `waiting` if the process is paused, or drops it if the process was killed. */
@@ -67,16 +87,19 @@ export class SimulatedProcess {
 
   #clockOver(clocks: Clocks): Clock {
     const simulation = this.#simulation
+    const blockedForMs = (): number => this.loop?.blockedForMs ?? 0
     return {
-      monotonicMs: () => readClocks(clocks, simulation.now).monotonicMs,
-      wallMs: () => readClocks(clocks, simulation.now).wallMs,
+      monotonicMs: () => readClocks(clocks, simulation.now + blockedForMs()).monotonicMs,
+      wallMs: () => readClocks(clocks, simulation.now + blockedForMs()).wallMs,
       after: (delayMs, run): SimulatedTimer => {
         const fire = (): void => {
           timer.run?.()
           timer.run = undefined
         }
         // The delay is measured on this computer's clock, which runs `rate` times as fast as the simulation's time.
-        const event = simulation.after(delayMs / clocks.rate, () => this.#meet(fire, this.#timers))
+        const event = simulation.after(blockedForMs() + delayMs / clocks.rate, () =>
+          this.#enter('timers', fire),
+        )
         const timer: SimulatedTimer = { event, run }
         return timer
       },
@@ -88,7 +111,7 @@ export class SimulatedProcess {
         // `#timers`. Without its callback, it will do nothing when the process resumes.
         ;(timer as SimulatedTimer).run = undefined
       },
-      soon: (run) => void simulation.after(0, () => this.#meet(run, this.#arrivals)),
+      soon: (run) => void simulation.after(0, () => this.#enter('soon', run)),
       endOfTick: (run) => simulation.ahead(() => this.#meet(run, this.#arrivals)),
     }
   }

@@ -10,9 +10,11 @@
  * - A connection ends, because it is reset or one node leaves. Each end is told so by a notice that travels like a
  *   message. If the link is cut, the end is told once the link works again.
  */
-import type { Clock, Hello, TransportHandlers, TransportNotice } from '../../engine/ports.ts'
+import type { Clock, Hello, PeerCallOptions, TransportHandlers, TransportNotice } from '../../engine/ports.ts'
+import type { Message } from '../../core/raft/message.ts'
 import type { NodeId } from '../../core/raft/types.ts'
 import type { Lane } from './hello.ts'
+import type { InFlight } from './in-flight.ts'
 
 export interface NetworkHooks {
   /**
@@ -58,6 +60,13 @@ export interface MemorySession {
    * `lastCallId` is the number of the last call that it received, so the caller knows that later calls had no effect.
    */
   closedBy?: { readonly endpoint: MemoryEndpoint; readonly lastCallId: number } | undefined
+}
+
+/** What a delivery carries. */
+export interface Payload extends Pick<PeerCallOptions, 'followsLargeCalls'> {
+  readonly bytes: number
+  /** Set if the delivery belongs to Raft. */
+  readonly message?: Message
 }
 
 export const otherEnd = (session: MemorySession, of: MemoryEndpoint): MemoryEndpoint =>
@@ -167,11 +176,17 @@ export class MemoryNetwork {
 
   // --------------------------------------------------------------------------------- the delivery
 
+  /** The messages that are on their way over a link. Only a subclass with slow links keeps track of them. */
+  inFlightOn(_from: NodeId, _to: NodeId): InFlight | undefined {
+    return undefined
+  }
+
   /**
    * Calls `arrive` after the link's delay, unless the link is cut when the message is sent or when it arrives.
    *
    * A subclass can use `_what` to lose messages of one kind. A `message` belongs to Raft, a `request` and an `answer`
-   * belong to a call, and `news` concerns the opening or the end of a connection.
+   * belong to a call, and `news` concerns the opening or the end of a connection. It can use `_payload` to limit
+   * the speed of a link.
    */
   deliver(
     from: NodeId,
@@ -179,6 +194,7 @@ export class MemoryNetwork {
     lane: Lane,
     arrive: () => void,
     _what: 'message' | 'request' | 'answer' | 'news',
+    _payload?: Payload,
   ): void {
     if (!this.passes(from, to)) return
     const now = this.clock.monotonicMs()

@@ -14,10 +14,10 @@
 import { Reader, Writer } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
 import type {
-  Deadline,
   Clock,
   Hello,
   PeerAddress,
+  PeerCallOptions,
   PeerStats,
   Timer,
   Transport,
@@ -244,13 +244,16 @@ class MemoryTransport implements Transport, MemoryEndpoint {
     return [...this.sessions].findLast((session) => session.isOpen && otherEnd(session, this).id === id)
   }
 
-  send(to: NodeId, message: Message): void {
+  send(to: NodeId, wholeMessage: Message): void {
     const session = this.#sessionTo(to)
     if (session === undefined) {
       const peer = this.#peers.get(to)
       if (peer !== undefined) peer.dropped++
       return
     }
+    const inFlight = this.#network.inFlightOn(this.id, to)
+    if (inFlight?.covers(wholeMessage) === true) return
+    const message = inFlight?.unsentPartOf(wholeMessage) ?? wholeMessage
     writeMessage(this.#writer, message)
     const bytes = this.#writer.take()
     const other = otherEnd(session, this)
@@ -259,22 +262,26 @@ class MemoryTransport implements Transport, MemoryEndpoint {
       if (!session.isOpen || session.members.get(other) !== true) return
       other.handlers.message(this.id, readMessage(new Reader(bytes)))
     }
-    this.#network.deliver(this.id, to, laneOf(message), arrive, 'message')
+    this.#network.deliver(this.id, to, laneOf(message), arrive, 'message', { bytes: bytes.length, message })
+  }
+
+  hasEntriesInTransit(to: NodeId): boolean {
+    return this.#network.inFlightOn(this.id, to)?.sinceMs !== undefined
   }
 
   async call(
     to: NodeId | { readonly address: string },
     request: Uint8Array,
-    deadline: Deadline,
+    options: PeerCallOptions,
   ): Promise<Uint8Array> {
     if (this.#stopped || this.#address === '') throw stoppedError()
-    if (deadline.signal?.aborted === true) throw new AbortError(deadline.signal.reason, 'not-applied')
+    if (options.signal?.aborted === true) throw new AbortError(options.signal.reason, 'not-applied')
     const what = typeof to === 'string' ? to : to.address
     const session = typeof to === 'string' ? this.#sessionTo(to) : undefined
     return this.#ask(
-      session ?? (await awaitConnection(this.#clock, what, deadline, this.#reach(to))),
+      session ?? (await awaitConnection(this.#clock, what, options, this.#reach(to))),
       request,
-      deadline,
+      options,
     )
   }
 
@@ -297,14 +304,14 @@ class MemoryTransport implements Transport, MemoryEndpoint {
    * Makes a call on a session. This method plays both sides: it sends the request, runs the handler of the other node
    * when the request arrives, and sends the answer back.
    */
-  #ask(session: MemorySession, request: Uint8Array, deadline: Deadline): Promise<Uint8Array> {
+  #ask(session: MemorySession, request: Uint8Array, options: PeerCallOptions): Promise<Uint8Array> {
     const other = otherEnd(session, this)
     const calls = this.#calls.get(session) ?? new Calls(this.#clock)
     this.#calls.set(session, calls)
     const hello = session.hellos.get(this)!
     const caller = { id: this.id, hello, isMember: session.members.get(other) === true }
     session.calls++
-    const pending = calls.ask(other.id, deadline, (id) => {
+    const pending = calls.ask(other.id, options, (id) => {
       const reply = (status: number, answer: Uint8Array) => {
         this.#writer.varint(id)
         this.#writer.u8(status)
@@ -313,7 +320,7 @@ class MemoryTransport implements Transport, MemoryEndpoint {
         // If the other node has closed in an orderly way, an answer that it has sent still arrives.
         const arrive = () =>
           (session.isOpen || session.closedBy?.endpoint === other) && calls.answered(new Reader(bytes))
-        this.#network.deliver(other.id, this.id, 'control', arrive, 'answer')
+        this.#network.deliver(other.id, this.id, 'control', arrive, 'answer', { bytes: bytes.length })
       }
       const copy = Uint8Array.from(request)
       const arrive = () => {
@@ -324,7 +331,8 @@ class MemoryTransport implements Transport, MemoryEndpoint {
           () => reply(1, new Uint8Array(0)),
         )
       }
-      this.#network.deliver(this.id, other.id, 'control', arrive, 'request')
+      const payload = { bytes: copy.length, followsLargeCalls: options.followsLargeCalls }
+      this.#network.deliver(this.id, other.id, 'control', arrive, 'request', payload)
       // `ask` expects a function that withdraws an unsent request. Here a request is sent at once, so that fails.
       return () => false
     })

@@ -92,6 +92,6 @@ export function mayBeGone({ profile, counters }: SimulatedCluster): boolean {
   const { snapshotsInstalled, rot, replace, join, compactions } = counters
   const isFull = counters['disk-full'] > 0
   return (
-    profile.retainBytes < 1 << 20 || isFull || snapshotsInstalled + rot + replace + join + compactions > 0
+    profile.retainBytes < 1 << 26 || isFull || snapshotsInstalled + rot + replace + join + compactions > 0
   )
 }

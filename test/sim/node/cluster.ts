@@ -8,7 +8,6 @@ import type { Clocks } from '../../../runtime/testing/clocks.ts'
 import { Computer } from '../../../runtime/testing/computer.ts'
 import type { Stream } from '../../../runtime/testing/prng.ts'
 import { Simulation } from '../../../runtime/testing/simulation.ts'
-import { LossyNetwork } from '../../support/lossy-network.ts'
 import { mixText } from '../raft/hash.ts'
 import { CoordinationChecker } from '../../support/coordination/checker.ts'
 import { ScheduleChecker } from '../../support/coordination/schedule-checker.ts'
@@ -21,6 +20,9 @@ import { DurableLog } from './durable-log.ts'
 import { History } from './history.ts'
 import { Messages } from './message-checker.ts'
 import type { Plan, Profile } from './plan.ts'
+import type { BusyLoop } from './slow/busy-loop.ts'
+import { NarrowNetwork } from './slow/narrow-network.ts'
+import type { SlowDisk } from './slow/slow-disk.ts'
 
 export interface Member {
   readonly name: string
@@ -41,6 +43,10 @@ export interface Member {
   isBroken: boolean
   /** Until when its disk is slow, in milliseconds. */
   stallUntil: number
+  /** Undefined while the capacity of its disk has never been limited. */
+  slowDisk: SlowDisk | undefined
+  /** Undefined while its event loop has never been busy. */
+  busyLoop: BusyLoop | undefined
   /** The position of the reader of its changes, over all restarts. */
   readTo: number
 }
@@ -49,7 +55,7 @@ export interface SimulatedCluster {
   readonly plan: Plan
   readonly profile: Profile
   readonly simulation: Simulation
-  readonly network: LossyNetwork
+  readonly network: NarrowNetwork
   readonly members: Member[]
   readonly history: History
   /** Of the applications that watch keys, one each. */
@@ -109,7 +115,7 @@ export function createCluster(plan: Plan, trace?: (line: string) => void): Simul
     plan,
     profile,
     simulation,
-    network: new LossyNetwork(simulation.clock, {
+    network: new NarrowNetwork(simulation.clock, {
       delayMs: () => profile.delayMs * (0.3 + chance.exponential(0.7)),
       nodeOf: nameOf,
       receive: (to, arrive) => {
@@ -169,6 +175,7 @@ export function addMember(cluster: SimulatedCluster): Member {
     network,
     segmentBytes: profile.segmentBytes,
     diskMs: () => Math.max(0, member.stallUntil - simulation.now) + profile.diskMs * chance.exponential(1),
+    queueAtDisk: (run, work, bytes) => (member.slowDisk ? member.slowDisk.add(run, work, bytes) : run()),
   })
   const member: Member = {
     name,
@@ -184,6 +191,8 @@ export function addMember(cluster: SimulatedCluster): Member {
     hasBug: false,
     isBroken: false,
     stallUntil: 0,
+    slowDisk: undefined,
+    busyLoop: undefined,
     readTo: 0,
   }
   cluster.members.push(member)

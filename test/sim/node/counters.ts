@@ -81,6 +81,20 @@ export function createCounters() {
     cacheLoads: 0,
     cacheInvalidations: 0,
     cacheFailedInvalidations: 0,
+    ...createSlowCounters(),
+  }
+}
+
+/** The counts that only a run with slowness has. */
+export function createSlowCounters() {
+  return {
+    narrowLinks: 0,
+    slowDisks: 0,
+    busyLoops: 0,
+    callsOwed: 0,
+    callsFailed: 0,
+    seenLagging: 0,
+    seenStale: 0,
   }
 }
 

@@ -18,6 +18,8 @@ export class DurableLog {
   readonly #hear: (membership: Membership) => void
   /** The terms of the durable entries, by index, and the hard state. */
   #terms = new Map<number, number>()
+  /** The sizes of the entries that were appended, by index. */
+  readonly #sizes = new Map<number, number>()
   #last = 0
   /**
    * Where the last write began: damage after it cannot be distinguished from a torn write (by design of the
@@ -51,6 +53,14 @@ export class DurableLog {
     this.#votedFor = null
     this.#snapshot = 0
     this.isRotten = false
+  }
+
+  /** The size of the durable entries after the index `after`, up to the index `through`. */
+  bytesBetween(after: number, through: number): number {
+    let bytes = 0
+    for (let index = after + 1; index <= through; index++)
+      if (this.#terms.has(index)) bytes += this.#sizes.get(index)!
+    return bytes
   }
 
   over(storage: NodeStorage): NodeStorage {
@@ -95,6 +105,7 @@ export class DurableLog {
         if (batch.truncateFrom !== undefined) this.#truncate(batch.truncateFrom)
         for (const { membership } of batch.entries) if (membership !== undefined) this.#hear(membership)
         for (const entry of batch.entries) this.#countReuse(entry)
+        for (const { index, data } of batch.entries) this.#sizes.set(index, data.length)
         await log.append(batch)
         for (const { index, term } of batch.entries) this.#terms.set(index, term)
         this.#last = batch.entries.at(-1)?.index ?? this.#last

@@ -7,7 +7,6 @@
  * serializability over all keys.
  */
 import type { Change } from '../../../engine/plugin.ts'
-import { mixText } from '../raft/hash.ts'
 import { Violation } from '../raft/invariants.ts'
 import type { RecordedChange, ChangeHistory } from '../../support/watches/change-history.ts'
 
@@ -46,11 +45,15 @@ interface Version {
   readonly change: ReportedChange
 }
 
-const NOTHING = 0
+const COMPARED_FIELDS = ['type', 'key', 'value', 'createRevision', 'version'] as const
+
+const areEqual = (known: readonly ReportedChange[], reported: readonly ReportedChange[]): boolean =>
+  known.length === reported.length &&
+  known.every((change, at) => COMPARED_FIELDS.every((field) => change[field] === reported[at]![field]))
 
 export class History implements ChangeHistory {
-  /** A hash of the changes at each revision. */
-  readonly #hashes: number[] = [NOTHING]
+  #top = 0
+  /** Commands of plugins also have revisions. They change no key of a user, so they are missing here. */
   readonly #changes = new Map<number, readonly ReportedChange[]>()
   readonly #keys = new Map<string, Version[]>()
   /** The revision at which a value, which is written once, appeared. */
@@ -61,7 +64,7 @@ export class History implements ChangeHistory {
 
   /** The newest revision that any node has reported. */
   get top(): number {
-    return this.#hashes.length - 1
+    return this.#top
   }
 
   get keys(): Iterable<string> {
@@ -70,7 +73,7 @@ export class History implements ChangeHistory {
 
   /** The next revision at which a key of the users changed; undefined when none is known. */
   nextAfter(revision: number): number | undefined {
-    for (let next = revision + 1; next <= this.top; next++) if (this.#hashes[next] !== NOTHING) return next
+    for (let next = revision + 1; next <= this.top; next++) if (this.#changes.has(next)) return next
     return undefined
   }
 
@@ -84,23 +87,15 @@ export class History implements ChangeHistory {
 
   /** The changes of one revision, as reported by one node. */
   report(node: string, revision: number, changes: readonly ReportedChange[]): void {
-    let hash = 1
-    for (const { type, key, value, createRevision, version } of changes)
-      hash = mixText(hash, `${type} ${key} ${value} ${createRevision} ${version}`)
-    const known = this.#hashes[revision]
-    if (known === undefined) this.#add(node, revision, changes, hash)
-    else if (known !== hash) {
+    if (revision > this.#top) this.#add(revision, changes)
+    else if (!areEqual(this.changesAt(revision), changes)) {
       const text = changes.map(({ type, key, value }) => `${type} ${key} = ${value}`).join(', ')
       throw new Violation('one order of changes', `${node} has another revision ${revision}: ${text}`)
     }
   }
 
-  #add(node: string, revision: number, changes: readonly ReportedChange[], hash: number): void {
-    if (revision <= this.top)
-      throw new Violation('revisions rise', `${node} tells ${revision} after ${this.top}`)
-    // Commands of plugins also have revisions, without a change of a user's key.
-    while (this.top + 1 < revision) this.#hashes.push(NOTHING)
-    this.#hashes.push(hash)
+  #add(revision: number, changes: readonly ReportedChange[]): void {
+    this.#top = revision
     this.#changes.set(revision, changes)
     for (const change of changes) {
       const { key, value, requestId } = change

@@ -131,12 +131,13 @@ function templateOf(name: string, founders: number): Promise<ResolvedConfig> {
 export function configOf(cluster: SimulatedCluster, member: Member): ResolvedConfig {
   const { nodes, electionTimeoutMs, snapshotLogBytes, keepBytes, entryBytes, retainBytes } = cluster.profile
   const config = resolved.get(`${member.name} of ${nodes}`)!
+  const { queueBytes = config.limits.queueBytes } = cluster.profile
   return {
     ...config,
     log: { ...config.log, level: 'warn' },
     logger: loggerOf(cluster),
     raft: { ...config.raft, electionTimeoutMs },
-    limits: { ...config.limits, entryBytes },
+    limits: { ...config.limits, entryBytes, queueBytes },
     snapshot: { ...config.snapshot, logBytes: snapshotLogBytes, keepBytes },
     plugins: {
       ...config.plugins,

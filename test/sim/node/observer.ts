@@ -41,6 +41,7 @@ export const observerOf = (cluster: SimulatedCluster, member: Member): AnyDefini
     },
     setup: (ctx): Observer => {
       ctx.hooks.applied.tap((batch) => attempt(cluster, () => hear(cluster, member.name, batch)))
+      ctx.hooks.applied.tap(({ changes }) => member.busyLoop?.chargeFor(changes))
       ctx.keepChanges({ retainBytes: cluster.profile.retainBytes })
       ctx.onReady(() => readChanges(cluster, member, ctx as never))
       ctx.on('leader', (event) => hearOfLeader(cluster, member.name, event))

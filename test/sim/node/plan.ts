@@ -25,6 +25,8 @@ export interface Profile {
   readonly keepBytes: number
   readonly segmentBytes: number
   readonly entryBytes: number
+  /** The limit of the writes that wait for the log. Undefined: the default. */
+  readonly queueBytes?: number
   readonly valueBytes: number
   /** The limit of the change log. */
   readonly retainBytes: number
@@ -162,7 +164,12 @@ function drawProfile(options: PlanOptions, swarm: Stream): Profile {
   return slabs.chance(0.4) ? { ...profile, entryBytes: Math.floor(slabs.scaled(64, 256)) } : profile
 }
 
-function drawOperations(seed: number, swarm: Stream, horizonMs: number, share: number): readonly Operation[] {
+export function drawOperations(
+  seed: number,
+  swarm: Stream,
+  horizonMs: number,
+  share: number,
+): readonly Operation[] {
   const perSecond = swarm.scaled(10, 150) * share
   const levels = swarm.pick([['leader'], ['strong'], ['leader', 'strong'], ['leader', 'strong', 'eventual']])
   const stream = new Stream(seed, 'operations')
@@ -184,5 +191,5 @@ const KEYS_TO_WATCH = {
   requests: ['request-1', 'request-'],
 }
 
-const drawWatches = (stream: Stream): readonly WatchPlan[] =>
+export const drawWatches = (stream: Stream): readonly WatchPlan[] =>
   Array.from({ length: 2 + stream.below(4) }, () => drawWatchPlan(stream, KEYS_TO_WATCH))

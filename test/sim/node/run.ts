@@ -26,7 +26,15 @@ const MAX_NODES = 7
 /** Five nodes need to reach each other while one message in ten is lost (seed 163925). */
 const FOUNDING_MS = 600_000
 
-export async function run(plan: Plan, trace?: (line: string) => void): Promise<Outcome<Counters>> {
+export const run = (plan: Plan, trace?: (line: string) => void): Promise<Outcome<Counters>> =>
+  runWith(plan, play, trace)
+
+/** @param disturb the phase between the founding and the repair. */
+export async function runWith(
+  plan: Plan,
+  disturb: (cluster: SimulatedCluster) => Promise<void>,
+  trace?: (line: string) => void,
+): Promise<Outcome<Counters>> {
   await prepareConfigs(MAX_NODES, plan.profile.nodes)
   // An import during the run would end at a simulated time that differs from run to run.
   await loadCronParser()
@@ -36,7 +44,7 @@ export async function run(plan: Plan, trace?: (line: string) => void): Promise<O
   let failure: Failure | undefined
   try {
     await found(cluster)
-    await play(cluster)
+    await disturb(cluster)
     repair(cluster)
     checkCoordination(cluster)
     await endWorkloads(cluster)

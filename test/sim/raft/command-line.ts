@@ -40,7 +40,7 @@ export async function commandLine<P extends AnyPlan, N extends Counts>(
 ): Promise<void> {
   let line: CommandLine<P, N>
   try {
-    line = new CommandLine(simulator)
+    line = new CommandLine(simulator, parse())
   } catch (error) {
     console.error((error as Error).message)
     process.exitCode = 2
@@ -52,17 +52,25 @@ export async function commandLine<P extends AnyPlan, N extends Counts>(
 
 class CommandLine<P extends AnyPlan, N extends Counts> {
   readonly #simulator: Simulator<P, N>
-  readonly #values = parse()
-  readonly #seed = this.#number('seed')
-  readonly #nodes = this.#number('nodes')
-  readonly #events = this.#number('events')
-  readonly #jobs = Math.max(1, this.#number('jobs'))
-  readonly #seeds = this.#values.seeds === undefined ? undefined : this.#number('seeds')
-  readonly #seconds = this.#values.seconds === undefined ? undefined : this.#number('seconds')
+  readonly #values: Values
+  readonly #seed: number
+  readonly #nodes: number
+  readonly #events: number
+  readonly #jobs: number
+  readonly #seeds: number | undefined
+  readonly #seconds: number | undefined
 
-  constructor(simulator: Simulator<P, N>) {
+  constructor(simulator: Simulator<P, N>, values: Values) {
     this.#simulator = simulator
-    const { directed } = this.#values
+    this.#values = values
+    this.#seed = this.#number('seed')
+    this.#nodes = this.#number('nodes')
+    this.#events = this.#number('events')
+    this.#jobs = Math.max(1, this.#number('jobs'))
+    this.#seconds = values.seconds === undefined ? undefined : this.#number('seconds')
+    const defaultSeeds = this.#seconds === undefined ? 100 : undefined
+    this.#seeds = values.seeds === undefined ? defaultSeeds : this.#number('seeds')
+    const { directed } = values
     if (directed === undefined || simulator.directions.includes(directed)) return
     throw new RangeError(
       `--directed ${directed}: expected one of ${simulator.directions.join(', ') || 'none'}`,
@@ -114,7 +122,7 @@ class CommandLine<P extends AnyPlan, N extends Counts> {
     const { createCounters, expected } = this.#simulator
     const { directed } = this.#values
     const jobs = this.#jobs
-    const seeds = this.#seeds ?? (this.#seconds === undefined ? 100 : Infinity)
+    const seeds = this.#seeds ?? Infinity
     const batches = Array.from({ length: jobs }, (_, job): Batch => ({
       seed: this.#seed + job,
       stride: jobs,
@@ -136,6 +144,17 @@ class CommandLine<P extends AnyPlan, N extends Counts> {
       console.log(`too seldom: ${line}`)
       process.exitCode = 1
     }
+    await this.#runSequel()
+  }
+
+  async #runSequel(): Promise<void> {
+    const { sequel } = this.#simulator
+    if (sequel === undefined) return
+    const values: Values = { ...this.#values, directed: sequel.simulator.directions[0]! }
+    if (this.#seeds !== undefined) values.seeds = String(Math.ceil(this.#seeds * sequel.share))
+    if (this.#seconds !== undefined) values.seconds = String(Math.ceil(this.#seconds * sequel.share))
+    console.log(`\nwith --directed ${values.directed}:`)
+    await new CommandLine(sequel.simulator, values).run()
   }
 
   async #inThread(batch: Batch): Promise<Tally<N>> {
@@ -190,6 +209,8 @@ class CommandLine<P extends AnyPlan, N extends Counts> {
     return lines.slice(-LAST)
   }
 }
+
+type Values = ReturnType<typeof parse>
 
 function parse() {
   const { values } = parseArgs({

@@ -56,6 +56,8 @@ export interface Simulator<P extends AnyPlan, N extends Counts = Counts> {
     /** The direction for which the counts hold; by default they hold only without one. */
     readonly directed?: string
   }
+  /** Another simulator, which runs after a batch without a direction. It gets this share of the seeds and of the time. */
+  readonly sequel?: { readonly simulator: Simulator<AnyPlan>; readonly share: number }
   createCounters(): N
   drawPlan(options: PlanOptions): P
   run(plan: P, trace?: (line: string) => void): Outcome<N> | Promise<Outcome<N>>

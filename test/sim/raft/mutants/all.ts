@@ -11,6 +11,7 @@ import { olderCopyMutants } from './older-copy.ts'
 import { otherMutants } from './others.ts'
 import { scheduleMutants } from './schedules.ts'
 import { slowMemberMutants } from './slow-members.ts'
+import { slownessMutants } from './slowness.ts'
 
 export const allMutants: readonly Mutant[] = [
   ...coreMutants,
@@ -18,6 +19,7 @@ export const allMutants: readonly Mutant[] = [
   ...nodeMutants,
   ...forwardMutants,
   ...slowMemberMutants,
+  ...slownessMutants,
   ...messageMutants,
   ...cacheMutants,
   ...changeMutants,

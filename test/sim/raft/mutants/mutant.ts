@@ -2,6 +2,7 @@
 import type { DEPLOY_DIRECTIONS } from '../../node/deploys/plan.ts'
 import type { OLDER_COPY } from '../../node/older-copy.ts'
 import type { DIRECTIONS } from '../../node/plan.ts'
+import type { SLOW } from '../../node/slow/plan.ts'
 import type { Direction } from '../directed.ts'
 
 export interface Edit {
@@ -25,7 +26,11 @@ export interface Mutant {
   /** A star in the test plan: the bug needs a rare coincidence. */
   readonly starred?: true
   /** The coincidence that reveals it; without one, random faults are sufficient. */
-  readonly directed?: Direction | (typeof DIRECTIONS | typeof DEPLOY_DIRECTIONS)[number] | typeof OLDER_COPY
+  readonly directed?:
+    | Direction
+    | (typeof DIRECTIONS | typeof DEPLOY_DIRECTIONS)[number]
+    | typeof OLDER_COPY
+    | typeof SLOW
   /** The code is outside the Raft core, and runs only in the simulator of whole nodes. */
   readonly needs?: 'node'
   /** For a rule that no simulator reaches: the test that must fail instead. */

@@ -1,0 +1,21 @@
+// The simulator of slowness. More seeds: `npm run sim:node -- --directed slow`.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { hunt } from '../../raft/mutants/hunt.ts'
+import { slownessMutants } from '../../raft/mutants/slowness.ts'
+import { drawPlan, SLOW } from './plan.ts'
+import { run } from './run.ts'
+
+test('a member with a slow disk lags while the others serve, and the seed determines the run', async () => {
+  const options = { seed: 21, nodes: 3, events: 0, directed: SLOW }
+  const outcome = await run(drawPlan(options))
+  assert.equal(outcome.failure, undefined)
+  for (const what of ['busyLoops', 'callsOwed', 'callsFailed', 'seenLagging', 'seenStale'] as const)
+    assert.ok(outcome.counters[what] > 0, `${what} never happened`)
+  assert.deepEqual(await run(drawPlan(options)), outcome)
+})
+
+test('the simulator detects a busy member that applies too little in each pass (S01)', () => {
+  assert.equal(hunt(slownessMutants[0]!, 4, 20).invariant, 'progress')
+})

@@ -1,0 +1,35 @@
+/** Bugs that break one of the four promises on slowness in the simulator of whole nodes, `S`. */
+import { edit, type Edit, type Mutant } from './mutant.ts'
+
+const mutant = (id: string, name: string, ...edits: Edit[]): Mutant => ({
+  id,
+  name,
+  needs: 'node',
+  directed: 'slow',
+  edits,
+})
+
+const inDriver = (file: string, find: string, put: string): Edit => ({
+  file: `engine/raft-driver/${file}`,
+  find,
+  put,
+})
+
+export const slownessMutants: readonly Mutant[] = [
+  mutant(
+    'S01',
+    'applies only `maxReadyBytes` in each turn, however busy its event loop is',
+    inDriver('loop.ts', 'catchUpMs(waitedMs)', '0'),
+  ),
+  mutant(
+    'S02',
+    'stores entries however many wait to be applied',
+    inDriver('loop.ts', 'hasTooMuchToApply(node) ? node.machine.appliedIndex : Infinity', 'Infinity'),
+  ),
+  mutant('S03', 'stays ready however far it is behind', inDriver('loop.ts', '    measureLag(node)\n', '')),
+  mutant(
+    'S04',
+    'takes itself for up to date when a delayed message has an old commit index',
+    edit('contact.ts', 'index: raft.heardCommitIndex', 'index'),
+  ),
+]
