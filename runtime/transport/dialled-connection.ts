@@ -34,6 +34,10 @@ import { type Closing, FramedSocket } from './framed-socket.ts'
  * is closed.
  */
 const SUSPECT_DIALS = 3
+/** `handshakeMs` is enough if up to this many nodes dial a busy peer at once. */
+const FEW_NODES = 4
+/** Each further node may delay a handshake by this time, which stands for one slow pass of the peer's event loop. */
+const TURN_MS = 500
 
 /** The code that has created the connection, and is told what happens to it. */
 export interface DialledConnectionOwner {
@@ -78,7 +82,7 @@ export interface DialGoal {
 
 interface Attempt {
   socket: Socket | undefined
-  readonly timer: Timer
+  timer: Timer
   /** Whether the attempt has succeeded, failed or been stopped. Callbacks that come after that must not act on it. */
   settled: boolean
 }
@@ -138,18 +142,15 @@ export class DialledConnection {
     return new Promise((resolve, reject) => this.#waiting.push({ resolve, reject }))
   }
 
-  /** Begins an attempt, unless there is already an attempt or a session. The attempt may take at most `handshakeMs`. */
+  /** Begins an attempt, unless there is already an attempt or a session. */
   dial(): void {
     if (this.#stopped || this.#attempt !== undefined || this.session !== undefined) return
     if (this.#owner.wants?.() === false) return
     this.#context.clock.cancel(this.#pause)
-    const { handshakeMs } = this.#context.settings
     const attempt: Attempt = {
       socket: undefined,
       settled: false,
-      timer: this.#context.clock.after(handshakeMs, () => {
-        this.#failed(attempt, { kind: 'failed', message: `it has not answered in ${handshakeMs} ms` })
-      }),
+      timer: this.#context.clock.after(this.#context.settings.handshakeMs, () => this.#overdue(attempt)),
     }
     this.#attempt = attempt
     const to = parseAddress(this.#context.dial(this.#goal.address))
@@ -174,6 +175,23 @@ export class DialledConnection {
           dialAgain === undefined || attempt.settled ? this.#notConnected(attempt, error) : open(dialAgain),
       ),
     )
+  }
+
+  /**
+   * Ends an attempt that has taken `handshakeMs`, or gives it more time if it may be waiting for its turn at the peer.
+   *
+   * A Node.js process accepts one connection in each pass of its event loop. If a pass takes 300 ms and 20 nodes dial at
+   * once, the last one has its turn after 6 s. If they all gave up and dialled again, the peer would only ever find
+   * closed sockets. The nodes of a cluster all dial each other, so this node can estimate how many are waiting.
+   */
+  #overdue(attempt: Attempt): void {
+    const { clock, settings, dialledNodes } = this.#context
+    const isConnected = attempt.socket?.connecting === false
+    const queueMs = isConnected ? Math.max(0, dialledNodes() - FEW_NODES) * TURN_MS : 0
+    const message = `it has not answered in ${settings.handshakeMs + queueMs} ms`
+    const giveUp = (): void => this.#failed(attempt, { kind: 'failed', message })
+    if (queueMs === 0) giveUp()
+    else attempt.timer = clock.after(queueMs, giveUp)
   }
 
   /** The socket is connected and secured. Starts the handshake, which reports to `#handshakeDone`. */

@@ -24,7 +24,7 @@ export interface TcpOptions {
   readonly deadMs?: number | undefined
   /** How long a write to a slow peer may make no progress. Default 60,000. */
   readonly stallMs?: number | undefined
-  /** From the first byte to the last of a handshake, TLS included. Default 5000. */
+  /** From the first byte to the last of a handshake, TLS included. A node that dials many others waits longer. Default 5000. */
   readonly handshakeMs?: number | undefined
   /** Connections whose peer has not identified itself; beyond this, the oldest is closed. Default 64. */
   readonly maxUnauthenticated?: number | undefined
@@ -74,4 +74,6 @@ export interface TransportContext {
   readonly frames: FrameWriter
   readonly handlers: TransportHandlers
   readonly dial: (address: string) => string
+  /** How many other nodes this node dials now, whether by their ids or by their addresses. */
+  readonly dialledNodes: () => number
 }

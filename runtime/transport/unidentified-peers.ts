@@ -35,8 +35,8 @@ export interface UnidentifiedPeersOwner extends Pick<DialledConnectionOwner, 'ot
 
 interface UnidentifiedPeer {
   readonly connection: DialledConnection
-  /** When it was first dialled, in monotonic time. */
-  readonly sinceMs: number
+  /** When its session began, or else when it was first dialled, in monotonic time. */
+  sinceMs: number
   /** Closes the connection when it has not been used for `idleMs`. */
   timer: Timer
 }
@@ -51,6 +51,11 @@ export class UnidentifiedPeers {
     this.#context = context
     this.#secured = secured
     this.#owner = owner
+  }
+
+  /** How many addresses are in use. */
+  get size(): number {
+    return this.#peers.size
   }
 
   /**
@@ -86,12 +91,20 @@ export class UnidentifiedPeers {
       this.#secured,
       {
         otherRuns: (id, runId) => owner.otherRuns(id, runId),
-        up: (session) => owner.up(session),
+        up: (session) => {
+          // The handshake with a busy node can take longer than `idleMs`, and must not use up the connection's life.
+          peer.sinceMs = this.#context.clock.monotonicMs()
+          owner.up(session)
+        },
         down: (session, closing) => owner.down(session, closing),
         failed: (failure) => owner.failed(address, failure),
       },
     )
-    const peer = { connection, sinceMs: this.#context.clock.monotonicMs(), timer: undefined }
+    const peer: UnidentifiedPeer = {
+      connection,
+      sinceMs: this.#context.clock.monotonicMs(),
+      timer: undefined,
+    }
     this.#peers.set(address, peer)
     return peer
   }
