@@ -40,7 +40,7 @@ import { NodeSearch, type Search, type SearchResult } from './node-search.ts'
 
 /** Delay between two rounds of requests. */
 const ROUND_MS = 250
-/** A node that does not answer within this time is taken to be absent. */
+/** A node that does not answer within this time counts as silent in that round. */
 const ANSWER_MS = 1000
 /** We assume that every answer of DNS lists an instance once that instance has been running for this long. */
 export const LIST_LAG_MS = 30_000
@@ -136,7 +136,7 @@ export class ClusterBootstrap {
       candidates: () => parts.candidates(),
       lookUp: parts.lookUp,
       maxAgeMs: parts.maxAgeMs,
-      ask: (address, request) => this.#ask(address, request),
+      ask: (address, request, timeoutMs) => this.#ask(address, request, timeoutMs),
     })
   }
 
@@ -338,9 +338,9 @@ export class ClusterBootstrap {
     return this.#rules.map((rule) => rule.obstacle()).find((obstacle) => obstacle !== undefined)
   }
 
-  #ask(address: string, request: Uint8Array): Promise<Uint8Array> {
+  #ask(address: string, request: Uint8Array, timeoutMs = ANSWER_MS): Promise<Uint8Array> {
     const { clock } = this.#parts
-    return this.#parts.call(address, request, { deadlineMs: clock.monotonicMs() + ANSWER_MS })
+    return this.#parts.call(address, request, { deadlineMs: clock.monotonicMs() + timeoutMs })
   }
 
   #isCoordinator({ by }: Founding): boolean {
@@ -385,7 +385,7 @@ export class ClusterBootstrap {
       if (held !== null) await identity.update({ founding: null })
       return this.#report(this.#search.cacheDoubt() ?? `${members[0]!.name} to found a cluster`)
     }
-    const doubt = await this.#search.doubt()
+    const doubt = await this.#doubtBeforeFounding(search)
     if (this.#stopped) return
     if (doubt !== undefined) return this.#report(doubt)
     const isHeld = held !== null && JSON.stringify(held.members) === JSON.stringify(members)
@@ -416,6 +416,14 @@ export class ClusterBootstrap {
     if (problem !== undefined) return this.#report(problem)
     await this.#enterCluster(founding)
     for (const { address } of others) void this.#notify(address, { kind: 'founded', founding })
+  }
+
+  /** Returns why the search may have missed a running cluster, or undefined if there is no reason to wait. */
+  async #doubtBeforeFounding(search: Search): Promise<string | undefined> {
+    const { plan, lookUp } = this.#parts
+    if (lookUp !== undefined) return this.#search.doubt()
+    // If the config names the founders, all of them have answered, and no other node matters.
+    return plan.kind === 'members' ? undefined : this.#search.slowMemberDoubt(search)
   }
 
   /** Asks a node to accept a founding. Resolves with undefined if it does, and otherwise with the reason. */

@@ -12,6 +12,9 @@
  * - `doubt` makes both checks with a complete list, because a DNS server may cut its answer short without saying so.
  *   That takes many queries, so bootstrap.ts calls it only before a decision such as founding a cluster.
  *
+ * Without `lookUp`, a silent address is normally taken for a node that is gone. But a member of a running cluster may
+ * only be too busy to answer within a round. `slowMemberDoubt` gives it more time.
+ *
  * A reason is a text for log messages and the status, where it follows the words "waits for". An example is "DNS to
  * list this node".
  */
@@ -22,6 +25,11 @@ import { wasRefusedAs } from '../peers/refusal.ts'
 
 /** Once one answer is enough for the caller of `run`, the round waits only this much longer for the others. */
 const STRAGGLER_MS = 100
+/**
+ * How long `slowMemberDoubt` waits. A new connection needs several passes of the other node's event loop, so this is
+ * as long as the transport allows for a handshake.
+ */
+const SLOW_ANSWER_MS = 5000
 /** The maximum number of addresses that are remembered as this node's own. */
 const MAX_OWN = 16
 
@@ -32,7 +40,8 @@ export interface NodeSearchParts {
   /** See `Discovery.lookUp`. */
   readonly lookUp?: Discovery['lookUp']
   readonly maxAgeMs?: Discovery['maxAgeMs']
-  readonly ask: (address: string, request: Uint8Array) => Promise<Uint8Array>
+  /** `timeoutMs` replaces the usual time for an answer. */
+  readonly ask: (address: string, request: Uint8Array, timeoutMs?: number) => Promise<Uint8Array>
 }
 
 /** The result of a round, as shown in log messages. */
@@ -157,6 +166,20 @@ export class NodeSearch {
     )
     // Check the age again, because the DNS answers just received may have a longer TTL than the earlier ones.
     return this.#gapIn(listed, this.#overlooked) ?? this.cacheDoubt(askedMs)
+  }
+
+  /**
+   * Asks the silent addresses of a round again, and gives them more time. Returns a reason to wait if a member of some
+   * cluster answers. The connection to that member then stays open, so the next round gets its answer sooner. Never
+   * rejects.
+   */
+  async slowMemberDoubt({ silent }: SearchResult): Promise<string | undefined> {
+    const request = encodeJoinRequest({ kind: 'who' })
+    const askAgain = async (address: string): Promise<NodeInfo> =>
+      decodeNodeInfo(await this.#parts.ask(address, request, SLOW_ANSWER_MS))
+    const nodes = await Promise.all(silent.map((address) => askAgain(address).catch(() => undefined)))
+    const member = nodes.find((node) => node !== undefined && node.clusterId !== null)
+    return member && `${member.name} at ${member.address}, a member of a running cluster, to answer in time`
   }
 
   /**

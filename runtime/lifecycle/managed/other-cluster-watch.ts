@@ -25,8 +25,11 @@ import {
   encodeJoinRequest,
 } from '../../../engine/raft-driver/peers/join-messages.ts'
 
-/** How long to wait for an answer. Also the longest time that the first round of questions delays an election. */
-const ANSWER_MS = 1000
+/**
+ * How long to wait for an answer. Also the longest time that the first round of questions delays an election. The other
+ * node needs about four passes of its event loop to refuse a new connection, and its application may be busy.
+ */
+const ANSWER_MS = 3000
 /** The maximum number of addresses that a log message lists. */
 const MAX_NAMED = 3
 

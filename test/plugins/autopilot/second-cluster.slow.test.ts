@@ -112,3 +112,13 @@ test('silent addresses do not hold back a restart, and clusters that have missed
   for (const name of NEW) cluster.resume(name)
   for (const name of ['n1', 'm1']) await cluster.until(() => reportsOther(cluster, name), 60_000)
 })
+
+test('an old cluster waits although the new one is slow to answer', async (t) => {
+  const { cluster } = await replaced(t, 1)
+  cluster.pause('m1')
+  await cluster.start('n1')
+  await cluster.advance(2500)
+  cluster.resume('m1')
+  await cluster.advance(5000)
+  await assertWaiting(cluster, ['n1'])
+})
