@@ -48,7 +48,8 @@ export const SCENES: readonly Scene[] = [
       const { cluster, leader, followers } = stage
       // Heartbeats still fit into a packet, but entries do not.
       for (const name of followers) cluster.net.limitPackets(leader, name, 1400)
-      const isReplaced = await soon(() => [...cluster.leaders.values()].at(-1)!.name !== leader, 60_000)
+      const hasSuccessor = (): boolean => followers.includes([...cluster.leaders.values()].at(-1)?.name ?? '')
+      const isReplaced = await soon(hasSuccessor, 60_000)
       if (!isReplaced) return stage.report('progress', leader, 'it still leads, although no entry arrives')
       await stage.expectService(followers, 60)
       await stage.expectProgress(followers, 5)
