@@ -152,3 +152,13 @@ test('a client keeps a connection on which an upload is still arriving', async (
   await upload
   assert.equal((await impatient).code, 'TIMEOUT')
 })
+
+test('a link that has proved fast carries megabytes without waiting for a round trip', async (t) => {
+  const { node, link, db } = await setUp(t)
+  await Promise.all(WRITES['several puts']!(db))
+  await link.silence('backward')
+  const write = db.putMany(KEYS.slice(0, 8).map((key) => ({ key: `again/${key}`, value: VALUE })))
+  await until('the write has arrived', () => node.getEntry(`again/${KEYS[0]}`))
+  await link.open()
+  await write
+})
