@@ -14,12 +14,13 @@
  * `cheapest` finds the look-up with the fewest candidates, and `inOrder` finds one that suits the query's sort order.
  * ../access-path.ts decides between the two.
  */
-import type {
-  IndexRange,
-  MemberRange,
-  OperationCall,
-  PluginIndexes,
-  SliceIndex,
+import {
+  ConcordError,
+  type IndexRange,
+  type MemberRange,
+  type OperationCall,
+  type PluginIndexes,
+  type SliceIndex,
 } from '../../../engine/plugin.ts'
 import type { Sorting } from '../order.ts'
 import { isSamePath, namesIn } from '../values.ts'
@@ -206,9 +207,18 @@ export class Statistics {
     return this.#indexes.list()
   }
 
-  /** The number of candidates without an index. It is Infinity if the caller may not read the query's whole prefix. */
+  /**
+   * The number of candidates without an index. It is Infinity if the caller may not read the query's whole prefix, or if
+   * the node has freed its data to load a snapshot. The query's scan then waits for the new data.
+   */
   get keys(): number {
-    return this.#mayReadPrefix ? this.#indexes.countKeys(this.#prefix) : Infinity
+    if (!this.#mayReadPrefix) return Infinity
+    try {
+      return this.#indexes.countKeys(this.#prefix)
+    } catch (error) {
+      if (ConcordError.is(error) && error.code === 'NOT_READY') return Infinity
+      throw error
+    }
   }
 
   /** Approximate number of candidates of a look-up; undefined if the index is not built on this node. */
