@@ -166,9 +166,15 @@ export class MetricRegistry {
       const table = new SeriesTable(descriptor, onFull)
       let series: Series[] = []
       const run = (set: Recorder): unknown => {
-        const returned = collect(set)
-        series = table.all
-        return returned
+        try {
+          const returned = collect(set)
+          series = table.all
+          return returned
+        } catch (error) {
+          // It is not the plugin's failure if the node has freed its data to load a snapshot.
+          if (ConcordError.is(error) && error.code === 'NOT_READY') return undefined
+          throw error
+        }
       }
       // `guarded` wraps `run`, and reports it if `collect` throws, is slow or returns a promise. After a throw,
       // `series` is still empty. The wrapper calls `run` once for each item of a list, here only the function `set`.

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { type TestContext, test } from 'node:test'
 import { toArray } from '../../../engine/helpers/to-array.ts'
+import { definePlugin } from '../../../engine/plugin.ts'
 import { RaftNode } from '../../../engine/raft-driver/node.ts'
 import type { Concord, Config } from '../../../runtime/index.ts'
 import { writeAll } from '../../../runtime/storage/file/disk.ts'
@@ -18,12 +19,14 @@ async function withMemberBehind(
   t: TestContext,
   memoryBytes: number,
   prepare?: (db: Concord) => Promise<unknown>,
+  { use = [], plugins }: Pick<Config, 'use' | 'plugins'> = {},
 ) {
   const config: Config = {
     timeoutMs: 60_000,
     limits: { memoryBytes },
     snapshot: { keepBytes: 0 },
-    plugins: { 'event-stream': true, query: true },
+    use,
+    plugins: { 'event-stream': true, query: true, ...plugins },
   }
   const cluster = await testCluster({ nodes: 3, seed: 1, config })
   t.after(() => cluster.close())
@@ -126,6 +129,39 @@ test('if two copies do not fit, a member frees its data, and no read sees an emp
   await cluster.until(() => mirror.get('mode') === 'new')
   assert.deepEqual((await db.status()).stateHash, (await leader.status()).stateHash)
   await assert.rejects(db.put('k/again', { n: 7 }), { code: 'NOT_UNIQUE' })
+})
+
+test('a query waits while a member has freed its data, like any other read', async (t) => {
+  const { cluster, db } = await withMemberBehind(t, 4 * MiB, (member) =>
+    member.indexes.create({ name: 'n', prefix: 'k/', path: 'n' }),
+  )
+  cluster.heal()
+  await cluster.until(() => localMode(db) === 'NOT_READY')
+  const counts = await Promise.all([
+    db.count({ prefix: 'k/' }),
+    db.count({ prefix: 'k/', where: { path: 'n', lt: 7 } }, { consistency: 'eventual' }),
+  ])
+  assert.deepEqual(counts, [KEYS, 7])
+})
+
+test('a gauge that cannot read the freed data has no value, and its plugin does not count as failing', async (t) => {
+  const failures: string[] = []
+  const observer = definePlugin({
+    name: 'observer',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup: (ctx) => void ctx.telemetry.on('plugin.failed', ({ message }) => void failures.push(message)),
+  })
+  const fillCache = async (member: Concord): Promise<void> => {
+    for (const key of 'abc') await member.cache('pages').set(key, randomBytes(500_000))
+  }
+  const plugins = { cache: { maxBytes: 2 * MiB }, observer: true }
+  const { cluster, name, db } = await withMemberBehind(t, 8 * MiB, fillCache, { use: [observer], plugins })
+  const { metric } = cluster.node(name)
+  cluster.heal()
+  await cluster.until(() => localMode(db) === 'NOT_READY')
+  assert.equal(metric('concord_cache_size_bytes'), undefined)
+  assert.deepEqual(failures, [])
 })
 
 test('a member also frees its data if only the heap has no room for two copies', async (t) => {
