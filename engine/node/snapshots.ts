@@ -376,7 +376,7 @@ export class Snapshots {
     if (this.inDoubt) throw new ConcordError('NOT_READY', 'no snapshot: the voters have different states')
     if (this.#running === undefined && this.#isBehind) {
       const why =
-        'no snapshot yet: this node is still applying a restore, and has a newer snapshot from the leader'
+        'no snapshot yet: this node has a newer snapshot, and is still loading it or applying a restore'
       throw new ConcordError('NOT_READY', why, { retryable: true })
     }
     const { machine } = this.#node

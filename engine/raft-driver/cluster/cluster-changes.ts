@@ -352,7 +352,7 @@ export class ClusterChanges implements Leader {
 
   /**
    * If this node leads, hands leadership to a voter that keeps up, if there is one. Called at every tick while this
-   * node is so far behind in applying entries that it refuses the writes of all members.
+   * node is so far behind in applying entries that it refuses the writes of the other members.
    */
   maybeYieldForBacklog(): void {
     this.#yieldTo(successorWithRoom)
