@@ -139,7 +139,7 @@ test('a query waits while a member has freed its data, like any other read', asy
   await cluster.until(() => localMode(db) === 'NOT_READY')
   const counts = await Promise.all([
     db.count({ prefix: 'k/' }),
-    db.count({ prefix: 'k/', where: { path: 'n', lt: 7 } }, { consistency: 'eventual' }),
+    db.count({ prefix: 'k/', where: { path: 'n', lt: 7 }, consistency: 'eventual' }),
   ])
   assert.deepEqual(counts, [KEYS, 7])
 })
