@@ -1,4 +1,5 @@
 /** Bounds the time that the watches of a node take from one turn of the event loop. */
+import { earnTime, hasEarnedTime } from '../../core/base/pause-job.ts'
 import type { Clock } from '../../engine/plugin.ts'
 
 const SLICE_MS = 5
@@ -9,11 +10,16 @@ const known = new WeakMap<Clock, SharedTimeSlice>()
  * The time that all watches of a node together spend on matching changes in one turn of the event loop. The change log
  * limits only the number of batches, but a batch may have any number of changes, and a regular expression may take
  * milliseconds for one key.
+ *
+ * In a busy application, a few milliseconds in each turn are too little to keep up with the writes. So watches earn
+ * more time by waiting, as long jobs do (core/base/pause-job.ts).
  */
 export class SharedTimeSlice {
   readonly #clock: Clock
   /** Undefined: no slice has begun in this turn. */
   #untilMs: number | undefined
+  /** When the first watch in `#waiting` began to wait. */
+  #waitingSinceMs = 0
   readonly #waiting = new Set<() => void>()
 
   private constructor(clock: Clock) {
@@ -28,7 +34,8 @@ export class SharedTimeSlice {
 
   /** Whether the time of this turn is used up. The first call in a turn begins the slice. */
   isOver(): boolean {
-    if (this.#untilMs !== undefined) return this.#clock.monotonicMs() >= this.#untilMs
+    if (this.#untilMs !== undefined)
+      return this.#clock.monotonicMs() >= this.#untilMs && !hasEarnedTime(this.#clock)
     this.#begin()
     return false
   }
@@ -36,6 +43,7 @@ export class SharedTimeSlice {
   /** Calls `fn` once, in the next turn. Returns a function that cancels this. */
   whenRenewed(fn: () => void): () => void {
     if (this.#untilMs === undefined) this.#begin()
+    if (this.#waiting.size === 0) this.#waitingSinceMs = this.#clock.monotonicMs()
     this.#waiting.add(fn)
     return () => void this.#waiting.delete(fn)
   }
@@ -44,6 +52,7 @@ export class SharedTimeSlice {
     this.#untilMs = this.#clock.monotonicMs() + SLICE_MS
     this.#clock.soon(() => {
       this.#untilMs = undefined
+      if (this.#waiting.size > 0) earnTime(this.#clock, this.#waitingSinceMs)
       // The order rotates: otherwise the first watch would use up every slice, and starve the others.
       const [first, ...others] = this.#waiting
       this.#waiting.clear()

@@ -5,7 +5,6 @@
 import { describe } from '../../core/base/arguments.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { EncodedValue } from '../protocol/frames.ts'
-import { CREDIT_BYTES } from '../protocol/messages.ts'
 
 /** Sends a page that does not end its request. Returns false, and sends nothing, if the client has to read first. */
 export type Push = (id: number, records: readonly EncodedValue[]) => boolean
@@ -18,17 +17,18 @@ export class Credit {
 
   /**
    * @param id of the request.
-   * @param bytes its field `creditBytes`.
+   * @param maxBytes the largest credit, as the node has announced it.
+   * @param bytes the request's field `creditBytes`.
    * @throws `INVALID_ARGUMENT`
    */
-  constructor(id: number, push: Push, bytes: unknown = 0) {
+  constructor(id: number, push: Push, maxBytes: number, bytes: unknown = 0) {
     if (typeof bytes !== 'number' || !Number.isInteger(bytes) || bytes < 0) {
       const text = `next: creditBytes: found ${describe(bytes)}, expected an integer of at least 0`
       throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'creditBytes' } })
     }
     this.#id = id
     this.#push = push
-    this.#leftBytes = Math.min(bytes, CREDIT_BYTES)
+    this.#leftBytes = Math.min(bytes, maxBytes)
   }
 
   /** Whether the request may get a page of this size. */

@@ -386,9 +386,18 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
  * Creates the `pause` function of one call. Once the call has had `SLICE_MS` since `startMs` or since it last yielded,
  * `pause` returns a promise that lets the event loop run. Until then it returns undefined.
  */
-export function newPause(clock: Clock, startMs?: number): OperationCall['pause'] {
+function newPause(clock: Clock, startMs?: number): OperationCall['pause'] {
   const slice = new TimeSlice(clock, SLICE_MS, startMs)
   return () => (slice.isOver ? slice.next() : undefined)
+}
+
+/**
+ * Like `newPause`, for the pause between two records of a stream. A stream must keep up with the writes, so in a busy
+ * application it shares the time of long jobs (core/base/pause-job.ts). It would otherwise get one record in each pass.
+ */
+export function newStreamPause(clock: Clock): OperationCall['pause'] {
+  const slice = new TimeSlice(clock, SLICE_MS)
+  return () => (slice.isOver ? slice.nextOfJob() : undefined)
 }
 
 const UNANSWERED: ReadonlySet<string> = new Set(['NO_LEADER', 'TIMEOUT', 'STOPPED'])

@@ -27,7 +27,7 @@ import { describe } from '../../../core/base/arguments.ts'
 import { AbortError, ConcordError, messageOf } from '../../../core/errors.ts'
 import { type ObserverGuard, resultOrReport } from '../../../core/hooks/taps.ts'
 import { checkAccessList } from '../access-list.ts'
-import { AdmittedCall, type CheckedCall, newPause } from './admitted-call.ts'
+import { AdmittedCall, type CheckedCall, newStreamPause } from './admitted-call.ts'
 import type { Access } from '../../../core/api/hook-events.ts'
 import { authorizedStream, type Opened, OperationStream, type StreamEnd } from './operation-stream.ts'
 import type { CalledStore, PluginCalls } from '../../calls/plugin-calls.ts'
@@ -322,7 +322,7 @@ export class OperationCalls implements PluginCalls {
           isOpened = true
           begun?.opened()
         },
-        pause: newPause(this.#clock),
+        pause: newStreamPause(this.#clock),
         takeHasRunTaps: store.admission.hasReadHooks ? () => admitted.takeHasRunTaps() : undefined,
         toCallerError: (error) => toCallerError(one, error, admitted.hasChanged(error)),
       }

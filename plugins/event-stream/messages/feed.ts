@@ -8,9 +8,9 @@
  * message 110.
  *
  * A subscriber's "pattern" is the channel, or the prefix of channels, that it wants. An open stream cannot be changed.
- * So the feed reopens the stream when a new subscriber needs other channels or older messages. If there are many
- * patterns, the stream is "widened": it asks for a few prefixes that cover them all (cover.ts), and the feed drops the
- * surplus.
+ * So the feed reopens the stream when a new subscriber needs other channels or older messages (newcomers.ts). If there
+ * are many patterns, the stream is "widened": it asks for a few prefixes that cover them all (cover.ts), and the feed
+ * drops the surplus.
  *
  * A store that has lost writes uses their revisions again, and so has "another history". To notice that, the feed
  * passes its latest "mark" back to the node when it reopens the stream, unless all subscribers are past that mark. A
@@ -22,6 +22,7 @@
 import { decodedBytes } from '../../../engine/helpers/to-array.ts'
 import { type Reaction, StreamLoop } from '../../../engine/helpers/stream-loop.ts'
 import {
+  type Clock,
   ConcordError,
   type ErrorCode,
   type MethodContext,
@@ -30,6 +31,7 @@ import {
 } from '../../../engine/plugin.ts'
 import { ChannelIndex, type ChannelPattern } from './channel-index.ts'
 import { coverOf } from './cover.ts'
+import { Newcomers } from './newcomers.ts'
 import { type MessageBatch, pubsubOf } from './protocol.ts'
 import type { Subscriber } from './subscriber.ts'
 
@@ -51,20 +53,29 @@ export interface FeedOwner {
   historyReplaced(revision: Revision): void
 }
 
+interface Stream {
+  /** The patterns that the stream asks for. */
+  readonly cover: ChannelIndex<true>
+  /** The subscribers that get nothing from this stream, and wait for the next. */
+  readonly newcomers: Newcomers
+  /** The revision up to which the stream has served all other subscribers. */
+  position: Revision
+}
+
 export class Feed {
   readonly subscribers = new Set<Subscriber>()
   readonly #loop: StreamLoop
+  readonly #clock: Clock
   readonly #store: Store
   readonly #owner: FeedOwner
   readonly #index = new ChannelIndex<Subscriber>()
   /**
-   * The open stream. `cover` has the patterns that it asks for, and `position` is the revision up to which it has
-   * served all subscribers.
+   * The open stream.
    *
    * The `position` field of a subscriber is not updated for each message. The true position is the higher of the two
    * (see `positionOf`), and is copied to the subscriber before it leaves or the stream is dropped.
    */
-  #stream: { readonly cover: ChannelIndex<true>; position: Revision } | undefined
+  #stream: Stream | undefined
   /** The highest position that came with a mark, and that mark. */
   #marked: { readonly revision: Revision; readonly mark: string } | undefined
   /**
@@ -76,6 +87,7 @@ export class Feed {
   #isWidened = false
 
   constructor(ctx: MethodContext, store: Store, owner: FeedOwner) {
+    this.#clock = ctx.clock
     this.#store = store
     this.#owner = owner
     this.#loop = new StreamLoop(ctx, {
@@ -86,22 +98,25 @@ export class Feed {
     })
   }
 
-  positionOf({ position }: Subscriber): Revision {
-    return Math.max(position, this.#stream?.position ?? 0)
+  positionOf(subscriber: Subscriber): Revision {
+    const stream = this.#stream
+    if (stream === undefined || stream.newcomers.has(subscriber)) return subscriber.position
+    return Math.max(subscriber.position, stream.position)
   }
 
-  /** Adds a subscriber. Reopens the stream if that lacks the subscriber's channels or has passed its position. */
+  /** Adds a subscriber. It waits for the next stream if the open one lacks its channels or has passed its position. */
   add(subscriber: Subscriber): void {
-    const stream = this.#stream
-    const isServed =
-      stream?.cover.covers(subscriber.pattern) === true && stream.position <= subscriber.position
-    if (!isServed) this.reopen()
     this.subscribers.add(subscriber)
     this.#index.add(subscriber.pattern, subscriber)
+    const stream = this.#stream
+    if (stream === undefined) return this.reopen()
+    const isServed = stream.cover.covers(subscriber.pattern) && stream.position <= subscriber.position
+    if (!isServed) stream.newcomers.add(subscriber)
   }
 
   remove(subscriber: Subscriber): void {
     subscriber.position = this.positionOf(subscriber)
+    this.#stream?.newcomers.delete(subscriber)
     this.subscribers.delete(subscriber)
     this.#index.delete(subscriber.pattern, subscriber)
     if (this.subscribers.size === 0) this.#close()
@@ -126,19 +141,25 @@ export class Feed {
 
   #close(): void {
     if (this.#stream === undefined) return
-    for (const subscriber of this.subscribers) subscriber.position = this.positionOf(subscriber)
+    this.#forgetStream()
     this.#loop.stop()
+  }
+
+  #forgetStream(): void {
+    for (const subscriber of this.subscribers) subscriber.position = this.positionOf(subscriber)
+    this.#stream?.newcomers.cancel()
     this.#stream = undefined
   }
 
   /** Opens a stream for the current subscribers, and distributes its messages until it ends. */
   async #read(signal: AbortSignal): Promise<'done' | void> {
     if (this.subscribers.size === 0) return 'done'
-    for (const subscriber of this.subscribers) subscriber.position = this.positionOf(subscriber)
+    this.#forgetStream()
     const patterns = this.#patterns()
     const asked = this.#isExact ? patterns : coverOf(patterns)
     this.#isWidened = asked !== patterns
-    const stream = { cover: new ChannelIndex<true>(), position: Infinity }
+    const newcomers = new Newcomers(this.#clock, () => this.reopen())
+    const stream: Stream = { cover: new ChannelIndex<true>(), newcomers, position: Infinity }
     for (const pattern of asked) stream.cover.add(pattern, true)
     for (const { position } of this.subscribers) stream.position = Math.min(stream.position, position)
     this.#stream = stream
@@ -166,6 +187,7 @@ export class Feed {
       const { revision, mark } = batch
       if (mark !== undefined && revision >= (this.#marked?.revision ?? 0)) this.#marked = { revision, mark }
       if (revision > stream.position) this.#distribute(stream, batch)
+      if (this.#stream === stream) newcomers.noteRecord()
     }
   }
 
@@ -182,8 +204,10 @@ export class Feed {
    * Puts the messages of a batch into the queues of their subscribers, and then tells the hub, which runs the handlers.
    * All queuing comes first, because a handler may subscribe or close a subscription.
    */
-  #distribute(stream: { position: Revision }, { revision, messages, isMissed }: MessageBatch): void {
+  #distribute(stream: Stream, { revision, messages, isMissed }: MessageBatch): void {
     const served = new Set<Subscriber>()
+    const isDue = (subscriber: Subscriber, at: Revision): boolean =>
+      subscriber.position < at && !stream.newcomers.has(subscriber)
     if (isMissed === true) {
       const notice = {
         revision,
@@ -192,11 +216,11 @@ export class Feed {
         message: undefined,
         isShared: false,
       }
-      for (const subscriber of this.subscribers) if (subscriber.position < revision) served.add(subscriber)
+      for (const subscriber of this.subscribers) if (isDue(subscriber, revision)) served.add(subscriber)
       for (const subscriber of served) subscriber.push(notice)
     }
     for (const { channel, revision: at, message } of messages) {
-      const receivers = this.#index.find(channel).filter(({ position }) => position < at)
+      const receivers = this.#index.find(channel).filter((subscriber) => isDue(subscriber, at))
       if (receivers.length === 0) continue
       const bytes = OVERHEAD_BYTES + channel.length + decodedBytes(message)
       const delivery = { revision: at, bytes, channel, message, isShared: receivers.length > 1 }

@@ -51,6 +51,31 @@ test('the callers that have joined a load that never ends share another one', as
   assert.deepEqual([await first, await others], [0, [1, 1, 1]])
 })
 
+for (const outcome of ['succeeds', 'fails'] as const) {
+  test(`a load that ${outcome} after more than a minute leaves none of its callers waiting`, async (t) => {
+    const cluster = await testCluster({ nodes: 1, seed: 1, config: { plugins: { cache: true } } })
+    t.after(() => cluster.close())
+    const cache = (await cluster.leader()).db.cache<object>('a')
+    const loads: PromiseWithResolvers<object>[] = []
+    const load = (): Promise<object> => loads[loads.push(Promise.withResolvers()) - 1]!.promise
+    const first = cache.getOrSet('k', load).catch(() => 'failed')
+    await cluster.advance(1000)
+    const others = Promise.all([1, 2, 3, 4].map(() => cache.getOrSet('k', load)))
+    await cluster.advance(65_000)
+    assert.equal(loads.length, 3)
+    if (outcome === 'fails') loads[0]!.reject(new Error('too slow'))
+    loads[outcome === 'fails' ? 1 : 0]!.resolve({ price: 20 })
+    const values = await cluster.settle(others)
+    assert.deepEqual(
+      values,
+      Array.from(values, () => ({ price: 20 })),
+    )
+    assert.equal(new Set([await first, ...values]).size, 5, 'each caller has its own copy')
+    await cluster.advance(60_000)
+    assert.equal(loads.length, 3)
+  })
+}
+
 test('no call fails during the deploy that turns the plugin on, and the next deploy keeps the items', async (t) => {
   const cluster = await testCluster({ nodes: 3, seed: 1 })
   t.after(() => cluster.close())
