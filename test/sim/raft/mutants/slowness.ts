@@ -23,8 +23,9 @@ export const slownessMutants: readonly Mutant[] = [
   ),
   mutant(
     'S02',
-    'stores entries however many wait to be applied',
-    inDriver('loop.ts', 'hasTooMuchToApply(node) ? node.machine.appliedIndex : Infinity', 'Infinity'),
+    'sends entries again that are still crossing a narrow link',
+    inDriver('loop.ts', '    setInTransit(raft, node.ports.network)\n', ''),
+    { file: 'runtime/transport/in-flight.ts', find: '!beginsInFlight || entries.length === 0', put: 'true' },
   ),
   mutant('S03', 'stays ready however far it is behind', inDriver('loop.ts', '    measureLag(node)\n', '')),
   mutant(
