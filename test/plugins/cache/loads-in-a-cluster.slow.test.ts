@@ -60,12 +60,13 @@ for (const outcome of ['succeeds', 'fails'] as const) {
     const load = (): Promise<object> => loads[loads.push(Promise.withResolvers()) - 1]!.promise
     const first = cache.getOrSet('k', load).catch(() => 'failed')
     await cluster.advance(1000)
-    const others = Promise.all([1, 2, 3, 4].map(() => cache.getOrSet('k', load)))
+    const values: object[] = []
+    for (const _ of [1, 2, 3, 4]) void cache.getOrSet('k', load).then((value) => values.push(value))
     await cluster.advance(65_000)
     assert.equal(loads.length, 3)
     if (outcome === 'fails') loads[0]!.reject(new Error('too slow'))
     loads[outcome === 'fails' ? 1 : 0]!.resolve({ price: 20 })
-    const values = await cluster.settle(others)
+    await cluster.until(() => values.length === 4)
     assert.deepEqual(
       values,
       Array.from(values, () => ({ price: 20 })),
