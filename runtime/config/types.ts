@@ -246,7 +246,7 @@ export interface LimitsOptions {
    */
   readonly iteratorBytes?: number | undefined
   /**
-   * The maximum total size of the writes that are queued for the node's log. When this queue is full, new writes are refused with `OVERLOADED`. A plugin may have to process a write before it enters this queue. Those writes wait in a separate queue, which has the same size limit. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
+   * The maximum total size of the writes that are queued for the node's log. When this queue is full, new writes are refused with `OVERLOADED`. A plugin may have to process a write before it enters this queue. Those writes wait in a separate queue, which has the same size limit. In a cluster, it also limits the committed writes that a member has not applied yet. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly queueBytes?: number | undefined
   /**
@@ -557,7 +557,7 @@ export interface LimitsConfig {
    */
   readonly iteratorBytes: number
   /**
-   * The maximum total size of the writes that are queued for the node's log. When this queue is full, new writes are refused with `OVERLOADED`. A plugin may have to process a write before it enters this queue. Those writes wait in a separate queue, which has the same size limit. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
+   * The maximum total size of the writes that are queued for the node's log. When this queue is full, new writes are refused with `OVERLOADED`. A plugin may have to process a write before it enters this queue. Those writes wait in a separate queue, which has the same size limit. In a cluster, it also limits the committed writes that a member has not applied yet. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly queueBytes: number
   /**
