@@ -22,8 +22,8 @@ export const messageMutants: readonly Mutant[] = [
     'U03',
     'gives a subscriber the messages again for which its stream has gone back',
     'feed.ts',
-    '({ position }) => position < at',
-    '() => true',
+    'subscriber.position < at && ',
+    '',
   ),
   mutant('U04', 'skips messages that are gone without a notice', 'feed.ts', 'isMissed === true', 'false'),
 ]
