@@ -321,8 +321,14 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
    *
    * With `withoutStalls`, time in which the event loop was blocked does not count, because a process that
    * could not listen has not lost contact. The node's state may still be old.
+   *
+   * With `withoutPause`, the configured pause between two contacts does not count. On PostgreSQL, a healthy
+   * idle process may wait for twice `pollMs`.
    */
-  contactMs(options?: { readonly withoutStalls?: boolean | undefined }): number
+  contactMs(options?: {
+    readonly withoutStalls?: boolean | undefined
+    readonly withoutPause?: boolean | undefined
+  }): number
   /**
    * Returns the current statistics of this node. It asks no other node, and is cheap enough to call for each
    * scrape of metrics. It throws `NOT_READY` before the node runs.

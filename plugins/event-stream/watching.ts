@@ -42,10 +42,13 @@ export class LeaderContact {
     return this.#lostMs === undefined ? 0 : Math.round(this.#clock.monotonicMs() - this.#lostMs)
   }
 
-  /** Returns how many ms ago this node was last known to have applied all committed writes. */
+  /**
+   * Returns how many ms ago this node was last known to have applied all committed writes. The normal pause between two
+   * polls or heartbeats does not count, or a long `pollMs` would make every idle mirror stale.
+   */
   measureBehindMs(): number {
     const nowMs = this.#clock.monotonicMs()
-    this.#currentAtMs = Math.max(this.#currentAtMs, nowMs - this.#contactMs())
+    this.#currentAtMs = Math.max(this.#currentAtMs, nowMs - this.#contactMs({ withoutPause: true }))
     return nowMs - this.#currentAtMs
   }
 }

@@ -73,6 +73,19 @@ export function longestPollMs(
   return typeof staleMs === 'number' && staleReads !== true ? staleMs / 2 : Infinity
 }
 
+export interface WithContact extends WithStorage {
+  readonly plugins: Parameters<typeof longestPollMs>[0]
+  readonly raft: { readonly heartbeatMs: number }
+}
+
+/** Returns the configured pause between two contacts of an idle node with its leader or its database. */
+export function contactPauseMs(config: WithContact): number {
+  const postgres = postgresIn(config)
+  if (postgres === undefined) return config.raft.heartbeatMs
+  // While the database's notifications announce new entries, every second poll is enough.
+  return Math.min(2 * postgres.pollMs, longestPollMs(config.plugins))
+}
+
 /**
  * Whether a text may contain the password of a database. That is so for a PostgreSQL URL, and for a string such as
  * `host=db password=x`, which PostgreSQL's client library libpq accepts.

@@ -29,6 +29,7 @@ import type { EndpointPort, NodeOfPlugins } from '../../engine/plugin.ts'
 import type { Clock, Entropy } from '../../engine/ports.ts'
 import { type CallRules, OPTIONS, checkCall } from '../../engine/calls/call-options.ts'
 import type { Kv } from '../../engine/calls/kv.ts'
+import { type WithContact, contactPauseMs } from '../config/storage.ts'
 import type { Sessions } from '../server/sessions.ts'
 import type { ReadBudget } from '../../engine/calls/read-budget.ts'
 import { ReadMemory } from '../../engine/calls/read-memory.ts'
@@ -41,7 +42,7 @@ import { lockPluginDirectory } from './plugin-directories.ts'
 /** A node that is being opened. Components that do not exist yet are undefined. */
 export interface OpeningNode {
   readonly clock: Clock
-  readonly config: {
+  readonly config: WithContact & {
     /** The name of the plugin that adds and removes the cluster's members, if there is one. */
     readonly membershipPlugin: string | undefined
     readonly definitions: TransientFlags
@@ -137,10 +138,13 @@ export function hostPortsOf(
       }
       return stores[by]?.[BEGIN_OTHER](called)
     },
-    // The time since the node was last known to be up to date. With `withoutStalls`, periods in which the event loop
-    // was blocked do not count.
-    contactMs: (options) =>
-      (options?.withoutStalls === true ? opening.log?.silenceMs() : opening.log?.contactMs()) ?? Infinity,
+    contactMs: (options) => {
+      const contactMs =
+        (options?.withoutStalls === true ? opening.log?.silenceMs() : opening.log?.contactMs()) ?? Infinity
+      return options?.withoutPause === true
+        ? Math.max(0, contactMs - contactPauseMs(opening.config))
+        : contactMs
+    },
     figures: () => {
       const { callsUnderWay } = running()[CONTROL]
       const { reruns, waiting } = running()[KEY_LOCKS]
