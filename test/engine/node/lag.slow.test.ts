@@ -92,6 +92,21 @@ test('a node does not count a stall of its process as disk lag', async (t) => {
   cluster.slowDisk(name, 0)
 })
 
+test('a node that stalls again and again counts those stalls as lag', async (t) => {
+  const cluster = await start(t, { nodes: 1 })
+  const { name, db } = cluster.nodes[0]!
+  cluster.slowDisk(name, HANG_MS)
+  await writeFor(cluster, db, 500)
+  for (let stall = 0; stall < 3; stall++) {
+    cluster.pause(name)
+    await cluster.advance(1600)
+    cluster.resume(name)
+    await cluster.advance(10)
+  }
+  await assertLags(db)
+  cluster.slowDisk(name, 0)
+})
+
 test('no member lags during a burst and a snapshot on disks that are all slow', async (t) => {
   const cluster = await start(t)
   const { db } = await cluster.leader()
