@@ -424,6 +424,7 @@ class NodeBuilder {
       sessions,
       from: { config: file ?? null, mode: mode ?? null },
       log: this.nodeLog.log,
+      clock: this.#system.clock,
     })
   }
 

@@ -42,7 +42,7 @@ function removeAll(): void {
  */
 export async function openTemporaryEndpoint(
   postgres: PostgresConfig,
-  options: Omit<EndpointOptions, 'dir' | 'verify'>,
+  options: Omit<EndpointOptions, 'dir' | 'verify' | 'clock'>,
   clock: Clock,
 ): Promise<Endpoint | undefined> {
   const { log } = options
@@ -68,7 +68,7 @@ export async function openTemporaryEndpoint(
     directories.delete(dir)
     if (directories.size === 0) process.off('exit', removeAll)
   }
-  const endpoint = await openEndpoint({ ...options, dir, verify })
+  const endpoint = await openEndpoint({ ...options, dir, verify, clock })
   if (endpoint === undefined) return remove().then(() => undefined)
 
   let timer: Timer | undefined

@@ -237,15 +237,6 @@ export function unlessMissing(error: unknown): undefined {
   if (errorCode(error) !== 'ENOENT') throw error
 }
 
-/**
- * Whether the volume is full, or the user's disk quota is used up. Space may become free again. So the node can survive
- * this error while it writes a file that nothing depends on yet, such as a new snapshot.
- */
-export function isDiskFull(error: unknown): boolean {
-  const code = errorCode(error)
-  return code === 'ENOSPC' || code === 'EDQUOT'
-}
-
 /** The process or the machine has reached its limit of open files. This is temporary: other files will be closed. */
 export function isOutOfDescriptors(error: unknown): boolean {
   const code = errorCode(error)

@@ -17,7 +17,8 @@ import { isBusyFile } from '../../../engine/helpers/busy-files.ts'
 import { MalformedError, NEEDS_NEWER_VERSION, NewerFormatError } from '../../../core/codec/bytes.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { isForbidden, describeOwner } from '../../system/permission.ts'
-import { errorCode, isDiskFull } from './disk.ts'
+import { isDiskFull } from '../../../engine/helpers/disk-full.ts'
+import { errorCode } from './disk.ts'
 
 export interface Damage {
   readonly file: string

@@ -18,7 +18,8 @@ import { retryWhileBusy } from '../../../../engine/helpers/busy-files.ts'
 import { bootId, isSameBoot } from '../../../system/boot.ts'
 import { isRunning, pidNamespace } from '../../../system/pids.ts'
 import { systemPorts } from '../../../system/system-ports.ts'
-import { type Disk, FILE_MODE, errorCode, isDiskFull, nodeDisk } from '../disk.ts'
+import { isDiskFull } from '../../../../engine/helpers/disk-full.ts'
+import { type Disk, FILE_MODE, errorCode, nodeDisk } from '../disk.ts'
 
 const MAX_BYTES = 4096
 

@@ -12,7 +12,8 @@
 import { assert } from '../../../../core/base/assert.ts'
 import type { ConcordError } from '../../../../core/errors.ts'
 import type { SnapshotWriter } from '../../../../engine/ports.ts'
-import { type DiskFile, isDiskFull, syncFile, writeAll } from '../disk.ts'
+import { isDiskFull } from '../../../../engine/helpers/disk-full.ts'
+import { type DiskFile, syncFile, writeAll } from '../disk.ts'
 import {
   BLOCK_BYTES,
   chainStart,
