@@ -92,15 +92,29 @@ function isAmple(limit: Limit, load: Load): boolean {
  * The members at which calls must succeed: those with an ample disk and event loop, and ample links to and from the
  * leader. There are none unless they are a majority that includes the leader, because Raft does not replace a slow
  * leader that still reaches its followers.
+ *
+ * @param lastLeader the member that leads when the slowness ends. Its links count too, because neither an election nor
+ *   a handover looks at the links of the next leader. The manual states both limits.
  */
-export function ableMembers(limits: readonly Limit[], nodes: number, load: Load): readonly number[] {
+export function ableMembers(
+  limits: readonly Limit[],
+  nodes: number,
+  load: Load,
+  lastLeader: number,
+): readonly number[] {
+  const links = limits.filter(({ kind }) => kind === 'link')
+  const reachedLast = ableUnder(lastLeader, links, nodes, load)
+  return ableUnder(0, limits, nodes, load).filter((position) => reachedLast.includes(position))
+}
+
+function ableUnder(leader: number, limits: readonly Limit[], nodes: number, load: Load): readonly number[] {
   const able = new Set(Array.from({ length: nodes }, (_, position) => position))
   for (const limit of limits.filter((each) => !isAmple(each, load))) {
     if (limit.kind !== 'link') able.delete(limit.member)
-    else if (limit.from === 0) able.delete(limit.to)
-    else if (limit.to === 0) able.delete(limit.from)
+    else if (limit.from === leader) able.delete(limit.to)
+    else if (limit.to === leader) able.delete(limit.from)
   }
-  return able.has(0) && able.size > nodes / 2 ? [...able] : []
+  return able.has(leader) && able.size > nodes / 2 ? [...able] : []
 }
 
 /** How long after the start of the slowness calls may still fail. Ample links have carried the burst by then. */

@@ -48,6 +48,7 @@ async function play(cluster: SimulatedCluster, plan: SlowPlan): Promise<void> {
   await passes(cluster, plan.horizonMs, () => false)
 
   const endedMs = simulation.now
+  const lastLeader = members.indexOf(leaderOf(cluster) ?? leader)
   endSlowness(cluster)
   await requireRecovery(cluster, probes, load)
   load.stop()
@@ -56,7 +57,7 @@ async function play(cluster: SimulatedCluster, plan: SlowPlan): Promise<void> {
 
   const settledMs = beganMs + settlingMsOf(profile)
   const owed = load.calls.filter((call) => call.beganMs >= settledMs && call.beganMs < endedMs)
-  for (const position of ableMembers(plan.faults, profile.nodes, profile))
+  for (const position of ableMembers(plan.faults, profile.nodes, profile, lastLeader))
     requireSuccess(cluster, members[position]!, owed)
 }
 
