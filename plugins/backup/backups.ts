@@ -46,7 +46,7 @@ import { Outcomes } from './outcomes.ts'
 import { PartUploads } from './parts.ts'
 import { type BackupPlace, directoryOf, placeAt } from './targets/place.ts'
 import { readBackup } from './format/read-file.ts'
-import { checkRequest, Restorer } from './restorer.ts'
+import { checkRequest, LEFT_OUT, Restorer } from './restorer.ts'
 import { type Retention, type Selection, isManagedBy, removeOld, selectOld } from './retention.ts'
 import type { SaveTime } from './save-time.ts'
 import { Spool } from './spool.ts'
@@ -62,12 +62,6 @@ import { WriteJournal } from './targets/write-journal.ts'
  * rest for the node's log.
  */
 const RESTORE_DISK_SHARE = 0.9
-
-/**
- * The plugins whose keys are left out of a backup. Their keys only describe the nodes' audit logs, or are this plugin's
- * own notes.
- */
-export const LEFT_OUT = ['audit-log', 'backup']
 
 /** From this `applyVersion` on, a member can read backups whose key is derived from a passphrase with scrypt. */
 const APPLY_VERSION_WITH_SCRYPT = 5

@@ -49,8 +49,8 @@ export interface RestoreRequest {
   /** The name of the backup, as `db.backup.list` returns it. */
   readonly name: string
   /**
-   * Restores only the keys that start with this prefix. By default, all keys are restored, including the data of
-   * plugins. Tokens and roles are the exception, and are restored only if you set `withAuth`.
+   * Restores only the keys that start with this prefix, which must not be empty. By default, all keys are restored,
+   * including the data of plugins. Tokens and roles are the exception, and are restored only if you set `withAuth`.
    */
   readonly prefix?: string | undefined
   /**
@@ -98,8 +98,8 @@ export interface RestoreReport {
    */
   readonly endedTokens?: readonly { readonly id: string; readonly name: string }[] | undefined
   /**
-   * Lists the plugins whose data is in the backup but does not take effect after the restore. An example is the
-   * indexes of a plugin that is off on this node. Each `message` explains why.
+   * Lists the plugins whose data in the backup does not take effect, such as the indexes of a plugin that is off on
+   * this node, and the plugins that have to keep their current data. Each `message` explains why.
    * Absent if there are none, or if you restored only a `prefix`.
    */
   readonly leftOut?: readonly { readonly plugin: string; readonly message: string }[] | undefined

@@ -185,7 +185,10 @@ function addKeys(program: Command, run: Run): void {
     .description(
       'Delete the given keys in one atomic write. With --prefix, the keys are deleted in several batches.',
     )
-    .option('--prefix', 'delete all keys that begin with KEY, after asking for confirmation')
+    .option(
+      '--prefix',
+      'delete all keys that begin with KEY, after asking for confirmation; an empty KEY deletes every key',
+    )
     .option('--if-revision <n>', 'do this only if the key is still at this revision')
     .option('--dry-run', 'print what would be deleted, and delete nothing')
     .addOption(requestId())

@@ -20,6 +20,7 @@ test('wrong input of the service deletes no backup and replaces no key', async (
       service.restore({ name, ...wrong } as never, db, by),
       refusal(Object.keys(wrong)[0]!),
     )
+  await assert.rejects(service.restore({ name, prefix: '' }, db, by), refusal('prefix: found an empty text'))
   assert.deepEqual(await service.cleanup(), { removed: [] })
   assert.deepEqual(await service.cleanup({ keepCount: 1, keepDays: undefined }), { removed: [] })
   assert.equal(await db.get('newer'), 1)
