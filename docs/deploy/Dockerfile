@@ -5,8 +5,8 @@ WORKDIR /opt/concord
 # For backups in S3, add @aws-sdk/client-s3 and @aws-sdk/lib-storage to the packages. A node names all that it lacks.
 # Concord is not released on npm: copy a tarball of `npm pack` beside this file. Of several, the highest version is installed.
 COPY concord.config.yaml concord-kv-*.tgz /tmp/
-RUN npm install --ignore-scripts --no-audit --no-fund --omit=dev \
-    "$(ls /tmp/concord-kv-*.tgz 2>/dev/null | sort -V | tail -n 1 | grep . || echo concord-kv@0.1)" fastify@5 swagger-ui-dist@5 re2js@2
+RUN tarball=$(ls /tmp/concord-kv-*.tgz | sort -V | tail -n 1) && npm install --ignore-scripts --no-audit --no-fund --omit=dev \
+    "${tarball:?copy the tarball of Concord beside the Dockerfile}" fastify@5 swagger-ui-dist@5 re2js@2
 
 FROM node:24-bookworm-slim
 ENV NODE_ENV=production \

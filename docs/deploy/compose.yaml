@@ -1,4 +1,4 @@
-# Three nodes and Prometheus on one machine:
+# Three nodes and Prometheus on one machine. Copy the tarball of Concord beside the Dockerfile, then:
 #
 #   echo "CONCORD_CLUSTER_SECRET=$(openssl rand -hex 32)" > .env
 #   echo "CONCORD_BOOTSTRAP_TOKEN=sk_concord_$(openssl rand -hex 32)" >> .env

@@ -7,6 +7,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { inShell } from '../../core/base/hints.ts'
+import { VERSION } from '../../engine/helpers/version.ts'
 import { addCommand, type PackageManager, packageManagerOf } from '../config/packages/package-manager.ts'
 import { packageRoot } from './package-root.ts'
 
@@ -38,14 +39,19 @@ function isInstalled(dir: string): boolean {
   return dirname(dir) !== dir && isInstalled(dirname(dir))
 }
 
-/** What npm has installed the package from; `npm install` accepts it again. */
+/**
+ * What npm has installed the package from; `npm install` accepts it again. If that is unknown, it returns the name of
+ * the tarball, because anyone could publish a package under our name until Concord is released.
+ */
 function sourceOf(root: string): string {
   if (existsSync(join(root, '.git'))) return `git+file://${root}`
   const modules = dirname(root)
   const { packages = {} } = readLock(join(modules, '.package-lock.json'))
   const resolved = packages[`node_modules/${NAME}`]?.resolved
   if (resolved?.startsWith('file:') === true) return resolve(dirname(modules), pathIn(resolved))
-  return resolved?.startsWith('git+') === true ? resolved : NAME
+  if (resolved === undefined) return `./${NAME}-${VERSION}.tgz`
+  // A registry keeps its tarballs under `NAME/-/`. Any other URL is that of a git repository, or of a tarball elsewhere.
+  return resolved.includes(`/${NAME}/-/`) ? NAME : resolved
 }
 
 const pathIn = (url: string): string =>

@@ -4,8 +4,9 @@ ENV NODE_ENV=production NPM_CONFIG_UPDATE_NOTIFIER=false
 WORKDIR /app
 # Concord is not released on npm: copy a tarball of `npm pack` beside this file. Of several, the highest version is installed.
 COPY concord.config.yaml concord-kv-*.tgz ./
-RUN echo '{ "type": "module" }' > package.json && npm install --ignore-scripts --no-audit --no-fund --omit=dev \
-    "$(ls ./concord-kv-*.tgz 2>/dev/null | sort -V | tail -n 1 | grep . || echo concord-kv@0.1)" express@5 express-session@1 re2js@2 \
+RUN echo '{ "type": "module" }' > package.json
+RUN tarball=$(ls ./concord-kv-*.tgz | sort -V | tail -n 1) && npm install --ignore-scripts --no-audit --no-fund --omit=dev \
+    "${tarball:?copy the tarball of Concord beside the Dockerfile}" express@5 express-session@1 re2js@2 \
     @aws-sdk/client-s3@3 @aws-sdk/lib-storage@3 --cache /tmp/npm && rm -r /tmp/npm
 # Messages suggest `npx concord-kv`. npx ignores PATH: without this link, it would ask the registry outside of /app.
 RUN ln -s /app/node_modules/.bin/concord* /usr/local/bin/

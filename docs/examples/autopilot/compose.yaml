@@ -1,4 +1,4 @@
-# Instances of an application that are their own store, on one machine:
+# Instances of an application that are their own store, on one machine. Copy the tarball of Concord beside the Dockerfile, then:
 #
 #   echo "CONCORD_CLUSTER_SECRET=$(openssl rand -hex 32)" > .env
 #   echo "SESSION_SECRET=$(openssl rand -hex 32)" >> .env

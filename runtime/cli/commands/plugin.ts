@@ -103,21 +103,19 @@ export async function create(cli: Cli, name: string): Promise<void> {
     () => `wrote ${Object.keys(files).join(', ')} in ${dir}`,
   )
   // Choose the next steps by whether Node.js finds concord-kv from the new directory, as it does in an application.
-  // - Found: the tests can run at once, but packing needs the compiler. `--legacy-peer-deps` keeps npm from installing
-  //   a second concord-kv along with the compiler. The plugin would add its types to that second copy, where the
-  //   application would not see them.
-  // - Not found: concord-kv must be installed first. `--no-save` keeps npm from replacing the version range in
+  // - Found: the tests can run at once, but packing needs the compiler.
+  // - Not found: concord-kv must be installed first. Without `--save-dev`, npm would replace the version range in
   //   `peerDependencies`.
   const isInstalled = installCommand(dir) === undefined
   const steps = [
     `cd concord-plugin-${name}`,
-    ...(isInstalled ? [] : [`${installOwnCopyCommand()} --no-save`]),
+    ...(isInstalled ? [] : [`${installOwnCopyCommand()} --save-dev`]),
     'npm test',
   ]
   cli.hint(
     [
       `Try it:       ${inTurn(...steps)}`,
-      `Pack it:      ${isInstalled ? inTurn('npm install --legacy-peer-deps', 'npm pack') : 'npm pack'}`,
+      `Pack it:      ${isInstalled ? inTurn('npm install', 'npm pack') : 'npm pack'}`,
       `In a config:  use: ['./concord-plugin-${name}'], plugins: { ${JSON.stringify(name)}: true }`,
     ].join('\n'),
   )

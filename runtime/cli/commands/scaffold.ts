@@ -80,6 +80,8 @@ function manifest({ name, member }: Names): object {
       prepack: 'npm run build',
     },
     peerDependencies: { 'concord-kv': `^${VERSION}` },
+    // npm would fetch a required peer from the registry, where anyone could publish a package under our name.
+    peerDependenciesMeta: { 'concord-kv': { optional: true } },
     devDependencies: { '@types/node': '^24.0.0', typescript: '^7.0.0' },
   }
 }
@@ -271,7 +273,7 @@ Once it has run on data that you keep, increase \`slice.version\` when you chang
 
 | command | |
 |---|---|
-| \`npm install --legacy-peer-deps\` | installs the compiler, inside an application that has \`concord-kv\`. Elsewhere omit the flag; here, a second copy would hide the plugin's types from the application |
+| \`npm install\` | installs the compiler. Outside an application that has \`concord-kv\`, also install Concord's tarball with \`--save-dev\`. Inside one, a second copy would hide the plugin's types from the application |
 | \`npm test\` | runs the tests, from the source |
 | \`npm run typecheck\` | checks the types of the source and the tests |
 | \`npm pack\` | builds \`dist/\`, and writes the tarball for \`npm install\` |

@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { pathToFileURL } from 'node:url'
+import { VERSION } from '../../../engine/helpers/version.ts'
 import { installCommand } from '../../../runtime/cli/install-command.ts'
 import { installBeside } from '../../../runtime/cli/missing-packages.ts'
 import { project } from '../config/project.ts'
@@ -31,6 +32,8 @@ test('an installation is suggested from where this copy of the package came', (t
     put('tool/node_modules/.package-lock.json', { packages })
     return installCommand(app, cli)
   }
+  assert.equal(installCommand(app, cli), `npm install ./concord-kv-${VERSION}.tgz`, 'the source is unknown')
+  assert.match(from('https://example.org/concord.tgz')!, /^npm install .?https:..example.org.concord.tgz/)
   const released = 'https://registry.npmjs.org/concord-kv/-/concord-kv-1.2.3.tgz'
   assert.equal(from(released), 'npm install concord-kv')
   assert.equal(from('file:../a%20b.tgz'), `npm install ${quoted(join(dir, 'a b.tgz'))}`)

@@ -1,4 +1,4 @@
-// The Dockerfile installs the released package, or one that was copied beside it, and what its config needs.
+// The Dockerfiles and the unit install a tarball of Concord and what their config needs, and never Concord by its name.
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
@@ -14,8 +14,7 @@ import { temporary } from '../../support/node.ts'
 import { folder, read } from './files.ts'
 import { needs } from '../../support/features.ts'
 
-/** The minor version, or a prerelease in full. */
-const RELEASED = `concord-kv@${VERSION.replace(/^(\d+\.\d+)\.\d+$/, '$1')}`
+const TARBALL = `concord-kv-${VERSION}.tgz`
 
 /** All that the config of the templates needs in an empty directory, optional packages included. */
 async function neededPackages(dir: string): Promise<string[]> {
@@ -29,30 +28,40 @@ async function neededPackages(dir: string): Promise<string[]> {
   return specifiersOf(unmetPackages(config, join(dir, 'package.json')))
 }
 
-test('the image', needs('a POSIX shell'), async (t) => {
-  const dir = await temporary(t)
+/** Runs the step of a Dockerfile that installs packages in `dir`, and returns the packages that it asks npm for. */
+async function installedBy(dockerfile: string, dir: string): Promise<string[]> {
   await writeFile(join(dir, 'npm'), '#!/bin/sh\necho "$@"\n')
   await chmod(join(dir, 'npm'), 0o755)
-  const [, command = ''] = /^RUN (npm install [^]*?[^\\])\n/m.exec(read('Dockerfile')) ?? []
-  const needed = await neededPackages(dir)
-  const installed = async (): Promise<string[]> => {
-    const env = { PATH: `${dir}:${process.env['PATH']}` }
-    const { stdout } = await promisify(execFile)('/bin/sh', ['-c', command.replaceAll('/tmp', dir)], { env })
-    return stdout
-      .trim()
-      .split(' ')
-      .filter((word) => !/^(?:install|--.*)$/.test(word))
-  }
-  assert.deepEqual(await installed(), [RELEASED, ...needed])
-  const own = join(dir, `concord-kv-${VERSION}.tgz`)
-  await writeFile(own, '')
-  assert.deepEqual(await installed(), [own, ...needed])
+  const [, step = ''] = /^RUN (.*npm install [^]*?[^\\])\n/m.exec(read(dockerfile)) ?? []
+  const command = step.replace(/ --cache .*/, '').replaceAll('/tmp', '.')
+  const env = { PATH: `${dir}:${process.env['PATH']}` }
+  const { stdout } = await promisify(execFile)('/bin/sh', ['-c', command], { cwd: dir, env })
+  return stdout
+    .trim()
+    .split(' ')
+    .filter((word) => !/^(?:install|--.*)$/.test(word))
+}
+
+test('the image', needs('a POSIX shell'), async (t) => {
+  const dir = await temporary(t)
+  const expected = [`./${TARBALL}`, ...(await neededPackages(dir))]
+  await writeFile(join(dir, TARBALL), '')
+  assert.deepEqual(await installedBy('Dockerfile', dir), expected)
   await writeFile(join(dir, 'concord-kv-0.0.9.tgz'), '')
-  assert.deepEqual(await installed(), [own, ...needed], 'beside the tarball of an earlier version')
+  assert.deepEqual(await installedBy('Dockerfile', dir), expected, 'beside the tarball of an earlier version')
 })
 
+for (const dockerfile of ['Dockerfile', '../examples/autopilot/Dockerfile']) {
+  test(`${dockerfile} fails without the tarball`, needs('a POSIX shell'), async (t) => {
+    const dir = await temporary(t)
+    await assert.rejects(installedBy(dockerfile, dir), { stdout: '', stderr: /copy the tarball of Concord/ })
+    await writeFile(join(dir, TARBALL), '')
+    assert.equal((await installedBy(dockerfile, dir))[0], `./${TARBALL}`)
+  })
+}
+
 test('the instructions for systemd install what the config needs', async (t) => {
-  const line = `npm install --prefix /opt/concord ${RELEASED} ${(await neededPackages(await temporary(t))).join(' ')}\n`
+  const line = `npm install --prefix /opt/concord ./${TARBALL} ${(await neededPackages(await temporary(t))).join(' ')}\n`
   for (const file of ['concord.service', '../deploy.md'])
     assert.ok(read(file).includes(line), `${file}: ${line}`)
 })
