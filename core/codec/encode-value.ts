@@ -13,6 +13,7 @@
  *
  * The value is validated and written in one pass, so a getter cannot give one result for the check and another for
  * storing. Fields, and the items of maps and sets, keep their order. So two equal values can have different encodings.
+ * Whatever is accepted must be decodable, even if a proxy, a getter or an overridden method gives impossible answers.
  *
  * In the functions that take a writer, `limit` is the highest `writer.length` that is allowed while the body is
  * written. `depth` counts nested containers, and is 1 for the outermost container of a value.
@@ -38,7 +39,7 @@ import {
 } from './format.ts'
 import { type Kind, kindOf, symbolWithData, unsupportedValueReason } from './kinds.ts'
 import { writeNames } from './shapes.ts'
-import { writeBigint, writeNumber, writeString } from './scalars.ts'
+import { isTime, writeBigint, writeNumber, writeString } from './scalars.ts'
 import { bodyBytes, Packed, writeScalar, writeStored } from './stored.ts'
 import { quote } from '../base/quote.ts'
 
@@ -147,8 +148,7 @@ function writeContainer(writer: Writer, value: object, depth: number, limit: num
       writeArray(writer, value as unknown[], depth, limit)
       break
     case 'date':
-      writer.u8(TAG_DATE)
-      writeNumber(writer, (value as Date).getTime())
+      writeDate(writer, value as Date)
       break
     case 'bytes':
       writeBytes(writer, value as Uint8Array, limit)
@@ -182,11 +182,11 @@ function writePacked(writer: Writer, value: Packed, depth: number, limit: number
 function writeObject(writer: Writer, value: Record<string, unknown>, depth: number, limit: number): void {
   let name: string | undefined
   try {
-    const names = Object.keys(value)
+    const listed = Object.keys(value)
     const symbols = Object.getOwnPropertySymbols(value)
     if (symbols.length > 0) checkSymbols(value, symbols)
     writer.u8(TAG_OBJECT)
-    writeNames(writer, names)
+    const names = writeNames(writer, listed)
     for (let i = 0; i < names.length; i++) {
       name = names[i]!
       writeAny(writer, value[name], depth, limit)
@@ -206,8 +206,7 @@ function writeArray(writer: Writer, value: readonly unknown[], depth: number, li
   let i = 0
   try {
     const { length } = value
-    writer.u8(TAG_ARRAY)
-    writer.varint(length)
+    writeCount(writer, TAG_ARRAY, length)
     for (; i < length; i++) {
       const item = value[i]
       if (item === undefined && !Object.hasOwn(value, i))
@@ -219,47 +218,95 @@ function writeArray(writer: Writer, value: readonly unknown[], depth: number, li
   }
 }
 
-function writeBytes(writer: Writer, value: Uint8Array, limit: number): void {
-  if (writer.length + value.length > limit) throw new TooLarge()
-  const isBuffer = Buffer.isBuffer(value)
-  if (isBuffer) writer.metBuffer = true
-  writer.u8(isBuffer && writer.keepsBuffers ? TAG_BUFFER : TAG_BYTES)
-  writer.varint(value.length)
-  writer.bytes(value)
+function writeDate(writer: Writer, value: Date): void {
+  const time = value.getTime()
+  if (!isTime(time)) throw new Refusal('its getTime() must return a time in whole milliseconds')
+  writer.u8(TAG_DATE)
+  writeNumber(writer, time)
 }
 
+function writeBytes(writer: Writer, value: Uint8Array, limit: number): void {
+  const isBuffer = Buffer.isBuffer(value)
+  const length = realLength.call(value)
+  if (writer.length + length > limit) throw new TooLarge()
+  if (isBuffer) writer.metBuffer = true
+  writer.u8(isBuffer && writer.keepsBuffers ? TAG_BUFFER : TAG_BYTES)
+  writer.varint(length)
+  writer.bytes(value, length)
+}
+
+/** The getter of `length` that a subclass cannot override. Too large a length would store bytes of other messages. */
+const { get: realLength } = Object.getOwnPropertyDescriptor(
+  Object.getPrototypeOf(Uint8Array.prototype),
+  'length',
+) as { get: (this: Uint8Array) => number }
+
 function writeMap(writer: Writer, value: ReadonlyMap<unknown, unknown>, depth: number, limit: number): void {
-  let step = ''
-  let left = value.size
+  const { size } = value
+  const writtenKeys = new Set<unknown>()
+  let count = 0
+  let key: unknown
+  let isAtKey = true
   try {
-    writer.u8(TAG_MAP)
-    writer.varint(left)
-    for (const [key, item] of value) {
-      if (left-- === 0) break
-      step = `.<key ${value.size - left - 1}>`
+    writeCount(writer, TAG_MAP, size)
+    for (const entry of value) {
+      if (count === size) throw new Refusal(CHANGED)
+      key = entry[0]
+      checkKey(key, writtenKeys)
       writeAny(writer, key, depth, limit)
-      step = typeof key === 'string' ? `.get(${quote(key)})` : `.<value ${value.size - left - 1}>`
-      writeAny(writer, item, depth, limit)
+      isAtKey = false
+      writeAny(writer, entry[1], depth, limit)
+      isAtKey = true
+      count++
     }
-    if (left !== 0) throw new Refusal(CHANGED)
+    if (count !== size) throw new Refusal(CHANGED)
   } catch (error) {
-    throw withStep(error, value, step)
+    if (isAtKey) throw withStep(error, value, `.<key ${count}>`)
+    throw withStep(error, value, typeof key === 'string' ? `.get(${quote(key)})` : `.<value ${count}>`)
   }
 }
 
 function writeSet(writer: Writer, value: ReadonlySet<unknown>, depth: number, limit: number): void {
-  let left = value.size
+  const { size } = value
+  let count = 0
   try {
-    writer.u8(TAG_SET)
-    writer.varint(left)
+    const writtenItems = mayRepeatItems(value) ? new Set<unknown>() : undefined
+    writeCount(writer, TAG_SET, size)
     for (const item of value) {
-      if (left-- === 0) break
+      if (count === size) throw new Refusal(CHANGED)
+      if (writtenItems !== undefined) checkKey(item, writtenItems)
       writeAny(writer, item, depth, limit)
+      count++
     }
-    if (left !== 0) throw new Refusal(CHANGED)
+    if (count !== size) throw new Refusal(CHANGED)
   } catch (error) {
-    throw withStep(error, value, `.<item ${value.size - left - 1}>`)
+    throw withStep(error, value, `.<item ${count}>`)
   }
+}
+
+/** Whether code of the application can run while the set is written. Most sets can do without the slow `checkKey`. */
+function mayRepeatItems(value: ReadonlySet<unknown>): boolean {
+  if (Object.getPrototypeOf(value) !== Set.prototype || Object.hasOwn(value, Symbol.iterator)) return true
+  for (const item of value) if (typeof item === 'object') return true
+  return false
+}
+
+/**
+ * Refuses a key that no map or set can list next. It can come from an overridden iterator, or from a getter that
+ * deletes a written key and adds it again. An object needs no check, because each one is decoded to a new object.
+ */
+function checkKey(key: unknown, writtenKeys: Set<unknown>): void {
+  if (typeof key === 'object' && key !== null) return
+  const { size } = writtenKeys
+  if (writtenKeys.add(key).size === size || Object.is(key, -0)) throw new Refusal(CHANGED)
+}
+
+/** Begins an array, map or set. The count is checked, because a proxy or an overridden `size` can give anything. */
+function writeCount(writer: Writer, tag: number, count: number): void {
+  if (!Number.isSafeInteger(count) || count < 0)
+    throw new Refusal('its length or size must be a whole number')
+  writer.u8(tag)
+  writer.varint(count)
 }
 
 function checkSize(writer: Writer, limit: number): void {
@@ -269,7 +316,7 @@ function checkSize(writer: Writer, limit: number): void {
 // ------------------------------------------------------------------------------------------- refusals
 
 const TOO_DEEP = `more than ${MAX_DEPTH} nested containers cannot be stored`
-const CHANGED = 'a getter has changed this container while it was being stored'
+const CHANGED = 'a getter has changed this container while it was being stored, or its iterator is faulty'
 
 class TooLarge extends Error {}
 

@@ -11,7 +11,7 @@
  * field names first, and then their values.
  *
  * Containers are not validated when they are stored, so a path may lead to invalid bytes. The field then counts as
- * missing, on every node.
+ * missing, on every node. With `isStrict`, irregular bytes (see decode-value.ts) count as invalid too.
  */
 import { MalformedError, Reader } from './bytes.ts'
 import { decompress } from './compressed.ts'
@@ -54,9 +54,9 @@ export interface Field {
 }
 
 /** Locates the field at `path`, decompressing the value if necessary. Returns undefined if the field is missing. */
-export function findField(value: Encoded, path: readonly string[]): Field | undefined {
+export function findField(value: Encoded, path: readonly string[], isStrict = false): Field | undefined {
   try {
-    return find(value, path)
+    return find(value, path, isStrict)
   } catch (error) {
     if (error instanceof MalformedError) return undefined
     throw error
@@ -64,9 +64,11 @@ export function findField(value: Encoded, path: readonly string[]): Field | unde
 }
 
 /** Decodes a field into a new JavaScript value. Returns undefined if its bytes are invalid. */
-export function openField({ buffer, from, to }: Field): unknown {
+export function openField({ buffer, from, to }: Field, isStrict = false): unknown {
+  const reader = new Reader(buffer, from, to)
+  reader.isStrict = isStrict
   try {
-    return open(new Reader(buffer, from, to))
+    return open(reader)
   } catch (error) {
     if (error instanceof MalformedError) return undefined
     throw error
@@ -74,8 +76,13 @@ export function openField({ buffer, from, to }: Field): unknown {
 }
 
 /** Whether two values have the same bytes at a path, or both lack the field. */
-export function haveSameField(left: Encoded, right: Encoded, path: readonly string[]): boolean {
-  const a = findField(left, path)
+export function haveSameField(
+  left: Encoded,
+  right: Encoded,
+  path: readonly string[],
+  isStrict = false,
+): boolean {
+  const a = findField(left, path, isStrict)
   // Shortcut for two uncompressed containers: compare both bodies from their start to where the field ends in `left`.
   // If those bytes are equal, a search in `right` would find the same field, so the search is not needed.
   if (a !== undefined && a.buffer === left.buffer && left.buffer[left.from] === PACKED) {
@@ -88,7 +95,7 @@ export function haveSameField(left: Encoded, right: Encoded, path: readonly stri
     )
       return true
   }
-  const b = findField(right, path)
+  const b = findField(right, path, isStrict)
   if (a === undefined || b === undefined) return a === b
   return b.to - b.from === a.to - a.from && isSame(a.buffer, a.from, a.to, b.buffer, b.from)
 }
@@ -113,9 +120,10 @@ function bodyStart({ buffer, from }: Encoded): number {
   return at + 1
 }
 
-function find({ buffer, from, to }: Encoded, path: readonly string[]): Field | undefined {
+function find({ buffer, from, to }: Encoded, path: readonly string[], isStrict: boolean): Field | undefined {
   if (buffer[from] === SCALAR) return path.length === 0 ? { buffer, from: from + 1, to } : undefined
   const reader = bodyOf(buffer, from, to)
+  reader.isStrict = isStrict
   for (const name of path) if (!enter(reader, name)) return undefined
   const start = reader.offset
   if (reader.u8() === TAG_UNDEFINED) return undefined

@@ -14,6 +14,7 @@
 import { MalformedError, type Reader, type Writer } from './bytes.ts'
 import { codeUnitAt } from './code-units.ts'
 import {
+  MAX_TIME_MS,
   SHORT_LIMIT,
   SMALL_LIMIT,
   TAG_BIGINT,
@@ -46,6 +47,10 @@ const FEW_UNITS = 24
 export function isLatin1(text: string): boolean {
   return !ABOVE_LATIN1.test(text)
 }
+
+/** Whether a `Date` can have this time. An invalid date has NaN. */
+export const isTime = (time: number): boolean =>
+  Number.isNaN(time) || (Number.isInteger(time) && !Object.is(time, -0) && Math.abs(time) <= MAX_TIME_MS)
 
 export function writeString(writer: Writer, text: string): void {
   const units = text.length

@@ -33,26 +33,30 @@ export interface Shape {
 const byNames = Array.from<Shape | undefined>({ length: SLOTS })
 const byBytes = Array.from<Shape | undefined>({ length: SLOTS })
 
-/** Writes the size of the encoded names in bytes, and then the names. `names` must come from `Object.keys`. */
-export function writeNames(writer: Writer, names: readonly string[]): void {
-  const slot = slotOfNames(names)
-  const known = byNames[slot]
-  if (known !== undefined && sameNames(known.names, names)) {
+/**
+ * Writes the size of the encoded names in bytes, and then the names. `listed` must come from `Object.keys`. Returns the
+ * names as they were written, which is in the order of a plain object, even if a proxy has listed them otherwise.
+ */
+export function writeNames(writer: Writer, listed: readonly string[]): readonly string[] {
+  const known = byNames[slotOfNames(listed)]
+  if (known !== undefined && sameNames(known.names, listed)) {
     writer.varint(known.bytes.length)
     writer.bytes(known.bytes)
-    return
+    return listed
   }
+  const names = mayBeOutOfOrder(listed) ? inPlainOrder(listed) : listed
   const from = writer.length
   for (let i = 0; i < names.length; i++) writeString(writer, names[i]!)
   const bytes = writer.length - from
   if (bytes <= MAX_CACHED_BYTES) {
-    byNames[slot] = makeShape(names, writer.buffer.subarray(from, writer.length))
+    byNames[slotOfNames(names)] = makeShape(names, writer.buffer.subarray(from, writer.length))
   }
   // The size is known only now, so it is inserted before the names.
   writer.insertVarint(from, bytes)
+  return names
 }
 
-/** Reads what `writeNames` wrote. Refuses duplicate names, and an order that `Object.keys` could not have returned. */
+/** Reads what `writeNames` wrote. Refuses duplicate names. An order that no plain object has is irregular. */
 export function readNames(reader: Reader): Shape {
   const bytes = reader.varint()
   const from = reader.skip(bytes)
@@ -60,31 +64,62 @@ export function readNames(reader: Reader): Shape {
   const slot = slotOfBytes(buffer, from, bytes)
   const known = byBytes[slot]
   if (known !== undefined && sameBytes(known.bytes, buffer, from, bytes)) return known
-  const shape = makeShape(parseNames(buffer, from, from + bytes), buffer.subarray(from, from + bytes))
+  const names = parseNames(new Reader(buffer, from, from + bytes))
+  const ordered = inPlainOrder(names)
+  if (ordered.length < names.length) throw new MalformedError('a duplicate field', from)
+  const encoded = buffer.subarray(from, from + bytes)
+  if (!sameNames(ordered, names)) {
+    // This shape is not cached, because a strict reader would then accept it.
+    reader.irregular('expected field names in the order that an object keeps')
+    return makeShape(names, encoded)
+  }
+  const shape = makeShape(ordered, encoded)
   if (bytes <= MAX_CACHED_BYTES) byBytes[slot] = shape
   return shape
 }
 
-/**
- * Decodes the names, and checks them by giving them to a trial object. `Object.keys` lists each name once, and lists
- * array indexes such as '1' first. So it returns a different list for `['a', 'a']` or `['a', '1']`, which are refused.
- */
-function parseNames(buffer: Buffer, from: number, to: number): readonly string[] {
-  const reader = new Reader(buffer, from, to)
-  const template: Record<string, unknown> = {}
+function parseNames(reader: Reader): readonly string[] {
   const names: string[] = []
-  while (reader.offset < to) {
+  while (reader.remaining > 0) {
     const at = reader.offset
     const name = readScalar(reader, reader.u8())
     if (typeof name !== 'string') throw new MalformedError('expected a field name', at)
-    if (isPlain(name)) template[name] = null
-    else define(template, name, null)
     names.push(name)
   }
-  const own = Object.keys(template)
-  if (!sameNames(own, names))
-    throw new MalformedError('expected field names in the order that an object keeps', from)
-  return own
+  return names
+}
+
+/** Lists the names as a plain object does: each name once, and array indexes such as '1' first, in ascending order. */
+function inPlainOrder(names: readonly string[]): readonly string[] {
+  const template: Record<string, unknown> = {}
+  for (const name of names) {
+    if (isPlain(name)) template[name] = null
+    else define(template, name, null)
+  }
+  return Object.keys(template)
+}
+
+/** A quick test that saves most calls of `inPlainOrder`. It is never false if an array index is out of place. */
+function mayBeOutOfOrder(names: readonly string[]): boolean {
+  let previous = -1
+  for (let i = 0; i < names.length; i++) {
+    const number = wholeNumberIn(names[i]!)
+    if (number < previous) return true
+    previous = number
+  }
+  return false
+}
+
+/** Returns Infinity, which sorts last, if the name has anything but digits, or has a leading zero. */
+function wholeNumberIn(name: string): number {
+  const { length } = name
+  let number = length === 0 ? Infinity : 0
+  for (let i = 0; i < length; i++) {
+    const digit = codeUnitAt(name, i) - 0x30
+    if (digit < 0 || digit > 9 || (i > 0 && number === 0)) return Infinity
+    number = number * 10 + digit
+  }
+  return number
 }
 
 function makeShape(names: readonly string[], bytes: Uint8Array): Shape {

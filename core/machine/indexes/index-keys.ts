@@ -82,6 +82,13 @@ export function indexKeysOf(value: Encoded, { paths, multi }: IndexedFields): re
 }
 
 /**
+ * The check for uniqueness reads strictly, so a field in or after an irregular object (see decode-value.ts) counts as
+ * missing. Earlier versions cannot read that field. Every member, and every replay of the log, must refuse the same
+ * writes as they did. COMPAT(data, ca9d9f96)
+ */
+const STRICT = true
+
+/**
  * Like `indexKeysOf`, but for checking a unique index. It differs in two ways:
  * - Nothing is truncated, so that two long texts with the same beginning do not conflict.
  * - A value gets no index key if one of its fields is missing, null or a container, and so never conflicts. With
@@ -90,7 +97,7 @@ export function indexKeysOf(value: Encoded, { paths, multi }: IndexedFields): re
 export function uniqueIndexKeysOf(value: Encoded, { paths, multi }: IndexedFields): readonly string[] {
   let all = ''
   for (const path of paths) {
-    const found = fieldIn(value, path)
+    const found = fieldIn(value, path, STRICT)
     if (multi && Array.isArray(found)) {
       return [...new Set(found.filter(countsAsUnique).map((item) => indexKeyOf(item, Infinity)))]
     }
@@ -100,9 +107,9 @@ export function uniqueIndexKeysOf(value: Encoded, { paths, multi }: IndexedField
   return [all]
 }
 
-function fieldIn(value: Encoded, path: readonly string[]): unknown {
-  const field = findField(value, path)
-  return field === undefined ? undefined : openField(field)
+function fieldIn(value: Encoded, path: readonly string[], isStrict = false): unknown {
+  const field = findField(value, path, isStrict)
+  return field === undefined ? undefined : openField(field, isStrict)
 }
 
 const exists = (item: unknown): boolean => item !== undefined
@@ -113,6 +120,11 @@ const countsAsUnique = (found: unknown): boolean =>
 /** Whether the indexed fields of two values have the same encoded bytes, which implies the same index keys. */
 export function haveSameIndexKeys(a: Encoded, b: Encoded, { paths }: IndexedFields): boolean {
   return paths.every((path) => haveSameField(a, b, path))
+}
+
+/** Like `haveSameIndexKeys`, for the index keys that `uniqueIndexKeysOf` returns. */
+export function haveSameUniqueKeys(a: Encoded, b: Encoded, { paths }: IndexedFields): boolean {
+  return paths.every((path) => haveSameField(a, b, path, STRICT))
 }
 
 /**

@@ -18,7 +18,7 @@ import { compareKeys, hashKey, type Encoded } from '../../codec/index.ts'
 import { type Derived, type Keyspace, dueAt, encodedAt, keyAt } from '../keyspace/keyspace.ts'
 import type { IndexDefinition } from './field-index.ts'
 import { addSlot, createTable, dropSlot, findUnder } from '../keyspace/table.ts'
-import { haveSameIndexKeys, uniqueIndexKeysOf } from './index-keys.ts'
+import { haveSameUniqueKeys, uniqueIndexKeysOf } from './index-keys.ts'
 
 const SEED = 0x756e6971 // "uniq"
 
@@ -74,7 +74,7 @@ export class UniqueIndex implements Derived {
     const value = encodedAt(space, slot)
     if (
       checked === undefined
-        ? haveSameIndexKeys(value, next, this.definition)
+        ? haveSameUniqueKeys(value, next, this.definition)
         : checked.indexKeys === undefined
     )
       return
@@ -103,7 +103,7 @@ export class UniqueIndex implements Derived {
    */
   isFree(space: Keyspace, slot: number, value: Encoded): boolean {
     this.#checked = undefined
-    if (slot >= 0 && haveSameIndexKeys(encodedAt(space, slot), value, this.definition)) {
+    if (slot >= 0 && haveSameUniqueKeys(encodedAt(space, slot), value, this.definition)) {
       this.#checked = { value, indexKeys: undefined }
       return true
     }

@@ -1,8 +1,8 @@
 // Malformed bytes for the codec of values; endless run: `npm run fuzz -- --only codec`.
 //
 // Valid envelopes of every type are damaged and decoded. Each must either be refused with a MalformedError or
-// decode to a value. A decoded value must be encoded to the same bytes again, unless it is compressed, and
-// Object.prototype must remain unchanged.
+// decode to a value. A decoded value must be encoded to the same bytes again, unless it is compressed or
+// irregular, and Object.prototype must remain unchanged.
 
 import assert from 'node:assert/strict'
 import { brotliCompressSync, deflateSync, gzipSync, zstdCompressSync } from 'node:zlib'
@@ -18,7 +18,7 @@ import {
 } from '../../../core/codec/index.ts'
 import type { Random } from '../../support/seeds.ts'
 import { values } from './corpus.ts'
-import { encode, encodeKeepingBuffers } from './help.ts'
+import { encode, encodeKeepingBuffers, isIrregular } from './help.ts'
 
 const buffers = [Buffer.alloc(0), { raw: Buffer.of(0, 255), view: Uint8Array.of(1) }]
 const plain = [...values, ...buffers].map(encodeKeepingBuffers)
@@ -81,7 +81,7 @@ export function check(bytes: Buffer): boolean {
     const stored = readStored(new Reader(bytes))
     assert.ok(deepEqualValues(openStored(stored), value))
     assert.deepEqual(encode(stored), bytes)
-    if (bytes[0]! < COMPRESSED) {
+    if (bytes[0]! < COMPRESSED && !isIrregular(bytes)) {
       assert.deepEqual(encodeKeepingBuffers(value), bytes)
       // Without the tag, a Buffer comes back as a Uint8Array, and then has one encoding.
       const untagged = encode(value)

@@ -1,7 +1,14 @@
 // Helpers for encoded bytes.
 
 import { Reader, Writer } from '../../../core/codec/bytes.ts'
-import { encodeValue, readStored, type Stored } from '../../../core/codec/index.ts'
+import {
+  Encoded,
+  encodeValue,
+  findField,
+  openField,
+  readStored,
+  type Stored,
+} from '../../../core/codec/index.ts'
 
 export function encode(value: unknown, maxBytes?: number): Buffer {
   const writer = new Writer(256)
@@ -19,6 +26,12 @@ export function encodeKeepingBuffers(value: unknown): Buffer {
 
 export function store(value: unknown): Stored {
   return readStored(new Reader(encode(value)))
+}
+
+/** Whether a strict reader refuses the envelope, as earlier versions do. */
+export function isIrregular(bytes: Buffer): boolean {
+  const field = findField(new Encoded(bytes, 0, bytes.length), [], true)
+  return field === undefined || openField(field, true) === undefined
 }
 
 /** Bytes written in hex; spaces are ignored. */

@@ -11,7 +11,7 @@ import { omitStacks } from '../../support/stacks.ts'
 import { seeded } from '../../support/seeds.ts'
 import { values } from './corpus.ts'
 import { fuzzOnce } from './fuzz.ts'
-import { encode, hex } from './help.ts'
+import { encode, hex, isIrregular } from './help.ts'
 
 const refuse = (bytes: Uint8Array, message?: RegExp) => {
   assert.throws(
@@ -73,22 +73,31 @@ describe('hostile bytes', () => {
     ['UTF-8 of a surrogate', '10 0b 03 eda080'],
     ['overlong UTF-8', '10 0b 05 e282ac c080'],
     ['a well-formed string as UTF-16', '10 0c 01 6100'],
-    ['a date with a fraction of a millisecond', '11 0a 0d 05 000000000000e03f'],
-    ['a date of -0', '11 0a 0d 05 0000000000000080'],
-    ['a date out of range', '11 09 0d 06 8180c0b4ffc8ae1f'],
     ['a date whose time is a string', '11 03 0d 41 61'],
     ['a member whose name is not a string', '11 04 10 01 81 81'],
     ['a duplicate field', '11 08 10 04 4161 4161 81 82'],
-    ['members named by indexes out of order', '11 08 10 04 4132 4131 81 82'],
     ['a truncated member name', '11 06 10 02 4261 81'],
-    ['a duplicate key', '11 06 11 02 80 81 80 82'],
-    ['a duplicate item', '11 04 12 02 80 80'],
-    ['-0 as an item', '11 0b 12 01 05 0000000000000080'],
-    ['-0 as a key', '11 0c 11 01 05 0000000000000080 80'],
   ]
   for (const [what, bytes] of wrong) {
     test(`${what} is refused`, () => {
       refuse(hex(bytes))
+    })
+  }
+
+  const irregular: readonly (readonly [string, string, unknown])[] = [
+    ['a date with a fraction of a millisecond', '11 0a 0d 05 000000000000e03f', new Date(0)],
+    ['a date of -0', '11 0a 0d 05 0000000000000080', new Date(0)],
+    ['members named by indexes out of order', '11 08 10 04 4132 4131 81 82', { 1: 2, 2: 1 }],
+    ['a duplicate key', '11 06 11 02 80 81 80 82', new Map([[0, 2]])],
+    ['a duplicate item', '11 04 12 02 80 80', new Set([0])],
+    ['-0 as an item', '11 0b 12 01 05 0000000000000080', new Set([0])],
+    ['-0 as a key', '11 0c 11 01 05 0000000000000080 80', new Map([[0, 0]])],
+    ['a date out of range', '11 0a 0d 06 8180f0968cc1ac0f', new Date(NaN)],
+  ]
+  for (const [what, bytes, value] of irregular) {
+    test(`${what} is decoded, but not by a strict reader`, () => {
+      assert.deepEqual(encode(decodeValue(hex(bytes))), encode(value))
+      assert.ok(isIrregular(hex(bytes)))
     })
   }
 
