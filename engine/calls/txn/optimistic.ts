@@ -350,7 +350,8 @@ class Attempt implements Transaction {
   delete(key: Key, options?: unknown, collection?: unknown): void {
     this.#checkOpen('write')
     checkKey(key)
-    checkInnerCall(options, DELETE_OPTIONS, collection)
+    // A number is the position that `Array.from` passes to its callback.
+    if (typeof options !== 'number') checkInnerCall(options, DELETE_OPTIONS, collection)
     this.#written.set(key, () => undefined)
     this.#writes.push({ op: 'delete', key })
   }
