@@ -10,6 +10,7 @@ import { isNativeError } from 'node:util/types'
 import { stdSerializers } from 'pino'
 import { boundMessage } from '../../core/base/quote.ts'
 import { ConcordError } from '../../core/errors.ts'
+import { isPlainObject } from '../config/load/layers.ts'
 
 const REDACTED = '[redacted]'
 const DEPTH = 8
@@ -32,12 +33,14 @@ export const isError = (field: unknown): field is Error => field instanceof Erro
  * @param whole the names of the fields in which errors stay whole.
  */
 export const redact = (fields: object, whole: readonly string[] = []): Record<string, unknown> =>
-  // Code can throw anything, so `err` counts as an error even if it is a plain object.
+  // Code can throw anything, so `err` counts as an error even if it is a plain object with one of an error's fields.
   copyFields(fields, (field, name) =>
-    name === 'err' && !whole.includes(name)
+    name === 'err' && !whole.includes(name) && !isPlainData(field)
       ? reduced(field, [fields], new Set())
       : redactField(field, whole.includes(name), [fields]),
   )
+
+const isPlainData = (field: unknown): boolean => isPlainObject(field) && !KEPT.some((name) => name in field)
 
 export function redactField(field: unknown, isWhole: boolean, path: Path = []): unknown {
   if (typeof field === 'string') return boundMessage(field)

@@ -155,6 +155,12 @@ test('a foreign error has only its name, message, code, stack and causes, wherev
   assert.deepEqual([lines[1]!['err'], lines[2]!['deep']], [expected, [{ reason: expected }]])
 })
 
+test('a plain object without any field of an error is logged as `err` like any other field', async (t) => {
+  const { log, lines } = await logging(t, {})
+  log.error({ err: { status: 503, token: SECRET } }, 'failed')
+  assert.deepEqual(lines[0]!['err'], { status: 503, token: '[redacted]' })
+})
+
 test('an error with cycles or very many causes gives a short line', async (t) => {
   const { log, lines } = await logging(t, {})
   const cyclic = new AggregateError([])
