@@ -128,3 +128,37 @@ test('a route keeps the fields of an open body, and a name that it declares twic
   const { data } = (await call('PUT', '/api/v1/users/old?note=option', { body })).body
   assert.deepEqual(data, { params: { name: 'old' }, query: { note: 'option' }, body })
 })
+
+test('a route keeps the entries of a map in its body, and moves a field that is no entry', async (t) => {
+  const text = { type: 'string' }
+  const entries = { name: 'other', owner: 'shop', tier: 'front' }
+  for (const [schema, body, query] of [
+    [{ additionalProperties: false, patternProperties: { '^\\p{Ll}+$': text } }, entries, {}],
+    [{ additionalProperties: text }, entries, {}],
+    [{ unevaluatedProperties: false, allOf: [{ patternProperties: { '.': text } }] }, entries, {}],
+    [
+      { additionalProperties: false, patternProperties: { '^name$': text, '^t': text } },
+      { name: 'other', tier: 'front' },
+      { owner: 'shop' },
+    ],
+  ]) {
+    const route = {
+      method: 'PUT',
+      path: '/labels/:name',
+      query: { type: 'object', properties: { owner: text } },
+      body: { type: 'object', ...schema },
+      responses: { 200: { description: 'The request.', schema: {} } },
+      handle: (call: RouteCall) => ({ query: call.query, body: call.body }),
+    }
+    const { call } = await api(t, {}, routeOf(route))
+    assert.deepEqual((await call('PUT', '/api/v1/labels/web', { body: entries })).body.data, { query, body })
+  }
+})
+
+test('a deletion refuses `expected` in its body, because it cannot compare values', async (t) => {
+  const { db, call } = await api(t)
+  await db.put('a', 1)
+  for (const path of ['/api/v1/kv/a', '/api/v1/kv?key=a'])
+    assertRefused(await call('DELETE', path, { body: { expected: 2 } }), /^expected: .* Use If-Match/)
+  assert.equal(await db.get('a'), 1)
+})
