@@ -103,7 +103,7 @@ async function configKey(manifest: string): Promise<string | undefined> {
   try {
     const parsed: unknown = JSON.parse(text)
     if (!isPlainObject(parsed)) return undefined
-    if (Object.hasOwn(parsed, KEY)) return KEY
+    if (Object.hasOwn(parsed, KEY)) return declaresPlugin(parsed[KEY]) ? undefined : KEY
     return Object.keys(parsed).find(
       (key) => /^concord(?:[-_.]?(?:kv|config))?$/i.test(key) && isPlainObject(parsed[key]),
     )
@@ -112,6 +112,18 @@ async function configKey(manifest: string): Promise<string | undefined> {
     // error. Otherwise ignore it.
     return text.includes(`"${KEY}"`) ? KEY : undefined
   }
+}
+
+/**
+ * Whether the key `concord` describes the plugin in this package, and so is no config. A `plugin` that is not a name is
+ * probably a misspelt `plugins`.
+ */
+function declaresPlugin(fields: unknown): boolean {
+  if (!isPlainObject(fields)) return false
+  const isDeclaration = (name: string): boolean =>
+    name === 'plugin' ? typeof fields[name] === 'string' : name === 'callOptions' || name === 'operations'
+  const names = Object.keys(fields)
+  return names.length > 0 && names.every(isDeclaration)
 }
 
 const notRead = (file: string, reason: string): ConcordError =>

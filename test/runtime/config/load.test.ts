@@ -167,6 +167,17 @@ describe('where the config is looked for', () => {
     assert.match(other.message, /concord\.config\.yaml and the key "concord" of package\.json/)
   })
 
+  test('the declaration of a plugin in its package.json is no config', async (t) => {
+    const files = { 'package.json': '{ "concord": { "plugin": "acme", "callOptions": ["unstamped"] } }' }
+    assert.equal((await loadConfig({ cwd: project(t, files), env })).file, undefined)
+    const cwd = project(t, { ...files, 'concord.config.json': '{}' })
+    assert.equal((await loadConfig({ cwd, env })).file, join(cwd, 'concord.config.json'))
+    for (const concord of [{ plugin: { auth: true } }, { plugin: 'auth', storage: 'memory' }]) {
+      const misspelt = project(t, { 'package.json': JSON.stringify({ concord }) })
+      await failure('CONFIG_INVALID', loadConfig({ cwd: misspelt, env }))
+    }
+  })
+
   test('configs of other tools in .config are neither read nor run', async (t) => {
     // cosmiconfig would read these from the working directory of the process, hence the child.
     const yaml =
