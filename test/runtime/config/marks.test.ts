@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { test } from 'node:test'
+import { test, type TestContext } from 'node:test'
 import { definePlugin, optionsSchema } from '../../../engine/plugin.ts'
 import { builtins } from '../../../plugins/index.ts'
 import {
@@ -10,11 +10,12 @@ import {
   filesIn,
   loadConfig,
   optionPaths,
+  postgresIn,
   printable,
   resolveConfig,
 } from '../../../runtime/config/index.ts'
 import type { ResolvedConfig } from '../../../runtime/config/index.ts'
-import { failure, project } from './project.ts'
+import { failure, type Files, project } from './project.ts'
 
 const TEXT = { type: 'string' }
 const object = (properties: object, more = {}): object => ({ type: 'object', properties, ...more })
@@ -42,15 +43,17 @@ const SHAPES: Record<string, [(marked: object) => object, (value: unknown) => un
   recursive: [() => ({ $ref: '#/$defs/tree' }), (value) => ({ below: { below: { at: value } } })],
 }
 
-function resolved(schema: object, options: object, baseDir?: string): Promise<ResolvedConfig> {
-  const acme = definePlugin({
+const acmeWith = (schema: object) =>
+  definePlugin({
     name: 'acme',
     version: '1.0.0',
     apiVersion: 1,
     options: optionsSchema<object>(schema as never),
     setup() {},
   })
-  return resolveConfig({ use: [acme], plugins: { acme: options } } as never, { baseDir })
+
+function resolved(schema: object, options: object, baseDir?: string): Promise<ResolvedConfig> {
+  return resolveConfig({ use: [acmeWith(schema)], plugins: { acme: options } } as never, { baseDir })
 }
 
 function schemaWith(mark: string): object {
@@ -134,6 +137,85 @@ test('a path in a list that exists only in the working directory stays there, wi
   assert.deepEqual(warnings, [
     `plugins.acme.list[0]: ${join(dir, 'files')} does not exist, so ${join(cwd, 'files')} is used. Write that path`,
   ])
+})
+
+test('a function as the password does not move the TLS files of PostgreSQL', async (t) => {
+  const baseDir = project(t, {})
+  const postgres = { url: 'postgres://127.0.0.1/app', password: () => 'secret', tls: { ca: 'ca.pem' } }
+  const config = postgresIn(await resolveConfig({ storage: { postgres } }, { baseDir }))
+  assert.equal((config?.tls as { ca: string }).ca, join(baseDir, 'ca.pem'))
+  assert.equal(config?.password, postgres.password)
+})
+
+test('a path in a union is made absolute, whatever valid value stands beside it', async (t) => {
+  const dir = project(t, {})
+  const at = { ...TEXT, 'x-path': true }
+  const branches: [object, unknown][] = [
+    [object({ at, other: {} }), () => 1],
+    [object({ at, other: { type: 'object' } }), new Map()],
+    [object({ at, other: TEXT }), undefined],
+    [object({ at, other: { ...TEXT, nullable: true } }), null],
+    [object({ at, other: { enum: [[1], [2]] } }), [2]],
+    [object({ at }, { allOf: [object({ other: TEXT })], unevaluatedProperties: false }), 'text'],
+  ]
+  for (const [branch, other] of branches) {
+    const schema = object({ to: { type: 'array', items: { anyOf: [{ type: 'null' }, branch] } } })
+    const { plugins } = await resolved(schema, { to: [{ at: 'out', other }] }, dir)
+    assert.deepEqual(plugins['acme'], { to: [{ at: join(dir, 'out'), other }] })
+  }
+})
+
+test('an error does not quote a secret in an instance of a class', async () => {
+  class Login {
+    readonly pin = 'hunter2'
+  }
+  const schema = object({ login: object({ pin: { ...TEXT, pattern: '^\\d+$', 'x-secret': true } }) })
+  const { message } = await failure('CONFIG_INVALID', resolved(schema, { login: new Login() }))
+  assert.doesNotMatch(message, /hunter2/)
+})
+
+/** Turns `acme` on by a variable, with a config file in the folder `app` of the working directory `cwd`. */
+async function switchedOn(t: TestContext, files: Files, env: object = {}) {
+  const dir = { ...TEXT, 'x-path': true, default: 'journal' }
+  const schema = object({ dir, copies: { type: 'array', items: object({ dir }) } })
+  const cwd = project(t, {
+    ...files,
+    'app/acme.js': `import { definePlugin, optionsSchema } from '${import.meta.resolve('../../../engine/plugin.ts')}'
+      const options = optionsSchema(${JSON.stringify(schema)})
+      export default definePlugin({ name: 'acme', version: '1.0.0', apiVersion: 1, options, setup() {} })`,
+    'app/concord.config.json': '{ "use": ["./acme.js"] }',
+  })
+  const variables = { CONCORD_PLUGINS_ACME: 'true', ...env }
+  const { plugins, warnings } = await loadConfig({ cwd, file: 'app/concord.config.json', env: variables })
+  return {
+    options: plugins['acme'],
+    warnings,
+    inCwd: join(cwd, 'journal'),
+    inApp: join(cwd, 'app', 'journal'),
+  }
+}
+
+test('a default path is relative to the config, and only a path in a variable is not', async (t) => {
+  const plain = await switchedOn(t, {})
+  assert.deepEqual([plain.options, plain.warnings], [{ dir: plain.inApp }, []])
+  const { options, inApp, inCwd } = await switchedOn(
+    t,
+    {},
+    { CONCORD_PLUGINS_ACME_COPIES: '[{},{"dir":"journal"}]' },
+  )
+  assert.deepEqual(options, { dir: inApp, copies: [{ dir: inApp }, { dir: inCwd }] })
+})
+
+test('a default path that exists in the working directory gets a warning with both places', async (t) => {
+  const single = await switchedOn(t, { 'journal/1': '' })
+  assert.deepEqual(single.options, { dir: single.inCwd })
+  const both = await switchedOn(t, { 'journal/1': '', 'app/journal/1': '' })
+  assert.deepEqual(both.options, { dir: both.inApp })
+  for (const { warnings, inApp, inCwd } of [single, both])
+    assert.ok(
+      warnings.some((text) => text.includes(inApp) && text.includes(inCwd)),
+      warnings.join(),
+    )
 })
 
 test('a variable with a default is refused as a path, unless that folder exists', async (t) => {
