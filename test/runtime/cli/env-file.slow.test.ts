@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { open } from '../../../runtime/index.ts'
 import { launch, startNode } from '../../support/cli/command.ts'
-import { project } from '../config/project.ts'
+import { type Files, project } from '../config/project.ts'
 
 const TOKEN = `sk_concord_${'a'.repeat(64)}`
 
@@ -94,4 +94,49 @@ test('a file with only the name of the node counts as read under --data', async 
   await createStore(join(cwd, 'volume'), 'web1')
   const node = await startNode(t, cwd, ['--data', 'volume'])
   assert.doesNotMatch(node.stderr(), /is not read/)
+})
+
+const LOAD = `import { loadEnvFile } from 'node:process'\nloadEnvFile('node.env')`
+/** Loads `.env` as the package dotenv does. */
+const LOAD_BY_HAND = `import { readFileSync } from 'node:fs'
+  import { parseEnv } from 'node:util'
+  for (const [name, value] of Object.entries(parseEnv(readFileSync('.env', 'utf8')))) process.env[name] ??= value`
+
+/** A project with this config, and with the data of the node `web1` in `volume`. */
+async function withVolume(t: TestContext, files: Files, script: string, id?: string): Promise<string> {
+  const config = `${script}\nexport default ${JSON.stringify({ node: { id } })}`
+  const cwd = project(t, { ...files, 'concord.config.js': config })
+  await createStore(join(cwd, 'volume'), 'web1')
+  return cwd
+}
+
+test('an env file does not let a node start on the data of another', async (t) => {
+  for (const cwd of [
+    await withVolume(t, { 'node.env': 'CURRENCY=EUR' }, LOAD, 'web2'),
+    await withVolume(t, { '.env': 'CURRENCY=EUR' }, LOAD_BY_HAND, 'web2'),
+    await withVolume(t, { 'node.env': 'CONCORD_NODE_ID=web2\nCURRENCY=EUR' }, LOAD),
+    await withVolume(t, { '.env': 'CONCORD_NODE_ID=web1' }, '', 'web2'),
+  ])
+    await assert.rejects(startNode(t, cwd, ['--data', 'volume']), /IDENTITY_MISMATCH/)
+})
+
+test("under --data, the name in an env file overrides the config's", async (t) => {
+  for (const cwd of [
+    await withVolume(t, { 'node.env': '\uFEFFCONCORD_NODE_ID=web1' }, LOAD, 'web2'),
+    await withVolume(t, { '.env': 'CONCORD_NODE_ID=web1\nCURRENCY=EUR' }, LOAD_BY_HAND, 'web2'),
+  ])
+    await startNode(t, cwd, ['--data', 'volume'])
+})
+
+test('CONCORD_YES in the file confirms nothing, and is not called invalid', async (t) => {
+  const cwd = withEnvFile(t, ['CONCORD_YES=true'])
+  await startNode(t, cwd)
+  await launch(t, ['put', 'a', '1'], { cwd }).ended
+  const { stderr } = await launch(t, ['del', '--prefix', 'a'], { cwd }).ended
+  assert.match(stderr, /NOT_CONFIRMED/)
+})
+
+test('an empty --data is refused under its own name', async (t) => {
+  const { stderr } = await launch(t, ['get', 'key', '--data', ''], { cwd: project(t, {}) }).ended
+  assert.match(stderr, /--data: found ""/)
 })
