@@ -5,6 +5,7 @@
 import { createHash } from 'node:crypto'
 import type { FoundingRecord, StoredRecord } from './decide.ts'
 
+export const RECORD_PREFIX = 'concord_founding_'
 const NAME = /^concord_founding_([0-9a-f]+)\.([\w-]+)\.(\d+)\.(\d+)\.[0-9a-z]+\.(restored|empty|requested)$/
 
 /** Returns a short hash of a cluster name. The name itself may be too long for a file name. */
@@ -15,7 +16,7 @@ export const tagOf = (clusterName = ''): string =>
 export const recordName = (
   { tag, cluster, createdMs, revision, kind }: FoundingRecord,
   unique: string,
-): string => `concord_founding_${[tag, cluster, Math.trunc(createdMs), revision, unique, kind].join('.')}`
+): string => `${RECORD_PREFIX}${[tag, cluster, Math.trunc(createdMs), revision, unique, kind].join('.')}`
 
 /** Parses the file name of a record; returns undefined for any other name. */
 export function recordNamed(name: string): StoredRecord | undefined {

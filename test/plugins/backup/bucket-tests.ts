@@ -57,10 +57,39 @@ async function placeIn(t: TestContext, s3: S3Options): Promise<BackupPlace> {
   return s3Place(s3, { clock: systemPorts.clock, signal: end.signal })
 }
 
-/** @param emptyFolder returns the options for a place without objects, on a service that accepts `KEYS`. */
-export function bucketTests(emptyFolder: (t: TestContext) => Promise<S3Options>): void {
+/**
+ * Runs a cluster with `autopilot` that makes a backup, sets the key `k` to 1, and stops in order. Returns a function that
+ * starts a new cluster of that name on an empty disk.
+ */
+export async function successorOf(
+  t: TestContext,
+  s3: S3Options,
+): Promise<(changes?: Partial<S3Options>) => Promise<Concord>> {
+  const cluster = await localCluster(t, ['a'], { ...LONG_TIMEOUT, pluginTimeoutMs: LONG_TIMEOUT.timeoutMs })
+  const start = (changes?: Partial<S3Options>): Promise<Concord> => {
+    cluster.wipe('a')
+    return cluster.start('a', { plugins: { autopilot: true, backup: { s3: { ...s3, ...changes } } } })
+  }
+  const first = await start()
+  await first.backup.create()
+  await first.put('k', 1)
+  await first.close()
+  return start
+}
+
+/** Waits until the node gives this reason for not being ready. Fails if it becomes ready instead. */
+export async function untilWaitsFor(db: Concord, reason: RegExp): Promise<void> {
+  const status = await until('the node is ready, or gives the reason', async () => {
+    const { ready, waitsFor } = await db.status()
+    return (ready || reason.test(waitsFor ?? '')) && { ready }
+  })
+  assert.deepEqual(status, { ready: false })
+}
+
+/** @param emptyFolder returns the options for a place without objects, on a service that accepts `keys`. */
+export function bucketTests(emptyFolder: (t: TestContext) => Promise<S3Options>, keys = KEYS): void {
   const prepared = (t: TestContext): Promise<S3Options> => {
-    withAws(t, KEYS)
+    withAws(t, keys)
     return emptyFolder(t)
   }
 
@@ -117,7 +146,7 @@ export function bucketTests(emptyFolder: (t: TestContext) => Promise<S3Options>)
     const refused = await cluster.start('a')
     await until('the reason', async () => /access key/i.test((await refused.status()).waitsFor ?? ''))
     await refused.close()
-    Object.assign(process.env, KEYS)
+    Object.assign(process.env, keys)
     assert.equal(await (await cluster.start('a')).get('k'), 1)
     await until('the end is marked as replaced', async () => (await kinds()).includes('.replaced'))
   })

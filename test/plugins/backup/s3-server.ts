@@ -35,6 +35,10 @@ export interface S3Server {
   readonly restoring: Map<string, boolean>
   /** Maximum number of objects in a page of a listing. */
   pageSize: number
+  /** Whether uploads are answered with the id of a version. */
+  isVersioned: boolean
+  /** Whether a listing of this prefix shows an object that exists. */
+  isListed: (key: string, prefix: string) => boolean
   readonly requests: S3Request[]
   /** Keys of the uploads that were begun and not completed, by their ids. */
   readonly unfinished: Map<string, string>
@@ -52,11 +56,13 @@ export async function s3Server(t: TestContext): Promise<S3Server> {
   const found: { -readonly [K in keyof S3Server]: S3Server[K] } = {
     ...{ endpoint: '', objects, storageClasses, requests: [], refuse: () => undefined },
     ...{ unfinished: new Map(), restoring: new Map(), pageSize: 1000, intercept: () => false },
+    ...{ isVersioned: false, isListed: () => true },
   }
   const answer = (request: S3Request, response: ServerResponse): void => {
     const { method, key, query, body, headers } = request
     const uploadId = query.get('uploadId')
     const etag = { etag: `"${createHash('md5').update(body).digest('hex')}"` }
+    if (found.isVersioned && request.isUpload) response.setHeader('x-amz-version-id', found.requests.length)
     if (key === '' && query.has('uploads')) return void response.end(uploadsOf(found.unfinished))
     if (method === 'DELETE' && uploadId !== null) {
       found.unfinished.delete(uploadId)
@@ -94,7 +100,8 @@ export async function s3Server(t: TestContext): Promise<S3Server> {
       objects.delete(key)
       return void response.writeHead(204).end()
     }
-    const object = objects.get(key)!
+    const object = objects.get(key)
+    if (object === undefined) return void response.writeHead(404).end(xml('Error', '<Code>NoSuchKey</Code>'))
     const range = /bytes=(\d+)-(\d+)/.exec(headers.range ?? '')
     if (range === null) return void response.end(object)
     response.writeHead(206).end(object.subarray(Number(range[1]), Number(range[2]) + 1))
@@ -128,12 +135,13 @@ export async function s3Server(t: TestContext): Promise<S3Server> {
 }
 
 function listing(
-  { objects, storageClasses, restoring, pageSize }: S3Server,
+  { objects, storageClasses, restoring, pageSize, isListed }: S3Server,
   { query, headers }: S3Request,
 ): string {
   const prefix = query.get('prefix') ?? ''
   const keys = [...objects.keys()]
     .filter((key) => key.startsWith(prefix) && !(query.has('delimiter') && key.includes('/', prefix.length)))
+    .filter((key) => isListed(key, prefix))
     .toSorted()
   const from = Number(query.get('continuation-token') ?? 0)
   const contents = keys.slice(from, from + pageSize).map((key) => {
