@@ -45,7 +45,6 @@ export default {
     'script',
     'umount',
     'unshare',
-    'weed',
   ],
   ignoreDependencies: ['swagger-ui-dist', ...ofSets],
   // A plugin: configs load its default export, and tests its named one.

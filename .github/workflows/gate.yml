@@ -49,7 +49,7 @@ jobs:
           fetch-depth: 0
       # The runner's user owns the checkout, and git refuses the repository of another user.
       - run: chown -R "$(id -u):$(id -g)" .
-      # For SeaweedFS, and with --release for other versions of PostgreSQL.
+      # For SeaweedFS and MinIO, and with --release for other versions of PostgreSQL.
       - if: matrix.stage == 'tools'
         uses: mamba-org/setup-micromamba@v2
       - run: .ci/run ${FORM:+"$FORM"} "$STAGE"

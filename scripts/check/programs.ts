@@ -13,6 +13,8 @@ interface Program {
   readonly folders?: readonly string[]
 }
 
+const S3_SERVERS = 'node_modules/.cache/s3-servers/bin'
+
 const PROGRAMS: Readonly<Record<string, Program>> = {
   bindfs: { from: "Debian's bindfs", usedBy: /'bindfs'/ },
   'chromium-headless-shell': { from: "Debian's chromium-headless-shell", usedBy: /chromium-headless-shell'/ },
@@ -25,6 +27,7 @@ const PROGRAMS: Readonly<Record<string, Program>> = {
   },
   // Every test that creates a network namespace sets it up with `ip`.
   ip: { from: "Debian's iproute2", usedBy: /'unshare'/ },
+  minio: { from: "conda-forge's minio-server", usedBy: /'minio'/, folders: [S3_SERVERS] },
   nginx: { from: "Debian's nginx-light", usedBy: /\('nginx'/, folders: ['/usr/sbin'] },
   pgbouncer: {
     from: "Debian's pgbouncer",
@@ -35,7 +38,7 @@ const PROGRAMS: Readonly<Record<string, Program>> = {
   python3: { from: "Debian's python3", usedBy: /'python3'/ },
   'systemd-analyze': { from: "Debian's systemd", usedBy: /'systemd-analyze'/ },
   unshare: { from: "Debian's util-linux", usedBy: /'unshare'/ },
-  weed: { from: "conda-forge's seaweedfs", usedBy: /'weed'/, folders: ['node_modules/.cache/seaweedfs/bin'] },
+  weed: { from: "conda-forge's seaweedfs", usedBy: /'weed'/, folders: [S3_SERVERS] },
 }
 
 /** The names of the programs that a test file starts, by itself or through its helpers. */

@@ -5,13 +5,22 @@ import { after, before, suite, test } from 'node:test'
 
 import { S3 } from '@aws-sdk/client-s3'
 import type { S3Options } from '../../../plugins/backup/options.ts'
-import { KEYS, bucketTests, fill, withAws } from '../../plugins/backup/bucket-tests.ts'
+import {
+  KEYS,
+  bucketTests,
+  fill,
+  successorOf,
+  untilWaitsFor,
+  withAws,
+} from '../../plugins/backup/bucket-tests.ts'
 import { memoryNode } from '../../support/node.ts'
-import { type Seaweed, startSeaweed } from './seaweedfs.ts'
+import { until } from '../../support/until.ts'
+import type { S3Service } from './s3-service.ts'
+import { startSeaweed } from './seaweedfs.ts'
 
 const credentials = { accessKeyId: KEYS.AWS_ACCESS_KEY_ID, secretAccessKey: KEYS.AWS_SECRET_ACCESS_KEY }
 
-let server: Seaweed | undefined
+let server: S3Service | undefined
 let admin: S3
 
 before(async () => {
@@ -76,4 +85,33 @@ suite('backups in a versioned bucket of SeaweedFS', () => {
       [s3.prefix + old.name],
     )
   })
+
+  test('are found behind more deleted objects than an ordinary page holds', async (t) => {
+    withAws(t, KEYS)
+    const s3 = emptyFolder('versioned')
+    // Each deletion leaves a marker, even if there was no object. These names sort before those of new backups.
+    const deleted = Array.from({ length: 1100 }, (_, at) => ({ Key: `${s3.prefix}concord_backup_1${at}` }))
+    for (const Objects of [deleted.slice(0, 1000), deleted.slice(1000)])
+      await admin.deleteObjects({ Bucket: s3.bucket, Delete: { Objects } })
+    const start = await successorOf(t, s3)
+    const { KeyCount, IsTruncated } = await admin.listObjectsV2({ Bucket: s3.bucket, Prefix: s3.prefix })
+    assert.deepEqual([KeyCount, IsTruncated], [0, false], 'SeaweedFS cuts an ordinary listing')
+    assert.equal(await (await start()).get('k'), 1)
+  })
+})
+
+// This test ends the server, so it must be the last.
+test('a new cluster waits while SeaweedFS shuts down', async (t) => {
+  withAws(t, KEYS)
+  const s3 = emptyFolder('plain')
+  const start = await successorOf(t, s3)
+  server!.beginShutdown()
+  await until('the listing is empty, or the server is gone', () =>
+    admin.listObjectsV2({ Bucket: s3.bucket, Prefix: s3.prefix }).then(
+      ({ Contents }) => Contents === undefined,
+      () => true,
+    ),
+  )
+  // Reads get no answer until the server is gone.
+  await untilWaitsFor(await start({ timeoutMs: 500 }), /s3:\/\/plain/)
 })
