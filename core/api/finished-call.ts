@@ -8,6 +8,7 @@ export type FinishedCall = {
   readonly call: number
   /** `put`, `cluster.addMember`; for a plugin's operation, the declared name. */
   readonly operation: string
+  /** A call of an HTTP route is reported as `plugin`, although hooks see it as `client`. */
   readonly caller: Caller
   /** The authenticated caller, if a plugin has identified one. */
   readonly actor: string | undefined

@@ -81,8 +81,13 @@ export interface CallRequest {
    * three times a second. Decide as you would for a new call, but do not count or log these repeated checks.
    */
   readonly isRecheck?: boolean | undefined
-  /** Who uses the store: the application, a plugin, or a client of the node's socket. */
+  /** Who makes the call: the application, a plugin, or a client, which uses `connect` or an HTTP route. */
   readonly caller: Caller
+  /**
+   * The name of the plugin that makes the call through its `ctx.store`, and otherwise undefined. No caller can set
+   * it, so `request.plugin === ctx.name` recognizes your plugin's own calls.
+   */
+  readonly plugin?: string | undefined
 }
 
 /** A call whose write is about to be appended to the log. */
@@ -96,7 +101,7 @@ export interface TracedCall {
   readonly operation: string
   /** The options of the caller, including call options that other plugins declare. */
   readonly options: CallOptions
-  /** Who uses the store. */
+  /** Who makes the call, as in `CallRequest`. */
   readonly caller: Caller
 }
 

@@ -337,7 +337,9 @@ export class Admission {
   }
 
   /** Returns the trace context to store with a write in the log. A `trace` tap can override the call's own context. */
-  traceOf(operation: string, { caller, options, record }: Call): string | undefined {
+  traceOf(operation: string, call: Call): string | undefined {
+    const { options, record } = call
+    const { caller } = call.origin ?? call
     const given = this.#traces
       ? this.#hooks.trace.call({ call: record?.call, operation, options, caller })
       : undefined
@@ -464,10 +466,11 @@ interface Latest {
 function requestOf(
   operation: string,
   access: readonly Access[],
-  call: Pick<Call | CallRequest, 'options' | 'caller' | 'isDryRun'>,
+  call: Pick<CallRequest, 'options' | 'caller' | 'plugin' | 'isDryRun'> & Pick<Call, 'origin'>,
   isRecheck = false,
 ): CallRequest {
-  const { options, caller, isDryRun } = call
+  const { options, isDryRun } = call
+  const { caller, plugin } = call.origin ?? call
   const request: CallRequest = {
     operation,
     access,
@@ -475,6 +478,7 @@ function requestOf(
     isDryRun,
     isRecheck,
     caller,
+    plugin,
     actor: undefined,
     credential: undefined,
     decidedBy: undefined,

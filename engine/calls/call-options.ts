@@ -18,7 +18,7 @@ import { copyArgument } from '../../core/codec/copy-argument.ts'
 import { checkKey } from '../../core/codec/index.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
 import { checkFields, describe, invalidArgument } from '../../core/base/arguments.ts'
-import type { Caller } from '../../core/api/hook-events.ts'
+import type { Caller, CallRequest } from '../../core/api/hook-events.ts'
 import type { StoreDefaults } from '../api/store.ts'
 import type { PluginMethod } from './store-methods.ts'
 import type { Guards } from '../../core/machine/index.ts'
@@ -76,6 +76,12 @@ export type CopiedOptions = Omit<
   readonly [option: string]: unknown
 }
 
+/**
+ * What hooks are told about the maker of a call through a plugin's store. To the rest of the node, all such calls have
+ * the caller `plugin`. But a hook must tell one plugin from another, and from the outside callers that a route serves.
+ */
+export type CallOrigin = Pick<CallRequest, 'caller' | 'plugin'>
+
 /** A validated call. */
 export interface Call {
   /** When the call times out, in milliseconds of the monotonic clock. */
@@ -90,6 +96,7 @@ export interface Call {
   readonly guard?: Guards | undefined
   /** Who uses the store. */
   readonly caller: Caller
+  readonly origin?: CallOrigin | undefined
   /** Tells a retry from a different call with the same request id, where comparing the encoded commands would not. */
   readonly fingerprint?: string | undefined
   /** The options of the caller, merged over the store's defaults. */
@@ -130,6 +137,7 @@ export interface CallRules {
   readonly pluginOptions: ReadonlyMap<string, string>
   /** Who uses the store. Default: the application. */
   readonly caller?: Caller | undefined
+  readonly origin?: CallOrigin | undefined
   /** The plugins that are off, for errors about their options. */
   readonly off?: OffPlugins | undefined
   /** Called for each call whose token is ignored; see `isIgnoredToken`. */
@@ -170,6 +178,7 @@ export function checkCall(
     requestId: undefined,
     guard: guardIn(rules, defaults.guard),
     caller: rules.caller ?? 'application',
+    origin: rules.origin,
     options: defaults as CopiedOptions,
     record: start?.record,
   }
@@ -216,6 +225,7 @@ function checkGiven(
     requestId,
     guard,
     caller,
+    origin: rules.origin,
     options,
     record: start?.record,
   }

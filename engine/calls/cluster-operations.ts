@@ -73,7 +73,11 @@ const ofMember = (name: string, kind: 'remove' | 'promote' | 'demote'): StoreOpe
  * Returns a copy of the status, so that the caller cannot change objects that belong to the node or its plugins. For a
  * caller that may read only some keys, the counts cover only those keys, and the hash of the state is hidden.
  */
-function statusFor({ log, status }: Backend, { request: { visiblePrefixes, caller } }: Admitted): Status {
+function statusFor(
+  { log, status }: Backend,
+  { caller }: Call,
+  { request: { visiblePrefixes } }: Admitted,
+): Status {
   const copy = copyArgument(status({ mayReadAllKeys: visiblePrefixes === undefined }))
   const shown = caller === 'client' ? { ...copy, reports: sendableReports(copy.reports) } : copy
   return visiblePrefixes === undefined ? shown : restrictedStatus(shown, log.machine.users, visiblePrefixes)
@@ -100,7 +104,7 @@ async function linearizableStatus(backend: Backend, call: Call): Promise<Status>
   const { log, admission } = backend
   const admitted = await admission.admitOrRefresh(log, 'status', READ, call)
   await log.readPoint(call.consistency, 0, call)
-  return statusFor(backend, admission.recheck(admitted))
+  return statusFor(backend, call, admission.recheck(admitted))
 }
 
 export const clusterOperations: readonly StoreOperation[] = [
@@ -113,7 +117,7 @@ export const clusterOperations: readonly StoreOperation[] = [
     run: (backend, call) => {
       throwIfAborted(call)
       if ((call.ownConsistency ?? 'eventual') !== 'eventual') return linearizableStatus(backend, call)
-      return statusFor(backend, backend.admission.admit('status', READ, call))
+      return statusFor(backend, call, backend.admission.admit('status', READ, call))
     },
   }),
   storeOperation({

@@ -15,6 +15,7 @@ export const KEY_LOCKS = Symbol.for('concord.keyLocks')
 export const AUTHORIZE_CALL = Symbol.for('concord.authorizeCall')
 export const READ_HOOKS = Symbol.for('concord.readHooks')
 export const FOR_ANOTHER_CALLER = Symbol.for('concord.forAnotherCaller')
+export const WITH_ORIGIN = Symbol.for('concord.withOrigin')
 export const BEGIN_OTHER = Symbol.for('concord.beginOther')
 
 // A field of an operation's input: how long the call has waited in its client.

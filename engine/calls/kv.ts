@@ -45,6 +45,7 @@ import { type Admission, type Admitted, admitLinearizably } from './admission.ts
 import { type BegunCall, type CallEvents, type CalledVerb, callRecord } from './call-events.ts'
 import {
   type Call,
+  type CallOrigin,
   type CallRules,
   NO_DEFAULTS,
   OPTIONS,
@@ -84,6 +85,7 @@ import {
   IS_BUILTIN_METHOD,
   KEY_LOCKS,
   READ_HOOKS,
+  WITH_ORIGIN,
 } from './internal.ts'
 import type { ReadHooks } from './read-hooks-of.ts'
 
@@ -155,7 +157,7 @@ export class Kv extends StoreMethods {
   readonly #defaults: StoreDefaults
   readonly #consistency: Consistency
   /** Stands in for the `Call` object when a read without options is authorized, so that the fast path creates none. */
-  readonly #plainCall: Pick<Call, 'options' | 'caller' | 'record'>
+  readonly #plainCall: Pick<Call, 'options' | 'caller' | 'origin' | 'record'>
   #local: LocalReads | undefined
   #called: CalledStore | undefined
   #calledOn: CalledOn | undefined
@@ -184,7 +186,12 @@ export class Kv extends StoreMethods {
     this.#backend = backend
     this.#defaults = defaults
     this.#consistency = defaults.consistency ?? parts.rules.consistency
-    this.#plainCall = { options: defaults as Call['options'], caller: this.#caller, record: undefined }
+    this.#plainCall = {
+      options: defaults as Call['options'],
+      caller: this.#caller,
+      origin: parts.rules.origin,
+      record: undefined,
+    }
   }
 
   /** The node's locks on keys. The server takes them for transactions whose functions run in a client. */
@@ -225,6 +232,12 @@ export class Kv extends StoreMethods {
   [FOR_ANOTHER_CALLER](isOrdered: boolean): Kv {
     const order = isOrdered ? this.#order?.another() : undefined
     return new Kv(this.#parts, order, this.#defaults, { ...this.#backend, lane: order })
+  }
+
+  /** Returns a store that differs from this one only in what hooks are told about the maker of its calls. */
+  [WITH_ORIGIN](origin: CallOrigin): Kv {
+    const parts = { ...this.#parts, rules: { ...this.#parts.rules, origin } }
+    return new Kv(parts, this.#order, this.#defaults, this.#backend)
   }
 
   /**
@@ -566,7 +579,7 @@ export class Kv extends StoreMethods {
     const record = callRecord({ name: operation, effect: 'read' }, this.#caller)
     const given = mergeOptions(this.#defaults, options)
     try {
-      this.#admission.admit(operation, [], { options: given, caller: this.#caller, record })
+      this.#admission.admit(operation, [], { ...this.#plainCall, options: given, record })
     } catch {} // the call has failed with another error already
     return record.actor
   }

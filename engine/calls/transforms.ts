@@ -63,6 +63,7 @@ const CALLER_FIELDS: ReadonlySet<unknown> = new Set<keyof CallRequest>([
   'credential',
   'operation',
   'options',
+  'plugin',
 ])
 
 /** Runs the `read` taps on a stored value as a trial, and reports what they did. Errors of taps are not thrown. */

@@ -233,7 +233,7 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
   on<E extends keyof NodeEvents>(event: E, fn: (event: NodeEvents[E]) => void): void
   /**
    * The store, for the plugin's own work. You can use it from `onReady` on. Before that, every call rejects
-   * with `NOT_READY`.
+   * with `NOT_READY`. Hooks see its calls with your plugin's name in `request.plugin`, even if you pass a token.
    */
   readonly store: Store
   /**
@@ -400,6 +400,11 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
      */
     add(route: Route): void
     readonly all: readonly OfferedRoute[]
+    /**
+     * For a plugin that serves requests, as `http` does: the store from which to derive each request's store, with
+     * `with({ token })`. Hooks see its calls as a client's, and not as the plugin's own.
+     */
+    readonly store: Store
   }
   /** Counters, gauges and histograms of this plugin, for Prometheus and OpenTelemetry. Declare them during `setup`. */
   readonly metrics: PluginMetrics

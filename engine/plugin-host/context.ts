@@ -36,6 +36,7 @@ import type { Plugin } from './contract.ts'
 import type { WholeState } from './restore/whole-state-types.ts'
 import type { NodeFigures } from '../node/figures.ts'
 import type { Clock } from '../ports.ts'
+import type { CallOrigin } from '../calls/call-options.ts'
 import type { Hold } from '../calls/write/held-answers.ts'
 import type { BegunCall, CalledVerb } from '../calls/call-events.ts'
 import { type ServiceCall, reportedRoute, runAsOperation } from './operations/command-run.ts'
@@ -59,7 +60,8 @@ import { discardPromise } from '../../core/base/guards.ts'
 export interface HostPorts {
   readonly node: NodeOfPlugins
   readonly clock: Clock
-  store(plugin: string): Store
+  /** Returns a store for a plugin. `origin` is what hooks are told about its calls. */
+  store(origin: CallOrigin): Store
   /** See `Context.applicationStore`. */
   readonly applicationStore: Store
   space(plugin: string): PluginSpace
@@ -169,7 +171,7 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
     log,
     hooks: taps.hooks,
     on: taps.on,
-    store: ports.store(name),
+    store: ports.store({ caller: 'plugin', plugin: name }),
     applicationStore: ports.applicationStore,
     space: ports.space(name),
     keepChanges: (retention: ChangeRetention) => {
@@ -335,6 +337,7 @@ function routesOf({ definition }: Installed, host: ContextHost) {
     get all() {
       return routes.all
     },
+    store: ports.store({ caller: 'client' }),
   })
 }
 

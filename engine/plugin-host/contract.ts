@@ -88,8 +88,10 @@ type Nested<Ops> = {
 
 type FirstWord<Name> = Name extends `${infer First}.${string}` ? First : Name
 
-/** The operations of a plugin with this service, by name. */
-export type Operations<Service = never> = { readonly [name: string]: Operation<never, unknown, Service> }
+/** The operations of a plugin with this service and these options, by name. */
+export type Operations<Service = never, Options = unknown> = {
+  readonly [name: string]: Operation<never, unknown, Service, Options>
+}
 
 /** The first argument of each function in a plugin's `methods`. The caller's own arguments follow it. */
 export interface MethodContext {
@@ -314,11 +316,13 @@ export interface PluginDefinition<
    * method of every store, as an HTTP route and as a subcommand of `concord`.
    *
    * You can also give a function that returns the operations. `definePlugin` calls it once, with a version of
-   * `operation` that knows the types of your service and your slice.
+   * `operation` that knows the types of your service, your slice and your options.
    */
   readonly operations?:
-    | Operations<NoInfer<Awaited<S>>>
-    | ((operation: NoInfer<DeclareOperation<Awaited<S>, Command, Result>>) => Ops & Operations)
+    | Operations<NoInfer<Awaited<S>>, NoInfer<Full>>
+    | ((
+        operation: NoInfer<DeclareOperation<Awaited<S>, Command, Result, Full>>,
+      ) => Ops & Operations<never, NoInfer<Full>>)
     | undefined
   /**
    * Adds methods to every store that run in the caller's process, not on the node. They can therefore take

@@ -160,7 +160,7 @@ export class PluginHost {
     const { ports, log, telemetry } = options
     this.#guard = observerGuard(ports.clock, log, telemetry, failures)
     this.operations = operationsOf(
-      this.#sorted.map(({ definition }) => definition),
+      this.#sorted,
       this.callOptions,
       (name) => this.#installed.get(name)?.service,
       (name, authority) => ports.stateFor(name, authority),

@@ -33,7 +33,7 @@ import { type WithContact, contactPauseMs } from '../config/storage.ts'
 import type { Sessions } from '../server/sessions.ts'
 import type { ReadBudget } from '../../engine/calls/read-budget.ts'
 import { ReadMemory } from '../../engine/calls/read-memory.ts'
-import { AUTHORIZE_CALL, BEGIN_OTHER, CONTROL, KEY_LOCKS } from '../../engine/calls/internal.ts'
+import { AUTHORIZE_CALL, BEGIN_OTHER, CONTROL, KEY_LOCKS, WITH_ORIGIN } from '../../engine/calls/internal.ts'
 import type { OpenNode } from './embedded-node.ts'
 import { membershipPortOf } from './managed/membership-port.ts'
 import type { NodeStorage } from './node-storage.ts'
@@ -113,7 +113,10 @@ export function hostPortsOf(
   return {
     node: description,
     clock,
-    store: () => new PluginStore((): Kv => running()[CONTROL].forPlugins),
+    store: (origin) => {
+      let store: Kv | undefined
+      return new PluginStore((): Kv => (store ??= running()[CONTROL].forPlugins[WITH_ORIGIN](origin)))
+    },
     applicationStore: new PluginStore((): Kv => running()[CONTROL].asApplication),
     space: stateOf,
     stateFor: (plugin, authority) => stateOf(plugin).onBehalfOf(authority),

@@ -163,8 +163,8 @@ export function indexCheckOf(index: FieldIndex, request: CallRequest): IndexChec
  * including the call options that plugins define. It leaves out the token, which is a secret and must not be kept.
  * `credential` identifies the token instead.
  */
-function callerOf({ actor, caller, credential, operation, options }: CallRequest): string {
+function callerOf({ actor, caller, credential, operation, options, plugin }: CallRequest): string {
   const ofPlugins = Object.entries(options).filter(([name]) => name !== 'token' && !OPTIONS.entries.has(name))
-  const all = [actor, caller, credential, operation, ofPlugins]
+  const all = [actor, caller, credential, operation, plugin, ofPlugins]
   return inspect(all, { depth: null, maxArrayLength: null, maxStringLength: null })
 }

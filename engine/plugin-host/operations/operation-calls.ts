@@ -67,6 +67,8 @@ export interface Registered {
   /** The name of the operation, such as `hello` or `tokens.create`. */
   readonly name: string
   readonly operation: Operation
+  /** The plugin's options, as its `setup` gets them. */
+  readonly options: object
   /** Returns what the plugin's `setup` returned, or undefined before `setup` has finished. */
   readonly service: () => unknown
   /**
@@ -389,6 +391,7 @@ export class OperationCalls implements PluginCalls {
       requestId: checked.requestId,
       guard,
       caller: checked.caller,
+      origin: checked.origin,
       options: checked.options,
       record,
       isDryRun: (input as { readonly dryRun?: unknown }).dryRun === true,
@@ -478,11 +481,11 @@ export function withTimeOf(
 
 /** Returns the permissions that the caller needs before `run` starts, or undefined if the operation declares none. */
 function accessOf(
-  { plugin, name, operation: { access } }: Registered,
+  { plugin, name, options, operation: { access } }: Registered,
   input: object,
 ): readonly Access[] | undefined {
   if (access === 'public' || access === 'store') return undefined
-  const demanded = typeof access === 'function' ? access(input as never) : access
+  const demanded = typeof access === 'function' ? access(input as never, options as never) : access
   return checkAccessList(plugin, `operations.${name}.access`, demanded)
 }
 

@@ -31,18 +31,20 @@ import { addPluginMethod, ownNames, storeOperations } from '../../calls/store-me
  * @throws `PLUGIN_INVALID` - a name is taken.
  */
 export function operationsOf(
-  definitions: readonly AnyDefinition[],
+  plugins: readonly { readonly definition: AnyDefinition; readonly options: object }[],
   callOptions: ReadonlyMap<string, string>,
   service: (plugin: string) => unknown,
   stateFor: (plugin: string, authority: WriteAuthority) => CallerState,
   guard: ObserverGuard,
 ): ReadonlyMap<string, Registered> {
+  const definitions = plugins.map(({ definition }) => definition)
   const found = new Map<string, Registered>()
   // Maps each subcommand to its plugin. It begins with the subcommands that plugins declare directly, in `commands`.
   const verbs = new Map(
     definitions.flatMap(({ name, commands = [] }) => commands.map((command) => [command.name, name])),
   )
-  for (const { name: plugin, operations = {} } of definitions) {
+  for (const { definition, options } of plugins) {
+    const { name: plugin, operations = {} } = definition
     for (const [name, operation] of Object.entries(operations)) {
       const invalid = (why: string): ConcordError =>
         new ConcordError('PLUGIN_INVALID', `plugin "${plugin}": operation ${name}: ${why}`, {
@@ -70,6 +72,7 @@ export function operationsOf(
         plugin,
         name,
         operation,
+        options,
         service: () => service(plugin),
         stateFor: (authority) => stateFor(plugin, authority),
         guard,

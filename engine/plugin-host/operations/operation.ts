@@ -197,14 +197,14 @@ type Order = 'exclusive' | 'pipelined' | 'grouped'
  * - `'store'`: the operation needs no permission of its own, but each read and write through `call.store` is
  *   checked.
  * - A list: the caller needs every permission in the list.
- * - A function: it takes the input, and returns such a list. It cannot be `async`. If it returns anything
- *   else, the call fails with `PLUGIN_INVALID`, even while access control is off.
+ * - A function: it takes the input and the plugin's options, and returns such a list. It cannot be `async`. If it
+ *   returns anything else, the call fails with `PLUGIN_INVALID`, even while access control is off.
  */
-export type OperationAccess<Input> =
+export type OperationAccess<Input, Options = unknown> =
   | 'public'
   | 'store'
   | readonly Access[]
-  | ((input: Input) => readonly Access[])
+  | ((input: Input, options: Options) => readonly Access[])
 
 /** Customizes the subcommand of `concord` that Concord creates for an operation. */
 export interface OperationVerb extends Pick<PluginCommand, 'confirm' | 'text' | 'exitCode'> {
@@ -266,7 +266,7 @@ export interface OperationRoute {
  * Describes an operation: its input, the permissions that it needs, and how its calls are treated. Pass it to
  * `operation`.
  */
-export interface OperationDeclaration<F extends Fields, Input> {
+export interface OperationDeclaration<F extends Fields, Input, Options = unknown> {
   /** One line, for `--help` and the API document. */
   readonly summary: string
   /** The fields that a caller can pass. By default the operation has no input. */
@@ -275,7 +275,7 @@ export interface OperationDeclaration<F extends Fields, Input> {
    * The permissions that a caller needs when access control is on. They apply alike to the method, the HTTP
    * route and the command.
    */
-  readonly access: OperationAccess<Input>
+  readonly access: OperationAccess<Input, Options>
   /**
    * Declares that `run` changes nothing except through `call.store`, `call.space` and `call.propose`, which
    * saves a round trip through the cluster. A stream cannot use this option.
@@ -322,7 +322,7 @@ export interface OperationDeclaration<F extends Fields, Input> {
   /**
    * Lists every key that a call reads or writes, so that calls on different keys need not wait for each
    * other. It applies to operations with the effect `write`. Two calls *overlap* if one of them writes a key
-   * that the other reads or writes.
+   * that the other reads or writes. The function gets the input and the plugin's options.
    *
    * With `touches`, `run` starts as soon as the caller's earlier writes that overlap it have been applied.
    * The writes of `run` still follow all earlier writes. The caller's later writes wait until `run` has
@@ -341,7 +341,7 @@ export interface OperationDeclaration<F extends Fields, Input> {
    * You cannot combine `touches` with `timeoutMs`, `stream` or `passes: 'all'`, because such operations are
    * not ordered among writes.
    */
-  readonly touches?: ((input: Input) => readonly Touched[]) | undefined
+  readonly touches?: ((input: Input, options: Options) => readonly Touched[]) | undefined
   /**
    * Changes how a call with the effect `write` is ordered among the caller's other writes. A function can
    * choose the order by the input. `touches` explains when two calls overlap.
@@ -455,10 +455,12 @@ export interface OperationDeclaration<F extends Fields, Input> {
 }
 
 /** A declared operation. `Input` is the type for callers, `Result` the type that the method returns. */
-export interface Operation<Input = never, Result = unknown, in Service = never> extends OperationDeclaration<
-  Fields,
-  never
-> {
+export interface Operation<
+  Input = never,
+  Result = unknown,
+  in Service = never,
+  in Options = unknown,
+> extends OperationDeclaration<Fields, never, Options> {
   /** True if the operation returns a stream of records instead of one result. */
   readonly stream?: boolean | undefined
   /** Carries out a call, on the node that received it. */
@@ -491,28 +493,35 @@ export interface OperationOptions extends CallOptions {
  * `interface StoreOperations { hello: MethodOf<typeof hello> }`.
  */
 export type MethodOf<O> =
-  O extends Operation<infer Input, infer Result, never>
+  O extends Operation<infer Input, infer Result, never, never>
     ? {} extends Input
       ? (input?: Input & OperationOptions) => Result
       : (input: Input & OperationOptions) => Result
     : never
 
+/** What the method of an operation with `stream: true` returns. */
+type RecordStream<R> = AsyncIterableIterator<R> &
+  AsyncDisposable & {
+    /** Reads the remaining records. Rejects with `BATCH_TOO_LARGE` if they take more than 32 MiB. */
+    toArray(): Promise<R[]>
+  }
+
 /**
  * The function `operation` that you get if your plugin's `operations` is a function. It knows the types of
- * the plugin's service and slice, so `run` needs no type annotations.
+ * the plugin's service, slice and options, so `run` needs no type annotations.
  */
-export interface DeclareOperation<Service, Command, Result> {
+export interface DeclareOperation<Service, Command, Result, Options = unknown> {
   <const F extends Fields = {}, R = unknown>(
-    declared: OperationDeclaration<F, Full<F>> & {
+    declared: OperationDeclaration<F, Full<F>, Options> & {
       readonly stream: true
       readonly run: (
         call: OperationCall<Service, Command, Result>,
         input: Full<F>,
       ) => AsyncIterable<R> | Promise<AsyncIterable<R>>
     },
-  ): Operation<Written<F>, AsyncIterableIterator<R> & AsyncDisposable>
+  ): Operation<Written<F>, RecordStream<R>>
   <const F extends Fields = {}, R = unknown>(
-    declared: OperationDeclaration<F, Full<F>> & {
+    declared: OperationDeclaration<F, Full<F>, Options> & {
       readonly stream?: false | undefined
       readonly run: (call: OperationCall<Service, Command, Result>, input: Full<F>) => R
     },
@@ -532,15 +541,16 @@ export function operation<
   S = unknown,
   Command = unknown,
   Result = unknown,
+  Options = unknown,
 >(
-  declared: OperationDeclaration<F, Full<F>> & {
+  declared: OperationDeclaration<F, Full<F>, Options> & {
     readonly stream: true
     readonly run: (
       call: OperationCall<S, Command, Result>,
       input: Full<F>,
     ) => AsyncIterable<R> | Promise<AsyncIterable<R>>
   },
-): Operation<Written<F>, AsyncIterableIterator<R> & AsyncDisposable, S>
+): Operation<Written<F>, RecordStream<R>, S, Options>
 /**
  * Declares an operation, which is a function that runs on a node. From this one declaration Concord creates a
  * method of the store (on nodes and in clients), an HTTP route and a subcommand of `concord`. Call it without
@@ -552,12 +562,13 @@ export function operation<
   S = unknown,
   Command = unknown,
   Result = unknown,
+  Options = unknown,
 >(
-  declared: OperationDeclaration<F, Full<F>> & {
+  declared: OperationDeclaration<F, Full<F>, Options> & {
     readonly stream?: false | undefined
     readonly run: (call: OperationCall<S, Command, Result>, input: Full<F>) => R
   },
-): Operation<Written<F>, Promise<Awaited<R>>, S>
+): Operation<Written<F>, Promise<Awaited<R>>, S, Options>
 export function operation(declared: object): object {
   return Object.freeze({ ...declared })
 }

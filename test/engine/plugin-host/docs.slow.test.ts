@@ -12,6 +12,8 @@ import { usedPlugin } from '../../../runtime/config/load/plugin-source.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { type Context, type Operation, definePlugin } from '../../../engine/plugin.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
+import { apiOf } from '../../support/http-api.ts'
+import { memoryNode } from '../../support/node.ts'
 import { fails } from '../../support/outcome.ts'
 import { until } from '../../support/until.ts'
 import { acmePackage, project, type Project } from './project.ts'
@@ -91,6 +93,20 @@ describe('the plugin reference', () => {
     assert.equal(typeof service('meter')['slowestMs']?.(), 'number')
     await service('box-office')['sell']?.('Grace', 900)
     assert.deepEqual(service('box-office')['sold']?.(), [{ key: 'sold/Grace', value: 900 }])
+  })
+
+  test('publisher.ts lets only its own writes pass', async (t) => {
+    const plugins = { publisher: { prefix: 'live/' }, auth: true, http: { port: 0 } }
+    const node = await memoryNode(t, { use: [await loadPlugin('publisher')], plugins } as never)
+    const grants = [{ prefix: 'live/', permissions: ['read', 'write', 'admin'] as const }]
+    const { token } = await node.plugin('auth').createToken({ name: 'ada', grants })
+    const db = node.with({ token })
+    await call(db, 'publisher.publish', { name: 'limit', value: 'published' })
+    await assert.rejects(db.put('live/limit', 'direct'), { code: 'RULE_BROKEN' })
+    const sent = { body: { value: 'direct' }, headers: { authorization: `Bearer ${token}` } }
+    const { body } = await apiOf(node).call('PUT', '/api/v1/kv/live%2Flimit', sent)
+    assert.equal(body.error.code, 'RULE_BROKEN')
+    assert.equal(await db.get('live/limit'), 'published')
   })
 
   test('the config loads as the page says', async () => {

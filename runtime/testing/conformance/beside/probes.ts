@@ -274,6 +274,10 @@ async function probeAuth({ db, samples }: ProbeContext): Promise<void> {
 
 async function probeHttp({ node, db, token, samples, checks }: ProbeContext): Promise<void> {
   const headers = { connection: 'close', ...(token !== undefined && { authorization: `Bearer ${token}` }) }
+  // For this route, `http` makes a call of its own, which the plugin under test must not refuse.
+  const health = await fetch(`${node.plugin('http').url!}/api/v1/health`, { headers })
+  const report = await health.text()
+  if (!health.ok) throw new Error(`a GET of /health failed: ${report}`)
   // Leave out the keys `.` and `..`, because a URL cannot have them as path segments.
   for (const sample of samples.filter(({ key }) => !/^\.\.?$/.test(key))) {
     const response = await fetch(`${node.plugin('http').url!}/api/v1/kv/${encodeURIComponent(sample.key)}`, {
