@@ -101,15 +101,15 @@ test('a backup does not need the plugin, and lacks its keys also while it is ret
   assert.equal(await other.plugin(transient).get('a'), undefined)
 })
 
-for (const prefix of ['', 'key/']) {
-  test(`the space does not count against the quota of a restore of the prefix "${prefix}"`, async (t) => {
+for (const scope of [{}, { prefix: 'key/' }]) {
+  test(`the space does not count against the quota of a restore of ${scope.prefix ?? 'all keys'}`, async (t) => {
     const config = configOf({ dir: await temporary(t) }, transient)
     const db = await memoryNode(t, { ...config, limits: { memoryBytes: 1024 * KiB } })
     await db.put('key/a', 'x'.repeat(700 * KiB))
     const { name } = await db.backup.create()
     await db.delete('key/a')
     await db.plugin(transient).put('a', 'x'.repeat(600 * KiB))
-    assert.equal((await db.backup.restore({ name, prefix })).restored, 1)
+    assert.equal((await db.backup.restore({ name, ...scope })).restored, 1)
   })
 }
 
