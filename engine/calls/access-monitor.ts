@@ -47,24 +47,19 @@ const NOT_MONITORED: Monitoring = { add: () => undefined, stop: () => undefined 
 export class AccessMonitor {
   readonly #clock: Clock
   readonly #admission: Admission
-  readonly #nodeRefusal: (() => Error | undefined) | undefined
   readonly #all = new Set<Monitored>()
   readonly #collected = new FinalizationRegistry<Monitored>((monitored) => this.#remove(monitored))
   #timer: Timer | undefined
   #isClosed = false
 
-  /**
-   * @param nodeRefusal is given if the node may begin to refuse all callers. It returns the error once the node does.
-   */
-  constructor(clock: Clock, admission: Admission, nodeRefusal?: () => Error | undefined) {
+  constructor(clock: Clock, admission: Admission) {
     this.#clock = clock
     this.#admission = admission
-    this.#nodeRefusal = nodeRefusal
   }
 
   /** Monitors a stream until `stop`, or until the stream is garbage-collected. */
   start(stream: MonitoredStream, admitted?: Admitted): Monitoring {
-    const canRefuse = this.#admission.authorizes || this.#nodeRefusal !== undefined
+    const canRefuse = this.#admission.authorizes || this.#admission.gate !== undefined
     if (!canRefuse || this.#isClosed) return NOT_MONITORED
     const monitored: Monitored = { stream: new WeakRef(stream), requests: [], hasFailed: false }
     this.#all.add(monitored)
@@ -102,7 +97,7 @@ export class AccessMonitor {
     this.#timer ??= this.#clock.after(RECHECK_MS, () => {
       this.#timer = undefined
       this.#schedule()
-      const refusal = this.#nodeRefusal?.()
+      const refusal = this.#admission.gate?.refusal()
       for (const monitored of this.#all) this.#check(monitored, refusal)
     })
   }

@@ -34,7 +34,7 @@ import { valueToRewrite } from './write/rewritten-value.ts'
 import { TransformedWrites } from './write/transformed-writes.ts'
 import { RightsOrder } from './write/rights-order.ts'
 import type { Access, CallRequest, Write } from '../../core/api/hook-events.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
+import type { CallDeadline, ReplicatedLog } from '../node/replicated-log.ts'
 import {
   type RightsRevision,
   type Header,
@@ -71,7 +71,17 @@ export interface Admitted {
   readonly rights: RightsRevision | undefined
 }
 
+/** Lets a node refuse all callers, whatever the taps say, because its config lacks a plugin that protects the data. */
+export interface NodeGate {
+  /** Returns the error with which to refuse calls, by the state that the node has applied so far. */
+  readonly refusal: () => Error | undefined
+  /** After a start, waits until that state is recent enough, and rejects with the refusal. Later returns undefined. */
+  readonly catchUp: (deadline: CallDeadline) => Promise<unknown> | undefined
+}
+
 export class Admission {
+  /** Undefined if the node never refuses all callers. */
+  readonly gate: NodeGate | undefined
   readonly #hooks: Hooks
   readonly #machine: () => Machine
   /** Tells how far the node is with applying its log again after a restart. */
@@ -125,7 +135,9 @@ export class Admission {
     limitBytes = HELD_BYTES,
     replay?: ReplicatedLog['replay'],
     foreign: readonly string[] = [],
+    gate?: NodeGate,
   ) {
+    this.gate = gate
     this.#hooks = hooks
     this.#machine = machine
     this.replay = replay
@@ -236,9 +248,16 @@ export class Admission {
    */
   recheck(admitted: Admitted): Admitted {
     const { request, rights } = admitted
+    this.checkGate()
     if (rights === undefined || this.#rightsNow(request.decidedBy!)?.revision === rights.revision)
       return admitted
     return this.reauthorize(request)
+  }
+
+  /** Throws if the node refuses all callers now. */
+  checkGate(): void {
+    const refusal = this.gate?.refusal()
+    if (refusal !== undefined) throw refusal
   }
 
   /** Authorizes an admitted call again, and tells the taps that this is a recheck. Throws if it is refused now. */

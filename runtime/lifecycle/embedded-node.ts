@@ -265,6 +265,7 @@ export class OpenNode extends Kv implements Concord {
       config.limits.queueBytes,
       replicatedLog.replay,
       config.use,
+      authRefusal && { refusal: authRefusal, catchUp: (deadline) => this.#catchUpLog?.catchUp(deadline) },
     )
     const mayLackPlugin = authRefusal !== undefined || config.cluster !== undefined
     const { queueBytes } = config.limits
@@ -277,7 +278,7 @@ export class OpenNode extends Kv implements Concord {
       log: catchUpLog ?? replicatedLog,
       clock: parts.clock,
       admission,
-      monitor: new AccessMonitor(parts.clock, admission, authRefusal),
+      monitor: new AccessMonitor(parts.clock, admission),
       rules,
       events,
       operations,
@@ -288,7 +289,11 @@ export class OpenNode extends Kv implements Concord {
       stepRefusal: () => this.#authRefusal(),
       hold: holdingAnswers(host.holds),
       status: (reader: StatusReader) => this.#status(id, reader),
-      leave: (call: CallDeadline) => this.#shutdown.departure.leave(call),
+      leave: async (call: CallDeadline) => {
+        const catchingUp = replicatedLog.managed && admission.gate?.catchUp(call)
+        if (catchingUp !== undefined) await catchingUp
+        return this.#shutdown.departure.leave(call)
+      },
     }
     const reachLog = async (): Promise<unknown> =>
       replicatedLog.readPoint('strong', 0, { deadlineMs: rules.nowMs() + rules.timeoutMs })

@@ -50,10 +50,13 @@ export function authorize(
   //   refuse each write when it is applied.
   // - Any other operation may do things that cannot be refused later. So `admitLinearizably` brings this node up to
   //   date, and confirms the approval.
-  const admitting =
+  const admit = (): Admitted | Promise<Admitted> =>
     operation.isStoreOnly === true
       ? admission.admitOrRefresh(log, name, access, call)
       : admitLinearizably(log, admission, name, access, call)
+  // An operation may change things without the store, so the node must first know whether it may serve calls at all.
+  const catchingUp = operation.effect === 'read' ? undefined : admission.gate?.catchUp(call)
+  const admitting = catchingUp === undefined ? admit() : catchingUp.then(admit)
   if (turn === undefined || !(admitting instanceof Promise)) return admitting
   return admitting.catch(async (error: unknown) => {
     if (!ConcordError.is(error) || error.code !== 'FORBIDDEN') throw error
@@ -105,6 +108,7 @@ export class CallRights {
    * a stream.
    */
   recheck(): void {
+    this.#store.admission.checkGate()
     if (this.#admitted !== undefined) this.#admitted = this.#store.admission.recheck(this.#admitted)
     // The constructor may have failed to identify the caller, if a new token had not reached this node. Try once more.
     else if (!this.#hasRechecked) this.#monitorCaller()
@@ -117,6 +121,7 @@ export class CallRights {
    * or longer gets the full check.
    */
   checkResult(durationMs: number): void {
+    this.#store.admission.checkGate()
     const admitted = this.#admitted ?? this.#firstScan
     if (admitted === undefined) return
     if (durationMs < RECHECK_MS) this.#store.admission.recheck(admitted)
@@ -129,14 +134,17 @@ export class CallRights {
    */
   admitWrite(): Admitted | Promise<Admitted> | undefined {
     const { name, operation } = this.#operation
-    if (this.#admitted !== undefined) return this.#store.admission.reauthorize(this.#admitted.request)
+    const { admission, log } = this.#store
+    admission.checkGate()
+    if (this.#admitted !== undefined) return admission.reauthorize(this.#admitted.request)
     // The operation declares no permissions, but the write may still need a check:
     // - With `'store'`, the caller needs a valid token.
     // - The caller may have passed a `guard`, a key that must exist for the write to apply. The outcome reveals whether
     //   that key exists, so the caller needs permission to read it, even with `'public'`.
     const access = withGuardAccess([], this.#call.guard)
     if (operation.access === 'public' && access.length === 0) return undefined
-    return this.#store.admission.admitOrRefresh(this.#store.log, name, access, this.#call)
+    const admit = (): Admitted | Promise<Admitted> => admission.admitOrRefresh(log, name, access, this.#call)
+    return admission.gate?.catchUp(this.#call)?.then(admit) ?? admit()
   }
 
   /**

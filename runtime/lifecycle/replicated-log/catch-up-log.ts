@@ -9,6 +9,9 @@
  * leader had committed. The first such read point shows that the member has caught up. The held writes are then
  * proposed in their order, or rejected if the node has to refuse calls.
  *
+ * The refusal is also checked for every later write and read. A call that began before the node knew of the tokens may
+ * have waited elsewhere, for example for an earlier call or for a hook.
+ *
  * `eventual` reads do not wait for a leader, because they depend only on the state that is applied here. The exception
  * is `holdEventualReads`. The subclass `FirstStateLog` also lets calls wait while a new cluster restores its backup.
  */
@@ -83,15 +86,22 @@ export class CatchUpLog implements ReplicatedLog {
     for (const release of this.#held) release()
   }
 
+  /** Waits until the node has caught up, and rejects if it must then refuse calls. Undefined if it has caught up. */
+  catchUp(deadline: CallDeadline): Promise<unknown> | undefined {
+    return this.#admitsCalls ? undefined : this.#readPoint('leader', 0, deadline)
+  }
+
   propose<R>(
     encode: (writer: Writer) => void,
     deadline: CallDeadline,
     map?: (result: CommandResult) => R,
     observer?: Observer,
   ): Promise<R> {
-    return this.#admitsCalls
-      ? this.#log.propose(encode, deadline, map, observer)
-      : this.#proposeLate(encode, deadline, map, observer)
+    if (!this.#admitsCalls) return this.#proposeLate(encode, deadline, map, observer)
+    const refusal = this.#refusal()
+    if (refusal === undefined) return this.#log.propose(encode, deadline, map, observer)
+    observer?.failed(refusal)
+    return Promise.reject(refusal)
   }
 
   /**
@@ -143,7 +153,15 @@ export class CatchUpLog implements ReplicatedLog {
     )
   }
 
-  async readPoint(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint> {
+  readPoint(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint> {
+    return this.#readPoint(consistency, minRevision, deadline)
+  }
+
+  async #readPoint(
+    consistency: Consistency,
+    minRevision: number,
+    deadline: CallDeadline,
+  ): Promise<ReadPoint> {
     if (consistency === 'eventual' && this.#holdsEventualReads && !this.#admitsCalls)
       return this.readPoint('leader', minRevision, deadline)
     const point = await this.#log.readPoint(consistency, minRevision, deadline)
@@ -155,6 +173,8 @@ export class CatchUpLog implements ReplicatedLog {
 
   async operate(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult> {
     if (!this.#admitsCalls) await this.readPoint('leader', 0, call)
+    const refusal = this.#refusal()
+    if (refusal !== undefined) throw refusal
     return this.#log.operate(operation, call)
   }
 
