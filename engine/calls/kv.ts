@@ -70,6 +70,7 @@ import { BufferRules } from './write/buffer-rules.ts'
 import type { CallOrder } from './order/call-order.ts'
 import { type CallScope, runInOrder } from './order/store-calls.ts'
 import type { Steps, WriteStep } from './order/steps.ts'
+import { UnappliedWrites } from './order/unapplied-writes.ts'
 import type { UnfinishedCalls } from './unfinished-calls.ts'
 import type { HoldAnswer } from './write/held-answers.ts'
 import { put as runPut } from './write/write.ts'
@@ -153,6 +154,7 @@ export class Kv extends StoreMethods {
   readonly #scope: Scope | undefined
   readonly #onChange: Scope['onChange'] | undefined
   readonly #order: CallOrder | undefined
+  readonly #unapplied: UnappliedWrites
   readonly #backend: Backend
   readonly #defaults: StoreDefaults
   readonly #consistency: Consistency
@@ -174,9 +176,11 @@ export class Kv extends StoreMethods {
     defaults = NO_DEFAULTS,
     backend = backendOf(parts, order),
     scope?: Scope,
+    unapplied = order?.unapplied ?? new UnappliedWrites(parts.clock),
   ) {
     super()
     this.#order = order
+    this.#unapplied = unapplied
     this.#parts = parts
     this.#log = parts.log
     this.#admission = parts.admission
@@ -221,7 +225,7 @@ export class Kv extends StoreMethods {
   override with(defaults: StoreDefaults): Kv {
     // Frozen, because plugins may cache what they derive from it.
     const merged = Object.freeze(checkDefaults(this.#parts.rules, this.#defaults, defaults))
-    return new Kv(this.#parts, this.#order, merged, this.#backend, this.#scope)
+    return new Kv(this.#parts, this.#order, merged, this.#backend, this.#scope, this.#unapplied)
   }
 
   /**
@@ -294,15 +298,13 @@ export class Kv extends StoreMethods {
 
   override put(key: Key, value: Value, options?: PutOptions): Promise<PutResult> {
     const span = this.#startSpan('put')
-    const order = this.#order
-    const mayWait = order?.mustWait === true || this.#admission.hasWriteHooks
+    const mayWait = this.#order?.mustWait === true || this.#admission.hasWriteHooks
     if (span !== undefined || this.#onChange !== undefined || mayWait)
       return this.#call(span, put, key, value, options) as never
     const report = this.#startReport(put, this.#events.put, key, options)
-    const direct = order?.direct
+    const direct = this.#unapplied.beginDirect(typeof key === 'string' ? key : [])
     if (report !== undefined) report.next = direct
     const observer = report ?? direct
-    direct?.begin(typeof key === 'string' ? key : [])
     let result: Promise<PutResult>
     try {
       result = runPut(this.#backend, this.#checkReported(put, options, report), key, value, observer)
@@ -428,7 +430,14 @@ export class Kv extends StoreMethods {
     third?: unknown,
   ): Promise<unknown> {
     const steps = this.#scope?.steps
-    const scope: CallScope = { order: this.#order, unfinished: this.#unfinished, steps, write: undefined }
+    const scope: CallScope = {
+      order: this.#order,
+      unapplied: this.#unapplied,
+      isScoped: this.#scope !== undefined,
+      unfinished: this.#unfinished,
+      steps,
+      write: undefined,
+    }
     const result =
       span === undefined
         ? this.#invoke(scope, operation, first, second, third)

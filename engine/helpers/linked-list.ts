@@ -16,6 +16,15 @@ export class LinkedList<T extends Linked<T>> {
     this.last = item
   }
 
+  /** Adds `item` right after `earlier`, which must be in the list. */
+  insertAfter(earlier: T, item: T): void {
+    item.earlier = earlier
+    item.later = earlier.later
+    if (earlier.later === undefined) this.last = item
+    else earlier.later.earlier = item
+    earlier.later = item
+  }
+
   /** Does nothing if the item is in no list. */
   remove(item: T): void {
     const { earlier, later } = item

@@ -48,10 +48,10 @@ import { LinkedList } from '../../helpers/linked-list.ts'
 import type { Clock, Deadline } from '../../../core/base/time.ts'
 import { heldBytes } from '../../helpers/to-array.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { DirectWrites } from './direct-writes.ts'
 import { Overlaps, type Touches, isFree } from './overlaps.ts'
 import { type Step, Turn, type TurnRules } from './turn.ts'
 import { TimedWaits } from './timed-waits.ts'
+import { UnappliedWrites } from './unapplied-writes.ts'
 
 /**
  * After how long a call that delays others counts as slow: one second, in ticks of 50 ms. A stall of the process counts
@@ -92,11 +92,8 @@ interface NodeProbes {
 }
 
 export class CallOrder {
-  /**
-   * Tracks most of the writes that skip the queue because `mustWait` is false (see store-calls.ts). If a call that
-   * reads first finds such writes in progress, they get one hold together, and a new tracker takes over.
-   */
-  direct = new DirectWrites()
+  /** The caller's writes that may not be applied yet, with or without a turn. Calls that read first wait for them. */
+  readonly unapplied: UnappliedWrites
   readonly #clock: Clock
   readonly #limitBytes: number
   readonly #node: NodeProbes | undefined
@@ -109,13 +106,8 @@ export class CallOrder {
   #nearFront = 0
   /** The first queued turn without `isNearFront`. Defined if and only if the queue is longer than `READ_AHEAD`. */
   #firstBehind: Turn | undefined
-  /** The waits in progress, from `wait` and `waitForAside`. They drive the ticks: none begins while no call waits. */
+  /** The waits in progress, also those in `unapplied`. They drive the ticks: none begins while no call waits. */
   readonly #waiting: TimedWaits
-  /**
-   * Holds for the writes that may not be applied yet: each turn's `unappliedHold`, and the holds of `holdUntilEnded`.
-   * Calls that read first wait for these holds.
-   */
-  readonly #unapplied = new Overlaps()
   /** One hold for each turn that is `finishing`. Invariant: all of these turns are earlier than all queued ones. */
   readonly #finishing = new Overlaps()
   /** One hold for each turn that is `aside`. Invariant: these turns, too, are earlier than all queued turns. */
@@ -151,6 +143,7 @@ export class CallOrder {
     this.#limitBytes = limitBytes
     this.#node = node
     this.#waiting = new TimedWaits(clock, () => void this.#countTick())
+    this.unapplied = new UnappliedWrites(clock, this.#waiting)
   }
 
   /** Whether a new write must take a turn, because it might otherwise overtake an earlier call. */
@@ -168,15 +161,15 @@ export class CallOrder {
   take(rules: TurnRules, touches: Touches, operation?: string): Turn {
     const turn = new Turn(rules, touches, operation, this.#ticks)
     if (rules.readsFirst) {
-      if (!this.direct.isIdle) this.#holdDirectWrites()
-      turn.unappliedWait = this.#waitIn(this.#unapplied, turn)
+      this.#lastWrite = this.unapplied.holdDirect() ?? this.#lastWrite
+      turn.unappliedWait = this.unapplied.wait(touches, () => this.#advance(turn))
     }
     if (rules.isDryRun) {
       turn.state = 'proposed'
       turn.isNearFront = true
       return turn
     }
-    if (rules !== OPTIMISTIC) turn.unappliedHold = this.#unapplied.hold(touches)
+    if (rules !== OPTIMISTIC) turn.unappliedHold = this.unapplied.hold(touches)
     this.#queue.push(turn)
     turn.isNearFront = this.#nearFront < READ_AHEAD
     if (turn.isNearFront) this.#nearFront++
@@ -212,17 +205,7 @@ export class CallOrder {
 
   /** Waits for the calls that are aside and overlap these touches. Returns and rejects like `wait`. */
   waitForAside(touches: Touches, deadline: Deadline): Promise<void> | undefined {
-    const wait = this.#aside.wait(touches, () => this.#waiting.end(waiting))
-    if (wait === undefined) return undefined
-    const waiting = this.#waiting.add(deadline)
-    return waiting.outcome.promise.finally(() => this.#aside.release(wait))
-  }
-
-  /** Holds the keys of a write that has no turn until `result` settles. Overlapping calls that read first wait. */
-  holdUntilEnded<R>(touches: Touches, result: Promise<R>): Promise<R> {
-    const hold = this.#unapplied.hold(touches)
-    this.#lastWrite = result
-    return result.finally(() => this.#unapplied.release(hold))
+    return this.#waiting.forHolds(this.#aside, touches, deadline)
   }
 
   /** Records that a call has proposed a write with this result. */
@@ -268,12 +251,12 @@ export class CallOrder {
 
   /** Ends a turn, so that no call waits for it any more. May be called again. */
   end(turn: Turn): void {
-    this.#unapplied.release(turn.unappliedWait)
+    this.unapplied.release(turn.unappliedWait)
     this.#finishing.release(turn.finishingWait)
     this.#aside.release(turn.asideWait)
     this.#resume(turn)
     this.proposed(turn)
-    this.#unapplied.release(turn.unappliedHold)
+    this.unapplied.release(turn.unappliedHold)
   }
 
   /**
@@ -314,12 +297,6 @@ export class CallOrder {
 
   // ------------------------------------------------------------------------------------ moving through the queue
 
-  /** Gives the writes that skipped the queue one hold together, so that a call that reads first can wait for them. */
-  #holdDirectWrites(): void {
-    void this.holdUntilEnded(this.direct.touches, this.direct.ended())
-    this.direct = new DirectWrites()
-  }
-
   #waitIn(holds: Overlaps, turn: Turn): ReturnType<Overlaps['wait']> {
     return holds.isEmpty ? undefined : holds.wait(turn.touches, () => this.#advance(turn))
   }
@@ -336,7 +313,7 @@ export class CallOrder {
     const isOptimistic = turn.rules === OPTIMISTIC
     turn.finishingWait = this.#waitIn(this.#finishing, turn)
     // The keys of a transaction function are unknown here, so it would overlap every call that is aside. Instead it
-    // calls `waitForAside` for each read and for its commit, when the keys are known.
+    // waits before each read and before its commit, when the keys are known.
     if (!isOptimistic || turn.touches !== undefined) turn.asideWait = this.#waitIn(this.#aside, turn)
     if (turn.may('start')) return
     if (isOptimistic) this.proposed(turn)
@@ -347,12 +324,13 @@ export class CallOrder {
   /**
    * Keeps a slow first call from blocking the queue, normally by setting it aside. That cannot help with an undeclared
    * call, which overlaps everything. If such a call waits for a call that is aside, or may be waiting for a tap, it
-   * goes on waiting, but later writes no longer wait for it.
+   * goes on waiting, but later calls no longer wait for it.
    */
   #unblockQueue(first: Turn): void {
     const waitsForSlow = !isFree(first.asideWait) || (!first.hasStarted && this.#mayWaitForTap)
-    if (first.rules.isUndeclared && waitsForSlow) this.proposed(first)
-    else this.#leaveQueueAs(first, 'aside')
+    if (!first.rules.isUndeclared || !waitsForSlow) return this.#leaveQueueAs(first, 'aside')
+    this.proposed(first)
+    this.unapplied.release(first.unappliedHold)
   }
 
   /**
@@ -457,7 +435,7 @@ export class CallOrder {
 
   #makeUnordered(turn: Turn): void {
     turn.isUnordered = true
-    this.#unapplied.release(turn.unappliedWait)
+    this.unapplied.release(turn.unappliedWait)
   }
 
   #setAsideIfSlow(first: Turn): void {

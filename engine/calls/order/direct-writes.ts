@@ -4,7 +4,7 @@ import type { Key } from '../../../core/api/types.ts'
 import type { Observer } from '../../node/waiters.ts'
 import type { Touches } from './overlaps.ts'
 
-/** More keys than this count as everything, so a call that reads first waits for one commit. */
+/** From this many keys on, further writes go to a new `DirectWrites`, so that the list cannot grow for ever. */
 const MAX_KEYS = 256
 
 export class DirectWrites implements Observer {
@@ -12,7 +12,7 @@ export class DirectWrites implements Observer {
   #pending = 0
   /** What the writes have touched since `#pending` was last 0. Only the first `#count` items are valid: the array is reused. */
   readonly #keys: (Key | Touched)[] = []
-  /** The number of valid `#keys`. Above `MAX_KEYS` it means that the writes touch everything. */
+  /** The number of valid `#keys`. */
   #count = 0
   /** Resolves `ended`. Invariant: no write begins once it is set. */
   #onIdle: (() => void) | undefined
@@ -21,16 +21,18 @@ export class DirectWrites implements Observer {
     return this.#pending === 0
   }
 
+  get isFull(): boolean {
+    return this.#count >= MAX_KEYS
+  }
+
   get touches(): Touches {
-    return this.#count > MAX_KEYS ? undefined : this.#keys.slice(0, this.#count)
+    return this.#keys.slice(0, this.#count)
   }
 
   /** Adds a write. `done` or `failed` must follow, once. */
-  begin(touches: Key | Touches): void {
+  begin(touches: Key | NonNullable<Touches>): void {
     if (this.#pending++ === 0) this.#count = 0
-    if (this.#count > MAX_KEYS) return
     if (typeof touches === 'string') this.#keys[this.#count++] = touches
-    else if (touches === undefined || touches.length > MAX_KEYS) this.#count = MAX_KEYS + 1
     else for (const one of touches) this.#keys[this.#count++] = one
   }
 

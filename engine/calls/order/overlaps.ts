@@ -53,7 +53,7 @@ export class Claim implements Linked<Claim> {
   items: QueueItem[] | undefined
   /** The number of queues in which a wait is still behind a hold. Always 0 for a hold, and after a release. */
   blockedIn = 0
-  /** The position of a hold in the order of creation, from 1. It is 0 for a wait. */
+  /** The position of a hold in the order of creation, from 1. A wait has that of the latest hold that it concerns. */
   readonly number: number
   readonly touches: Touches
   /** Called once when a wait becomes free, unless it was cancelled. Undefined if and only if the claim is a hold. */
@@ -82,7 +82,7 @@ const WHOLE_PATH = -1
 export class Overlaps {
   /** The holds that are not released, by ascending `number`. */
   readonly #holds = new LinkedList<Claim>()
-  /** The queues by their names. Invariant: no queue is empty, and each begins with a hold. */
+  /** The queues by their names. Invariant: no queue is empty, and each begins with a hold and is sorted by `number`. */
   readonly #queues = new Map<string, LinkedList<QueueItem>>()
   /**
    * Records how far `#index` has come. It maps a length to the number of the latest hold at the last run for that
@@ -101,6 +101,11 @@ export class Overlaps {
     return this.#holds.first === undefined
   }
 
+  /** The number of the latest hold, for `wait`. */
+  get latest(): number {
+    return this.#count
+  }
+
   /** Adds a hold. `release` must follow. */
   hold(touches: Touches): Claim {
     const hold = new Claim(++this.#count, touches)
@@ -116,10 +121,12 @@ export class Overlaps {
   /**
    * Adds a wait, and calls `onFree` when the holds that overlap it now are all released. If no hold overlaps it, this
    * returns undefined and never calls `onFree`.
+   *
+   * @param latest an earlier value of `latest`, to ignore the holds that were added since then.
    */
-  wait(touches: Touches, onFree: () => void): Claim | undefined {
-    if (this.isEmpty) return undefined
-    const wait = new Claim(0, touches, onFree)
+  wait(touches: Touches, onFree: () => void, latest = this.#count): Claim | undefined {
+    if ((this.#holds.first?.number ?? Infinity) > latest) return undefined
+    const wait = new Claim(latest, touches, onFree)
     for (const queue of this.#overlappingQueues(touches)) this.#join(queue, wait)
     wait.blockedIn = wait.items?.length ?? 0
     return wait.blockedIn === 0 ? undefined : wait
@@ -166,7 +173,10 @@ export class Overlaps {
   #index(length: number): void {
     const upTo = this.#indexedUpTo.get(length) ?? 0
     this.#indexedUpTo.set(length, this.#count)
-    for (let hold = this.#holds.last; hold !== undefined && hold.number > upTo; hold = hold.earlier) {
+    let firstNew: Claim | undefined
+    for (let hold = this.#holds.last; hold !== undefined && hold.number > upTo; hold = hold.earlier)
+      firstNew = hold
+    for (let hold = firstNew; hold !== undefined; hold = hold.later) {
       for (const { path, kind, mode } of rangesOf(hold.touches)) {
         if (length === WHOLE_PATH) {
           if (kind === 'p') this.#prefixLengths.add(path.length)
@@ -176,12 +186,17 @@ export class Overlaps {
     }
   }
 
+  /** Adds a claim to a queue, normally at its back. A wait stays out if it concerns none of the queue's holds. */
   #join(name: string, claim: Claim): void {
     let queue = this.#queues.get(name)
     if (queue === undefined) this.#queues.set(name, (queue = new LinkedList()))
-    if (queue.last?.claim === claim) return
+    if ((queue.first?.claim.number ?? 0) > claim.number) return
+    let earlier = queue.last
+    while (earlier !== undefined && earlier.claim.number > claim.number) earlier = earlier.earlier
+    if (earlier?.claim === claim) return
     const item: QueueItem = { earlier: undefined, later: undefined, queue: name, claim }
-    queue.push(item)
+    if (earlier === undefined) queue.push(item)
+    else queue.insertAfter(earlier, item)
     ;(claim.items ??= []).push(item)
   }
 

@@ -26,6 +26,7 @@ import { checkKey, deepEqualValues } from '../../../core/codec/index.ts'
 import { AbortError, ConcordError, type ErrorCode } from '../../../core/errors.ts'
 import { add } from '../../../core/machine/index.ts'
 import { NO_DETAILS, checkInnerCall, checkList, checkTtl, copyOf as copyOfOptions } from '../call-options.ts'
+import type { WaitToRead } from '../order/unapplied-writes.ts'
 import { checkBy } from './conditions.ts'
 import type { KeyLocks, LockOwner } from './key-locks.ts'
 import { type ComparedRead, type KeyRevision, ReadSet } from './read-set.ts'
@@ -47,6 +48,11 @@ export type TxnFunction<R = unknown> = (tx: Transaction) => R | Promise<R>
 
 /** The store, as one call uses it. The implementation already knows the call's deadline, signal and token. */
 export interface OptimisticStore {
+  /**
+   * Waits for the caller's earlier writes to these keys. Never await it inside `owner.during`: an earlier call may need
+   * one of the owner's locks, so the owner must be able to lose them.
+   */
+  readonly waitToRead?: WaitToRead | undefined
   /**
    * Reads `keys` linearizably, and checks at the same moment whether the `earlier` keys still have their revisions.
    *
@@ -129,9 +135,9 @@ export async function writeIfPermitted(
   })
 }
 
-/** Runs a call on one key while it holds the lock of that key. */
+/** Runs a call on one key while it holds the lock of that key, after the caller's earlier writes to that key. */
 export function withLock<R>(
-  store: Pick<OptimisticStore, 'locks' | 'untilLocked' | 'leftMs' | 'obstacle' | 'ended'>,
+  store: Pick<OptimisticStore, 'locks' | 'waitToRead' | 'untilLocked' | 'leftMs' | 'obstacle' | 'ended'>,
   key: Key,
   call: (owner: LockOwner) => Promise<R>,
 ): Promise<R> {
@@ -141,6 +147,8 @@ export function withLock<R>(
       await store.untilLocked(lock)
       checkTime(store, owner)
     }
+    const earlierWrites = store.waitToRead?.([key])
+    if (earlierWrites !== undefined) await earlierWrites
     return call(owner)
   })
 }
@@ -506,6 +514,8 @@ class Attempt implements Transaction {
   async #readAll(keys: readonly Key[]): Promise<void> {
     const fresh = [...new Set(keys)].filter((key) => !this.#read.has(key))
     if (fresh.length === 0) return
+    const earlierWrites = this.#store.waitToRead?.(fresh)
+    if (earlierWrites !== undefined) await earlierWrites
     const lock = this.#owner.isLocking ? this.#owner.acquire(fresh, []) : undefined
     if (lock !== undefined) {
       await lock

@@ -68,6 +68,8 @@ export class PostponedWrites {
   /** The lanes that are not empty, by `laneKey`. */
   readonly #lanes = new Map<unknown, Lane>()
 
+  #total = 0
+
   /** @param limitBytes bound of the memory of all waiting writes. */
   constructor(limitBytes: number) {
     this.#limitBytes = limitBytes
@@ -76,6 +78,11 @@ export class PostponedWrites {
   /** Whether no write waits. */
   get isIdle(): boolean {
     return this.#lanes.size === 0
+  }
+
+  /** How many writes have ever been postponed. It tells the caller of a write whether that write was postponed. */
+  get total(): number {
+    return this.#total
   }
 
   /** Whether the caller that has this `Backend.lane` has any postponed writes. */
@@ -112,6 +119,7 @@ export class PostponedWrites {
     const prepared = prepare()
     if (!(prepared instanceof Promise) && this.isTurnOf(origin, write)) return go(prepared)
     const gone = this.#postpone(origin, write, prepared, go)
+    this.#total++
     this.#heldBytes += bytes
     void Promise.allSettled([prepared, gone]).then(() => (this.#heldBytes -= bytes))
     return gone.then(({ answer }) => answer)

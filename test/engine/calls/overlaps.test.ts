@@ -35,11 +35,16 @@ for (const seed of seeds(50)) {
         overlaps.release(claim)
       } else if (below(2) === 0) holds.set(overlaps.hold(touches), touches)
       else {
-        const blockers = [...holds.keys()].filter((hold) => overlap(holds.get(hold), touches))
-        const wait: Claim | undefined = overlaps.wait(touches, () => {
+        // Every other wait ignores some of the latest holds.
+        const latest = overlaps.latest - below(2) * below(5)
+        const blockers = [...holds.keys()].filter(
+          (hold) => hold.number <= latest && overlap(holds.get(hold), touches),
+        )
+        const onFree = (): void => {
           assert.ok(waits.delete(wait!) && !blockers.some((hold) => holds.has(hold)))
           freed++
-        })
+        }
+        const wait: Claim | undefined = overlaps.wait(touches, onFree, latest)
         assert.equal(wait !== undefined, blockers.length > 0)
         if (wait) waits.set(wait, blockers)
       }

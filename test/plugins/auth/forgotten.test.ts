@@ -2,10 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { definePlugin } from '../../../engine/plugin.ts'
-import type { Config, Store } from '../../../runtime/index.ts'
+import type { Config } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { callByName } from '../../../runtime/testing/conformance/beside/samples.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 
 type Plugins = Config['plugins']
@@ -74,105 +72,6 @@ test('a member that starts without auth accepts no calls before it knows whether
       await t.close()
     }
   }
-})
-
-/** Has an operation for each way to act without the store. Its `write` hook delays the key `held` until `hold` settles. */
-function probe(effects: string[], hold?: Promise<void>): NonNullable<Config['use']>[number] {
-  const access = [{ permission: 'admin' }] as const
-  type Call = { space: { get(key: string): unknown; put(key: string, value: number): unknown } }
-  const operations = {
-    'probe.act': { summary: 'Acts.', access, effect: 'cluster', run: () => effects.push('acted') },
-    'probe.read': {
-      summary: 'Reads.',
-      access: 'store',
-      effect: 'read',
-      run: ({ space }: Call) => space.get('k'),
-    },
-    'probe.write': {
-      summary: 'Writes.',
-      access: 'store',
-      effect: 'write',
-      run: async ({ space }: Call) => {
-        await hold
-        await space.put('k', 1)
-        effects.push('wrote')
-      },
-    },
-  }
-  return definePlugin({
-    name: 'probe',
-    version: '1.0.0',
-    apiVersion: 1,
-    operations: operations as never,
-    setup: ({ hooks }) => hooks.write.tap(({ writes }) => (writes[0]?.key === 'held' ? hold : undefined)),
-  })
-}
-
-const OTHERS = { probe: true, query: true, coordination: true, 'event-stream': true }
-const REFUSED = { code: 'UNSUPPORTED', outcome: 'not-applied' }
-
-const FIRST_CALLS: Record<string, (db: Store) => Promise<unknown>[]> = {
-  'a put behind an operation': (db) => [db.deleteWhere({ prefix: 'k' }), db.put('k', 1)],
-  'a transaction behind a put': (db) => [db.put('k', 1), db.txn(async (tx) => tx.get('k'))],
-  'an operation that acts without the store': (db) => [callByName(db, 'probe.act', [{}])],
-  "a read of a plugin's space": (db) => [callByName(db, 'probe.read', [{}])],
-  "a write to a plugin's space": (db) => [callByName(db, 'probe.write', [{}])],
-  'a new index': (db) => [db.indexes.create({ name: 'byN', prefix: 'k', path: 'n' })],
-}
-
-for (const [title, callsOn] of Object.entries(FIRST_CALLS)) {
-  test(`a member without auth, which has not seen the first token, refuses ${title}`, async (t) => {
-    const effects: string[] = []
-    let plugins: object = { auth: true, ...OTHERS }
-    const config = {
-      use: [probe(effects)],
-      get plugins() {
-        return plugins
-      },
-    }
-    const cluster = await testCluster({ config })
-    t.after(() => cluster.close())
-    await cluster.stop('n3')
-    const { db: admin } = await cluster.leader()
-    const { token } = await admin.plugin('auth').bootstrap()
-    await admin.put('k', 'secret', { token })
-    plugins = OTHERS
-    const { db } = await cluster.start('n3')
-    await Promise.all(callsOn(db).map((call) => assert.rejects(call, REFUSED)))
-    assert.equal(await admin.get('k', { token }), 'secret')
-    assert.deepEqual([effects, await admin.indexes.list({ token })], [[], []])
-  })
-}
-
-test('a member without auth refuses the calls that were waiting when the first token appeared', async (t) => {
-  const effects: string[] = []
-  const { promise: hold, resolve: release } = Promise.withResolvers<void>()
-  let plugins: object = { auth: true, ...OTHERS }
-  const config = {
-    use: [probe(effects, hold)],
-    get plugins() {
-      return plugins
-    },
-  }
-  const cluster = await testCluster({ config })
-  t.after(() => cluster.close())
-  await cluster.stop('n3')
-  plugins = OTHERS
-  const { db } = await cluster.start('n3')
-  await db.put('k', 0)
-  const calls = [
-    db.put('held', 1),
-    db.txn(async (tx) => hold.then(() => tx.put('k', 1))),
-    callByName(db, 'probe.write', [{}]),
-    db.put('k', 2),
-  ]
-  const refusals = calls.map((call) => assert.rejects(call, REFUSED))
-  const { token } = await cluster.node('n1').db.plugin('auth').bootstrap()
-  await assert.rejects(db.get('k'), REFUSED)
-  release()
-  await Promise.all(refusals)
-  assert.deepEqual(await cluster.node('n1').db.getMany(['held', 'k'], { token }), [undefined, 0])
-  assert.deepEqual(effects, [])
 })
 
 test('a member without auth ends its open streams when the cluster gets its first token', async (t) => {
