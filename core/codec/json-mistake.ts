@@ -17,3 +17,9 @@ export function jsonHint(text: string, message: string): string {
     return /[\w$]/.test(found) ? ' Write field names in double quotes.' : ''
   return /[TFN]/.test(found) ? ' Write true, false or null in small letters.' : ''
 }
+
+/** Returns the message of a `JSON.parse` error without the piece of input that it quotes, which may be secret. */
+export const withoutJsonText = (message: string): string =>
+  message.endsWith(' is not valid JSON')
+    ? message.replace(/^".*$/s, 'not a value').replace(/, (\.{3})?".*$/s, '')
+    : message

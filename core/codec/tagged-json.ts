@@ -18,7 +18,7 @@ import { ConcordError } from '../errors.ts'
 import { openStored } from './decode-value.ts'
 import { bigintIn, bigintText } from './bigint-text.ts'
 import { dateIn } from './iso-date.ts'
-import { jsonHint } from './json-mistake.ts'
+import { jsonHint, withoutJsonText } from './json-mistake.ts'
 import { duplicateIn, tooDeepIn } from './json-text.ts'
 import { Packed } from './stored.ts'
 
@@ -159,14 +159,10 @@ function parse(text: string): unknown {
   } catch (error) {
     if (ConcordError.is(error)) throw error
     const hint = jsonHint(text, (error as Error).message)
-    const why = withoutText(error as Error)
+    const why = withoutJsonText((error as Error).message)
     throw new ConcordError('INVALID_VALUE', `invalid JSON: ${why}${hint === '' ? '' : `.${hint}`}`)
   }
 }
-
-/** Returns the message of a `JSON.parse` error without the piece of input that it quotes, which may be secret. */
-const withoutText = ({ message }: Error): string =>
-  message.replace(/, (\.{3})?".*$/s, '').replace(/^".*$/s, 'not a value')
 
 /**
  * Matches a text that may contain a number which `exactNumbers` would refuse. A number of up to 15 digits without an

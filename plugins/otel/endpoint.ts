@@ -13,6 +13,7 @@
 import { randomUUID } from 'node:crypto'
 import { validateHeaderName, validateHeaderValue } from 'node:http'
 import type { Resource } from '@opentelemetry/resources'
+import { withoutCredentials } from '../../core/base/quote.ts'
 import { ConcordError } from '../../engine/plugin.ts'
 import type { Connections } from './connections.ts'
 import type { Exporter, OtelConfig } from './options.ts'
@@ -32,7 +33,7 @@ import { otlpSetting, parsePairs, type Signal, type Variables } from './variable
 export function urlFor(exporter: Exporter, endpoint: string, signal: Signal): string {
   const url = URL.parse(endpoint)
   if (url === null) {
-    const text = `plugins.otel.endpoint: found ${JSON.stringify(endpoint)}, expected a URL such as http://collector:4318`
+    const text = `plugins.otel.endpoint: found ${JSON.stringify(withoutCredentials(endpoint))}, expected a URL such as http://collector:4318`
     throw new ConcordError('CONFIG_INVALID', text)
   }
   if (exporter === 'otlp-grpc') return endpoint
@@ -49,7 +50,9 @@ function checkHeaders(headers: Readonly<Record<string, string>>): void {
       validateHeaderName(name)
       validateHeaderValue(name, value)
     } catch (error) {
-      throw new ConcordError('CONFIG_INVALID', `plugins.otel.headers: ${(error as Error).message}`)
+      // A variable such as `Authorization: Basic YWJj=` is split at its `=`, so the name may contain the value.
+      const problem = (error as Error).message.replace(name, () => name.replace(/:.+/s, ':…'))
+      throw new ConcordError('CONFIG_INVALID', `plugins.otel.headers: ${problem}`)
     }
   }
 }

@@ -82,9 +82,9 @@ export function indexKeysOf(value: Encoded, { paths, multi }: IndexedFields): re
 }
 
 /**
- * The check for uniqueness reads strictly, so a field in or after an irregular object (see decode-value.ts) counts as
- * missing. Earlier versions cannot read that field. Every member, and every replay of the log, must refuse the same
- * writes as they did. COMPAT(data, ca9d9f96)
+ * The check for uniqueness reads strictly, so a field in or after an irregular object counts as missing (see
+ * core/codec/decode-value.ts). Earlier versions cannot read that field. Every member, and every replay of the log, must
+ * refuse the same writes as they did. COMPAT(data, ca9d9f96)
  */
 const STRICT = true
 

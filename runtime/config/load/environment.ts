@@ -31,7 +31,7 @@ import type { Option, Schema, Section } from '../options.ts'
 import { isConnectionString } from '../storage.ts'
 import { noCounterpart, ORIGINAL_NAMES, unprefixedVariables } from './original-variables.ts'
 import { isQuoted } from '../validate/odd-paths.ts'
-import { placeOf, type Problem } from '../validate/problems.ts'
+import { describeSection, placeOf, type Problem } from '../validate/problems.ts'
 import { didYouMean } from '../../../core/base/hints.ts'
 import { readJson } from '../../../core/codec/tagged-json.ts'
 
@@ -180,7 +180,7 @@ function whyOff(section: Section | undefined, values: Tree, lacking: Lacking): s
   if (isPlainObject(found) || (found === true && !section.optional)) return undefined
   const path = section.keys.join('.')
   // Another value replaces the section, as in `storage: 'memory'`.
-  if (found !== undefined) return `${path} is ${JSON.stringify(found)}`
+  if (found !== undefined) return `${path} is ${describeSection(found)}`
   // The section is absent. See whether variables may create it.
   if (CHOOSE_THE_STORE.has(path)) return `the config has no "${path}"`
   const ofOuter = whyOff(section.outer, values, lacking)

@@ -13,7 +13,7 @@ import { didYouMean } from '../../../core/base/hints.ts'
 import { booleanHint } from '../validate/hints.ts'
 import { isPlainObject, sourceOf, type Merged, type Tree } from './layers.ts'
 import { listed } from '../options.ts'
-import { describe, placeOf, type Problem } from '../validate/problems.ts'
+import { describeSection, placeOf, type Problem } from '../validate/problems.ts'
 
 export interface Parts {
   /** The top-level options, including `plugins`. */
@@ -30,14 +30,14 @@ export function split(values: Tree): Parts {
   const problems: Problem[] = []
   const modes = new Map<string, Tree>()
   if (env !== undefined && !isPlainObject(env)) {
-    problems.push({ path: 'env', message: `expected an object of modes, found ${describe(env)}` })
+    problems.push({ path: 'env', message: `expected an object of modes, found ${describeSection(env)}` })
   }
   for (const [mode, section] of Object.entries(isPlainObject(env) ? env : {})) {
     if (section === undefined) continue
     if (!isPlainObject(section)) {
       problems.push({
         path: `env.${mode}`,
-        message: `expected an object of options, found ${describe(section)}`,
+        message: `expected an object of options, found ${describeSection(section)}`,
       })
       continue
     }
@@ -88,7 +88,7 @@ export function pluginsIn({ values, sources }: Merged, names: readonly string[])
     const [first = given] = [given].flat()
     const hint =
       typeof first === 'string' && names.includes(first) ? `. Write { ${JSON.stringify(first)}: true }` : ''
-    report('plugins', `expected an object of plugins by name, found ${describe(given)}${hint}`)
+    report('plugins', `expected an object of plugins by name, found ${describeSection(given)}${hint}`)
     return { on, off, problems, unknown }
   }
   for (const [name, value] of Object.entries(given ?? {})) {
@@ -97,7 +97,7 @@ export function pluginsIn({ values, sources }: Merged, names: readonly string[])
     else if (value === true || isPlainObject(value)) on.push(name)
     else {
       const hint = value === null ? ' Write true.' : typeof value === 'string' ? booleanHint(value) : ''
-      const text = `expected true, false or an object of options, found ${describe(value)}`
+      const text = `expected true, false or an object of options, found ${describeSection(value)}`
       report(`plugins.${name}`, hint === '' ? text : `${text}.${hint}`)
     }
   }

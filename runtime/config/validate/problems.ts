@@ -21,7 +21,7 @@ import { isWithin, type Place } from '../marks.ts'
 import { looksSecret } from '../redact.ts'
 import { isConnectionString } from '../storage.ts'
 import { didYouMean } from '../../../core/base/hints.ts'
-import { quote } from '../../../core/base/quote.ts'
+import { quote, withoutCredentials } from '../../../core/base/quote.ts'
 
 export interface Problem {
   /** Where to look: `storage.fsync`, `env.production.storage.fsync`, `CONCORD_STORAGE_FSYNC (storage.fsync)`. */
@@ -85,12 +85,15 @@ export function placeOf(path: string, layer: Layer | undefined): string {
   return layer.startsWith('env.') ? (path === '' ? layer : `${layer}.${path}`) : `${layer} (${path})`
 }
 
-/** Describes a value briefly, for a message. Does not quote a connection string, nor any value if `secret` is true. */
+/** Describes a value briefly, for a message. Does not quote credentials, nor any value if `secret` is true. */
 export function describe(value: unknown, secret = false): string {
   if (typeof value === 'string') {
     if (secret) return `a secret of ${value.length} characters`
     if (isConnectionString(value)) return 'a connection string'
-    return JSON.stringify(value.length > 60 ? `${value.slice(0, 57)}...` : value)
+    if (value.includes('sk_concord_')) return 'a token'
+    if (value.includes('-----BEGIN ')) return 'PEM text'
+    const text = withoutCredentials(value)
+    return JSON.stringify(text.length > 60 ? `${text.slice(0, 57)}...` : text)
   }
   if (value === null) return 'null'
   if (Array.isArray(value)) return 'an array'
@@ -101,6 +104,22 @@ export function describe(value: unknown, secret = false): string {
   if (typeof value === 'bigint') return `${value}n`
   return typeof value === 'number' || typeof value === 'boolean' ? String(value) : typeof value
 }
+
+/** A short word, a number or an address, a path, or a URL. */
+const HARMLESS = /^(?:[a-z _-]{0,15}\d?|[\d.:]{1,21}|(?:\.{0,2}|~|[a-z]:)[/\\][^+=]*|[\w+]+:\/\/.*)$/i
+
+/** Whether a value in place of a section may be a secret of that section, as in `cluster: process.env.SECRET`. */
+const mayBeSecret = (value: unknown): boolean =>
+  typeof value === 'string' && !HARMLESS.test(value) && !isConnectionString(value)
+
+/** Describes a value that stands in place of a section. */
+export const describeSection = (value: unknown): string =>
+  mayBeSecret(value) ? `a text of ${(value as string).length} characters` : describe(value)
+
+const isSectionWithSecrets = (schema: Schema): boolean =>
+  [...Object.values(schema.properties ?? {}), ...(schema.anyOf ?? schema.oneOf ?? [])].some(
+    (part) => part['x-secret'] === true || isSectionWithSecrets(part),
+  )
 
 /**
  * Converts the errors of ajv to problems.
@@ -185,7 +204,7 @@ function messageOf(
 ): string {
   const schema = (error.parentSchema ?? {}) as Schema
   const params = error.params as Record<string, unknown>
-  const found = describe(error.data, secret)
+  const found = foundText(error.data, schema, secret)
   const unit = schema['x-unit'] === undefined ? '' : ` ${schema['x-unit']}`
   const expected = (what: string) => `expected ${what}, found ${found}`
   const limit = String(params['limit'])
@@ -248,9 +267,17 @@ function messageOf(
   }
 }
 
+const foundText = (data: unknown, schema: Schema, secret: boolean): string =>
+  !secret && isSectionWithSecrets(schema) ? describeSection(data) : describe(data, secret)
+
 /** Suggests how to write a value of the wrong type, or returns ''. It does not repeat a secret. */
-const correction = (data: unknown, schema: Schema, secret: boolean): string =>
-  rewritten(data, schema, secret) || (secret ? '' : inObject(data, schema))
+function correction(data: unknown, schema: Schema, secret: boolean): string {
+  const hint = rewritten(data, schema, secret) || (secret ? '' : inObject(data, schema))
+  if (typeof data !== 'string' || isConnectionString(data) || secret) return hint
+  const text = foundText(data, schema, secret)
+  const isQuotedInFull = text.startsWith('"') && withoutCredentials(data) === data
+  return isQuotedInFull ? hint : ''
+}
 
 /** Returns the message for a value that is none of the allowed alternatives. The message lists the alternatives. */
 function unionMessage(schema: Schema, data: unknown, secret: boolean): string {
@@ -259,7 +286,7 @@ function unionMessage(schema: Schema, data: unknown, secret: boolean): string {
     (one) => one.enum ?? one.const ?? [],
   )
   const near = typeof data === 'string' ? wordFor(data, words.map(String)) : ''
-  return `${describe(data, secret)} is not allowed. Expected ${allowed}.${near || correction(data, schema, secret)}`
+  return `${foundText(data, schema, secret)} is not allowed. Expected ${allowed}.${near || correction(data, schema, secret)}`
 }
 
 /**
@@ -276,7 +303,8 @@ function missingOption(name: string, section: Schema): string {
 function unknownOption(name: string, keys: readonly string[], known: readonly string[]): string {
   const near = placeElsewhere(name, keys) || didYouMean(name, known)
   const all = near === '' && known.length > 0 && known.length <= 16 ? ` Expected ${listed(known)}.` : near
-  return `unknown option ${quote(name)}.${all}`
+  // YAML takes `secret:abc`, without a space, for a name.
+  return `unknown option ${quote(name.replace(/([:=]).+/s, '$1…'))}.${all}`
 }
 
 /** Returns the name of the unknown option that an error is about, or undefined for any other kind of error. */

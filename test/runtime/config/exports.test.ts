@@ -130,7 +130,7 @@ describe('an export that is not a config is refused with the reason', () => {
       'none',
       'concord.config.cts',
       `export default { log: {} }`,
-      `Unexpected token 'export' (line 1). Call it concord.config.mts, or write module.exports = { … }`,
+      `Unexpected token 'export' (line 1:1). Call it concord.config.mts, or write module.exports = { … }`,
     ],
     [
       'module',

@@ -330,13 +330,13 @@ describe('a config that fails while it loads', () => {
       'JavaScript syntax',
       'concord.config.mjs',
       `export default {\n  log: }\n`,
-      /Unexpected token '\}' \(line 2\)/,
+      /Unexpected token '\}' \(line 2:8\)/,
     ],
     [
       'CommonJS syntax',
       'concord.config.cjs',
       `module.exports = {\n  log: }\n`,
-      /Unexpected token '\}' \(line 2\)/,
+      /Unexpected token '\}' \(line 2:8\)/,
     ],
     [
       'JSON syntax',
@@ -351,7 +351,7 @@ describe('a config that fails while it loads', () => {
       String.raw`{ "storage": { "dir": "C:\data" } }`,
       /Bad escaped character.* \(line 1.*\. Write each backslash twice, or use \/ in paths/,
     ],
-    ['YAML syntax', 'concord.config.yaml', `log:\n  level: warn\n bad: [1\n`, /\(line 3|\(3:/],
+    ['YAML syntax', 'concord.config.yaml', `log:\n  level: warn\n bad: [1\n`, /\(line 3:2\)/],
     [
       'JSON syntax of the package.json that holds it',
       'package.json',
@@ -390,10 +390,7 @@ describe('a config that fails while it loads', () => {
       const error = await failure('CONFIG_NOT_LOADED', loadConfig({ cwd, env }))
       assert.match(error.message, expected)
       assert.ok(error.message.startsWith(join(cwd, file)), error.message)
-      assert.ok(
-        error.cause !== undefined || what.startsWith('JSON syntax of'),
-        'the original error is its cause',
-      )
+      assert.equal(error.cause === undefined, what === 'YAML syntax', 'any other error is its cause')
     })
   }
 
