@@ -24,7 +24,7 @@ import type { Draft } from './draft.ts'
 import type { TokenInfo } from './index.ts'
 import { isName } from './policy.ts'
 import { ENDS, OLD, TOKENS, type TokenRecord } from './records.ts'
-import { hashOf, isSameHash, parseToken, type Token } from './token.ts'
+import { hashOf, isSameHash, tokenIn, type Token } from './token.ts'
 import { lastUses } from './token-use.ts'
 
 /** Maximum number of tokens that are listed. */
@@ -80,7 +80,7 @@ export const tokenRecords = async (space: PluginSpace): Promise<Map<string, Toke
  * @param given an id, or the complete text of a token. In the second case the secret must be valid, too.
  */
 export async function findToken(source: Source, given: string): Promise<Found | undefined> {
-  const token = parseToken(given)
+  const token = tokenIn(given)
   const id = token?.id ?? given
   const entry = await source.getEntry<TokenRecord>(TOKENS + id)
   if (entry === undefined) return undefined
@@ -127,7 +127,7 @@ export function checkIsNotName(draft: Draft, id: string): void {
  * @param hint appended to the message, unless `id` is a complete token.
  */
 export function noToken(id: string, hint = ''): ConcordError {
-  const token = parseToken(id)
+  const token = tokenIn(id)
   const text =
     token === undefined
       ? `no token has the id ${quote(id)}${hint}`

@@ -10,6 +10,7 @@ const PREFIX = 'sk_concord_'
 const ID_BYTES = 9
 const SECRET_BYTES = 32
 const GENERATED = /^([\w-]{12})\.([\w-]{43})$/
+const PASTED = new RegExp(`${PREFIX}([\\w.~-]{2,})`)
 /** Maximum length of a token, in characters. */
 export const MAX_LENGTH = 512
 
@@ -36,16 +37,27 @@ export const textOf = ({ id, secret }: Token): string => `${PREFIX}${id}.${secre
  * A token created elsewhere, for bootstrapping, has no id and is found by its hash. Undefined: the text is not a
  * token.
  */
-export function parseToken(text: string): Token | undefined {
-  if (!isToken(text)) return undefined
-  const rest = text.slice(PREFIX.length)
+export const parseToken = (text: string): Token | undefined =>
+  isToken(text) ? tokenOf(text.slice(PREFIX.length)) : undefined
+
+/** @param rest the text after the prefix. */
+function tokenOf(rest: string): Token {
   const generated = GENERATED.exec(rest)
   if (generated !== null) return { id: generated[1]!, secret: generated[2]! }
   return { id: hashOf(rest).toString('base64url').slice(0, 12), secret: rest }
 }
 
-/** The id in a complete token; any other text is taken for an id. Never returns a secret. */
-export const idIn = (idOrToken: string): string => parseToken(idOrToken)?.id ?? idOrToken
+/**
+ * Finds the token in a text that names the token to change. A pasted token often has a space, a line end, quotes or
+ * "Bearer" around it. A token that is cut off counts too, so that its secret is not taken for an id and shown.
+ */
+export function tokenIn(idOrToken: string): Token | undefined {
+  const rest = PASTED.exec(idOrToken)?.[1]
+  return rest === undefined ? undefined : tokenOf(rest)
+}
+
+/** The id of the token in the text; any other text is taken for an id. Never returns a secret. */
+export const idIn = (idOrToken: string): string => tokenIn(idOrToken)?.id ?? idOrToken
 
 /** Checks only the form of the text, without computing a hash. */
 export const isToken = (text: unknown): boolean =>

@@ -53,3 +53,17 @@ test('a bootstrapToken is refused if it is longer than a token can be', async (t
     return true
   })
 })
+
+test('a pasted token is found despite the text around it, and is never shown', async (t) => {
+  const db = await memoryNode(t, { plugins })
+  for (const pasted of [' TOKEN', 'TOKEN\n', '"TOKEN"', 'Bearer TOKEN']) {
+    const created = await db.tokens.create({ name: 'app', roles: ['editor'] })
+    const outdated = pasted.replace('TOKEN', created.token)
+    const { token } = await db.tokens.rotate({ id: outdated })
+    for (const id of [outdated, created.token.slice(0, 40)])
+      await assert.rejects(db.tokens.rotate({ id }), {
+        message: /^the given token \(id "[\w-]{12}"\) is unknown/,
+      })
+    assert.deepEqual(await db.tokens.revoke({ id: pasted.replace('TOKEN', token) }), { revoked: true })
+  }
+})
