@@ -21,12 +21,14 @@ import { type ResolvedConfig, filesIn, postgresIn } from '../../config/index.ts'
 import { pluginSwitch } from '../../config/load/environment.ts'
 import { openResolved } from '../../lifecycle/open.ts'
 import { type DirectoryContents, readDirectory } from '../../storage/file/check.ts'
+import { unlessMissing } from '../../storage/file/disk.ts'
 import { type Identity, decodeIdentity } from '../../storage/file/identity.ts'
 import { identityPath } from '../../storage/file/layout.ts'
 import { lockDirectory } from '../../storage/file/lock/lock.ts'
 import type { Cli } from '../cli.ts'
 import { configOfNode, refuseDataWithPostgres } from '../connection.ts'
 import { CliError, COMMAND } from '../failure.ts'
+import { storageError } from './directory-command.ts'
 import { endOfLog } from './recover-directory.ts'
 
 /**
@@ -126,11 +128,16 @@ async function configFor(cli: Cli, plugin: string): Promise<ResolvedConfig> {
 }
 
 /**
- * Reads the file that says which node owns the directory. Returns undefined if the file is missing or cannot be read.
+ * Reads the file that says which node owns the directory. Returns undefined only if the file is missing, because a dry
+ * run then reports what would happen to an empty store.
  */
 async function identityIn(dir: string): Promise<Identity | undefined> {
   const path = identityPath(dir)
-  const bytes = await readFile(path).catch(() => undefined)
+  const bytes = await readFile(path)
+    .catch(unlessMissing)
+    .catch(async (error: unknown) => {
+      throw await storageError(error, dir)
+    })
   return bytes && decodeIdentity(bytes, path).identity
 }
 

@@ -141,6 +141,9 @@ suite('the command line of backups', () => {
       /^Acting on .*\nCORRUPTED/,
     )
     assert.equal(JSON.parse((await run('restore', file, '--dry-run', '--data', 'new')).stdout).added, 1)
+    await mkdir(join(dir, 'unreadable', 'identity.json'), { recursive: true })
+    const unreadable = await run('restore', file, '--dry-run', '--data', 'unreadable')
+    assert.match(unreadable.stderr, /EISDIR/, 'a store that cannot be read is not an empty one')
     await writeFile(
       join(dir, 'member.json'),
       JSON.stringify({
