@@ -21,7 +21,7 @@ const keys = Number(process.argv[2])
 const plan = JSON.parse(process.argv[3]!) as Plan
 const size = `${keys.toLocaleString('en-US')} keys`
 
-// As docs/deploy.md advises for much data: with the default, writes are slowed down to the speed of the snapshots.
+// A fixed distance between snapshots, so that the figures do not depend on the machine's free memory.
 const logBytes = Math.max(64 * 2 ** 20, keys * 50)
 const store = await openStore('fsync', { timeoutMs: 120_000, snapshot: { logBytes } })
 const { db } = store

@@ -25,6 +25,7 @@ export const SUITE_TABLES: Readonly<Record<string, (suite: SuiteResult) => strin
   overhead: (suite) => pairTable(suite, ['measured', 'reference']),
   busy: busyTable,
   growth: sizeTables,
+  overwrites: overwritesTable,
   mirrors: sizeTables,
   postgres: (suite) => `${comparisonTable(comparisonsOf(suite, ON_POSTGRES))}\n\n${sizeTables(suite)}`,
   cache: (suite) => `${cacheTable(suite)}\n\n${sizeTables(suite)}`,
@@ -57,6 +58,11 @@ function pairTable({ ratios, facts = {} }: SuiteResult, sides: readonly [string,
     .filter(({ of }) => !of.endsWith('wake-ups'))
     .map(({ of, against, ratio }) => [of, rounded(facts[of]!), rounded(facts[against]!), plain(ratio)])
   return markdown(['', ...sides, 'ratio'], rows)
+}
+
+function overwritesTable(suite: SuiteResult): string {
+  const ratios = suite.ratios.filter(({ absolute }) => absolute !== true)
+  return pairTable({ ...suite, ratios }, ['1,000,000 keys', '100,000 keys'])
 }
 
 /** For the ratios of `resultOf`: a row for each case and a column for each figure, with its ratio in brackets. */

@@ -34,3 +34,10 @@ export const residentBytes = (pid: number): number => numberIn(`/proc/${pid}/sta
 
 const numberIn = (file: string, field: string): number =>
   Number.parseInt(readFileSync(file, 'latin1').split(`\n${field}:`)[1]!)
+
+/**
+ * Bytes that this process has passed to the file system. Linux's count of bytes for the disk, `write_bytes`, adds 1
+ * MiB for each page of a large folio.
+ */
+export const writtenBytes = (): number =>
+  Number(/^wchar: (\d+)/m.exec(readFileSync('/proc/self/io', 'utf8'))?.[1])

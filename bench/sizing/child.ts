@@ -5,11 +5,12 @@
 import { strict as assert } from 'node:assert'
 import { randomBytes } from 'node:crypto'
 import { subscribe } from 'node:diagnostics_channel'
-import { readFileSync, globSync, statSync } from 'node:fs'
+import { globSync, statSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { type Concord, open } from '../../runtime/index.ts'
 import { residentBytes } from '../memory.ts'
+import { writtenBytes } from '../single/usage.ts'
 
 const BATCH_BYTES = 500_000
 const CALLERS = 256
@@ -31,12 +32,6 @@ const onDiskBytes = (): number =>
     const found = statSync(join(dir, name), { throwIfNoEntry: false })
     return sum + (found?.isFile() === true ? found.blocks * 512 : 0)
   }, 0)
-
-/**
- * Bytes that this process has passed to the file system. Linux's count of bytes for the disk, `write_bytes`, adds 1
- * MiB for each page of a large folio.
- */
-const writtenBytes = (): number => Number(/^wchar: (\d+)/m.exec(readFileSync('/proc/self/io', 'utf8'))?.[1])
 
 async function highest(of: () => number, during: () => Promise<void>): Promise<number> {
   let found = 0

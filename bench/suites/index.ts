@@ -53,6 +53,10 @@ export const SUITES: Readonly<Record<string, ListedSuite>> = {
     about: 'by keys (to 10,000,000) and members (to 5); also runs mirrors',
     load: async () => (await import('./growth.ts')).growthSuite,
   },
+  overwrites: {
+    about: 'CPU time and bytes written for an overwrite, with 100,000 and 1,000,000 keys',
+    load: async () => (await import('./overwrites.ts')).overwritesSuite,
+  },
   mirrors: {
     about: 'a write to up to 200 mirrors, beside PUBLISH of Redis',
     load: async () => (await import('./mirrors.ts')).mirrorsSuite,

@@ -177,6 +177,8 @@ export interface NodeLimits {
   readonly queueBytes: number
   /** Bytes of log since the last snapshot after which the next one is taken. */
   readonly snapshotLogBytes: number
+  /** Whether the log of a large store may grow beyond `snapshotLogBytes`. See log-growth.ts. Default: false. */
+  readonly mayExtendLog?: boolean | undefined
   /** Default: none. */
   readonly memory?: MemoryLimits | undefined
   /**

@@ -36,22 +36,26 @@ export interface EntryWork {
   readonly sliceCalls: number
 }
 
-/**
- * The running totals, in bytes and in replay time, as they were after the entry `index`. Marks are needed because a
- * snapshot covers the log only up to some earlier entry, so the totals at that entry must be subtracted.
- */
-interface Mark {
-  readonly index: number
+/** The size of a run of entries, and the time to replay them. */
+interface Totals {
+  readonly entries: number
   readonly bytes: number
   readonly us: number
 }
 
+/**
+ * The running totals as they were after the entry `index`. Marks are needed because a
+ * snapshot covers the log only up to some earlier entry, so the totals at that entry must be subtracted.
+ */
+interface Mark extends Totals {
+  readonly index: number
+}
+
 export class RecoveryCost {
   readonly #byteUs: number
-  /**
-   * The last entry that was counted. `#bytes` and `#us` are running totals up to it, which a snapshot does not reset.
-   */
+  /** The last entry that was counted. The next three are running totals up to it, which a snapshot does not reset. */
   #index = 0
+  #entries = 0
   #bytes = 0
   #us = 0
   /**
@@ -60,7 +64,7 @@ export class RecoveryCost {
    */
   #marks: Mark[] = []
   /** The totals at the last snapshot. */
-  #covered = { bytes: 0, us: 0 }
+  #covered: Totals = { entries: 0, bytes: 0, us: 0 }
 
   /** @param byteUs the time to read one byte from the storage. */
   constructor(byteUs: number) {
@@ -70,6 +74,7 @@ export class RecoveryCost {
   /** Adds an entry that has just been applied to the totals. */
   count(index: number, { bytes, commands, changes, sliceCalls }: EntryWork): void {
     this.#index = index
+    this.#entries++
     this.#bytes += bytes + ENTRY_OVERHEAD_BYTES
     this.#us +=
       ENTRY_US +
@@ -82,8 +87,16 @@ export class RecoveryCost {
 
   /** Notes the present totals, so that `coverThrough` is exact for the last counted entry. */
   mark(): void {
-    if (this.#marks.at(-1)?.index !== this.#index)
-      this.#marks.push({ index: this.#index, bytes: this.#bytes, us: this.#us })
+    if (this.#marks.at(-1)?.index !== this.#index) this.#marks.push(this.#presentMark)
+  }
+
+  get #presentMark(): Mark {
+    return { index: this.#index, entries: this.#entries, bytes: this.#bytes, us: this.#us }
+  }
+
+  /** Number of entries after the last snapshot. */
+  get entryCount(): number {
+    return this.#entries - this.#covered.entries
   }
 
   /** Size of the log after the last snapshot. */
@@ -112,12 +125,12 @@ export class RecoveryCost {
    *   or longer if some of them were never counted. The result is 0 if the whole log takes less.
    */
   coverThrough(index: number, keptUs: number): number {
-    const { bytes, us } =
+    const totals =
       index >= this.#index
-        ? { bytes: this.#bytes, us: this.#us }
+        ? this.#presentMark
         : (this.#marks.findLast((mark) => mark.index <= index) ?? this.#covered)
-    if (bytes > this.#covered.bytes) this.#covered = { bytes, us }
-    const oldest = this.#marks.findLastIndex((mark) => us - mark.us >= keptUs)
+    if (totals.bytes > this.#covered.bytes) this.#covered = totals
+    const oldest = this.#marks.findLastIndex((mark) => totals.us - mark.us >= keptUs)
     // There are no marks for entries from before this node's start. But every entry costs at least `ENTRY_US`, which
     // limits the number of entries that fit into `keptUs`.
     const byCount = index - Math.ceil(keptUs / ENTRY_US)

@@ -11,7 +11,7 @@
  *   restart depends on the amount of data, not on the number of past writes. `LEAST_REPLAY_US` and `TIME_SHARE` keep
  *   these snapshots from being too frequent.
  * - The log has grown by the option `snapshot.logBytes`, or by less if disk space is short. This bounds the memory and
- *   the disk space of the log.
+ *   the disk space of the log. In a large store, log-growth.ts first allows the log an extension.
  * - The data has shrunk a lot, or other code has asked for a snapshot with `cover`.
  * - The log has entries that only the present code of a plugin applies correctly. A slice is a plugin's part of the
  *   machine. If a slice was retired (taken out of use), its code may be gone at the next start. If a slice has failed
@@ -26,7 +26,8 @@ import { ConcordError } from '../../core/errors.ts'
 import { type Machine, memoryUse, snapshotSource } from '../../core/machine/index.ts'
 import type { Clock, SnapshotStore } from '../ports.ts'
 import type { CatchUpRoom, SnapshotMeta } from '../../core/raft/index.ts'
-import type { NodePorts, NodeState } from './node-state.ts'
+import { mayLogGrow } from './log-growth.ts'
+import type { NodeLimits, NodePorts, NodeState } from './node-state.ts'
 import { type EntryWork, FILE_BYTE_US, RecoveryCost } from './recovery-cost.ts'
 import { CatchUpSlice } from '../../core/base/catch-up.ts'
 
@@ -64,6 +65,8 @@ const FAR_BEHIND = { least: 2, most: 8 }
  * and `snapshot.logBytes` together. That log may take the share `ofSpareMemory` of the memory that the data leaves free.
  */
 const CATCH_UP = { factor: 4, ofSpareMemory: 1 / 4 }
+/** The log is extended in steps of this share of `snapshot.logBytes`, so that few entries pay for the decision. */
+const EXTENSION_STEP_SHARE = 1 / 16
 /** A snapshot fails if the old versions that it has to keep grow beyond this size. */
 const OLD_VERSIONS_BYTES = 256 * 1024 * 1024
 /**
@@ -119,6 +122,8 @@ type SnapshottingNode = Pick<
   | 'pacing'
 >
 
+type SnapshotLimits = Pick<NodeLimits, 'snapshotLogBytes' | 'mayExtendLog'>
+
 interface SnapshotPorts extends Pick<NodePorts, 'clock' | 'changeLog' | 'recordCommit'> {
   readonly snapshots: Pick<SnapshotStore, 'create' | 'prune'>
   /** Time to read one byte from the storage, in µs. Default: that of a file. */
@@ -133,6 +138,12 @@ export class Snapshots {
   readonly #node: SnapshottingNode
   /** The option `snapshot.logBytes`. */
   readonly #thresholdBytes: number
+  readonly #mayExtend: boolean
+  /**
+   * How far the log may exceed `#thresholdBytes` before a snapshot is due. The limit of the log rises by as much. Only a
+   * snapshot takes the extension back, so that writes are not suddenly refused if a quota falls.
+   */
+  #extensionBytes = 0
   readonly #cost: RecoveryCost
   /** When the last snapshot was complete, or the node started. */
   #lastAtMs: number
@@ -169,13 +180,14 @@ export class Snapshots {
   /** Set while a long log is replayed after a start. A snapshot that becomes due meanwhile begins afterwards. */
   awaitsReplay = false
 
-  constructor(ports: SnapshotPorts, logBytes: number, node: SnapshottingNode) {
+  constructor(ports: SnapshotPorts, limits: SnapshotLimits, node: SnapshottingNode) {
     this.#store = ports.snapshots
     this.#clock = ports.clock
     this.#changeLog = ports.changeLog
     this.#recordCommit = ports.recordCommit
     this.#node = node
-    this.#thresholdBytes = logBytes
+    this.#thresholdBytes = limits.snapshotLogBytes
+    this.#mayExtend = limits.mayExtendLog ?? false
     this.#cost = new RecoveryCost(ports.byteUs ?? FILE_BYTE_US)
     this.#lastAtMs = ports.clock.monotonicMs()
   }
@@ -185,8 +197,26 @@ export class Snapshots {
     const wasShort = this.#sinceLast < this.#thresholdBytes
     this.#cost.count(index, work)
     if (this.#source !== undefined) this.#heldBytes = this.#source.heldBytes
+    if (!wasShort) return
+    this.#extendLog()
     // A snapshot has just become due by size. Count the time until it is considered stuck from now.
-    if (wasShort && this.#sinceLast >= this.#thresholdBytes) this.advanced()
+    if (this.#sinceLast >= this.#thresholdBytes) this.advanced()
+  }
+
+  /** Puts off a snapshot that is due by the size of the log, if the log may grow further. */
+  #extendLog(): void {
+    const excessBytes = this.#sinceLast - this.#thresholdBytes
+    if (!this.#mayExtend || excessBytes < 0 || !mayLogGrow(this.#cost, this.#node)) return
+    this.#extensionBytes += excessBytes + this.#thresholdBytes * EXTENSION_STEP_SHARE
+  }
+
+  /** Starts to count the log anew after the entry `index`. See `RecoveryCost.coverThrough`. */
+  #coverThrough(index: number, keptUs: number): number {
+    const keepAfter = this.#cost.coverThrough(index, keptUs)
+    this.#extensionBytes = 0
+    // The entries that arrived while the snapshot was written may already exceed `#thresholdBytes`.
+    this.#extendLog()
+    return keepAfter
   }
 
   /** Notes that a snapshot has made progress. On PostgreSQL, another process may be the one that takes it. */
@@ -199,9 +229,9 @@ export class Snapshots {
     return !this.inDoubt && this.#clock.monotonicMs() - this.#advancedMs < STUCK_MS
   }
 
-  /** Size of the applied log after the last snapshot. */
+  /** Size of the applied log after the last snapshot, less its extension. */
   get #sinceLast(): number {
-    return this.#cost.logBytes
+    return this.#cost.logBytes - this.#extensionBytes
   }
 
   /**
@@ -209,7 +239,7 @@ export class Snapshots {
    * node may already have applied later entries.
    */
   installed(index: number): void {
-    this.#cost.coverThrough(index, 0)
+    this.#coverThrough(index, 0)
     this.#lastAtMs = this.#clock.monotonicMs()
     this.#peakBytes = 0
     this.#lastIndex = index
@@ -257,7 +287,8 @@ export class Snapshots {
    */
   refusal(spareBytes: number): ConcordError | undefined {
     if (!this.isOverLimit(spareBytes)) return undefined
-    const size = `the log since the last snapshot exceeds ${Math.floor(this.#limitBytes(spareBytes))} bytes`
+    const mostBytes = Math.floor(this.#limitBytes(spareBytes) + this.#extensionBytes)
+    const size = `the log since the last snapshot exceeds ${mostBytes} bytes`
     return new ConcordError('OVERLOADED', `${size}, and ${this.#whyBehind}; writes resume after a snapshot`)
   }
 
@@ -272,7 +303,7 @@ export class Snapshots {
     return `no snapshot has advanced for ${STUCK_MS / 1000} s`
   }
 
-  /** The size of the log since the last snapshot above which writes are refused. See `FAR_BEHIND`. */
+  /** The value of `#sinceLast` above which writes are refused. See `FAR_BEHIND`. */
   #limitBytes(spareBytes: number): number {
     // The log may use only half of the spare memory, because the memory of dropped entries is freed late.
     const mostBytes = Math.min(this.#thresholdBytes * FAR_BEHIND.most, spareBytes / 2)
@@ -306,7 +337,7 @@ export class Snapshots {
   }
 
   get isDue(): boolean {
-    if (this.#sinceLast >= this.#dueBytes || this.#node.machine.retiredIndex > this.#lastIndex) return true
+    if (this.#isLogTooLong || this.#node.machine.retiredIndex > this.#lastIndex) return true
     if (this.#wantedIndex > this.#lastIndex || this.#hasShrunk() || this.#isReplayTooLong()) return true
     return this.#failure.index > this.#lastIndex && this.#clock.monotonicMs() >= this.#failure.dueMs
   }
@@ -357,9 +388,10 @@ export class Snapshots {
     return this.#peakBytes >= Math.max(bytes * SHRUNK_FACTOR, bytes + SHRUNK_BYTES)
   }
 
-  /** The size of the log at which the next snapshot is due. It is lower if disk space is short (H37). */
-  get #dueBytes(): number {
-    return Math.min(this.#thresholdBytes, Math.max(WORTHWHILE_BYTES, this.#node.earlySnapshotBytes))
+  /** Whether a snapshot is due by the size of the log. A smaller log is enough if disk space is short (H37). */
+  get #isLogTooLong(): boolean {
+    if (this.#sinceLast >= this.#thresholdBytes) return true
+    return this.#cost.logBytes >= Math.max(WORTHWHILE_BYTES, this.#node.earlySnapshotBytes)
   }
 
   /**
@@ -410,7 +442,7 @@ export class Snapshots {
     this.#running = this.#write().then(
       (written) => {
         const keptUs = longestReplayUs(this.#cost.loadUs(this.#node.machine))
-        const done = { ...written, keepAfter: this.#cost.coverThrough(written.meta.index, keptUs) }
+        const done = { ...written, keepAfter: this.#coverThrough(written.meta.index, keptUs) }
         this.#running = undefined
         this.#lastAtMs = this.#clock.monotonicMs()
         this.#lastIndex = Math.max(this.#lastIndex, done.meta.index)

@@ -297,7 +297,7 @@ export interface RaftOptions {
  */
 export interface SnapshotOptions {
   /**
-   * The node takes a new snapshot of its data when its log of writes has grown by this many bytes. To keep restarts fast, it takes one earlier if the log would take longer to replay than a snapshot would take to load. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
+   * The node takes a new snapshot of its data when its log of writes has grown by this many bytes. If you do not set this option, a large store lets its log grow further, as far as memory and disk space allow. To keep restarts fast, it takes one earlier if the log would take longer to replay than a snapshot would take to load. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
    */
   readonly logBytes?: number | undefined
   /**
@@ -608,7 +608,7 @@ export interface RaftConfig {
  */
 export interface SnapshotConfig {
   /**
-   * The node takes a new snapshot of its data when its log of writes has grown by this many bytes. To keep restarts fast, it takes one earlier if the log would take longer to replay than a snapshot would take to load. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
+   * The node takes a new snapshot of its data when its log of writes has grown by this many bytes. If you do not set this option, a large store lets its log grow further, as far as memory and disk space allow. To keep restarts fast, it takes one earlier if the log would take longer to replay than a snapshot would take to load. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
    */
   readonly logBytes: number
   /**

@@ -147,7 +147,7 @@ export class PostgresNode extends Node implements ManagedLog {
     )
     this.sharedSnapshots = sharedSnapshots
     const snapshotPorts = { clock, changeLog, snapshots: sharedSnapshots.store, byteUs: ROW_BYTE_US }
-    this.snapshots = new Snapshots(snapshotPorts, limits.snapshotLogBytes, this)
+    this.snapshots = new Snapshots(snapshotPorts, limits, this)
     this.processes = new Processes(this, start, database, store)
     this.divergence = this.processes.divergence
     this.memberQueries = this.processes.queries

@@ -50,6 +50,7 @@ export function nodeLimits({ config, peers }: LogParts): NodeLimits {
     entryBytes: config.limits.entryBytes,
     queueBytes: config.limits.queueBytes,
     snapshotLogBytes: config.snapshot.logBytes,
+    mayExtendLog: !config.sources.has('snapshot.logBytes'),
     memory: memoryLimits(config, memoryOfProcess()),
     records: config.records,
     voters: peers?.voters ?? 1,

@@ -1,6 +1,7 @@
 /** When the node takes snapshots, what they contain, and what happens when one fails. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { MemoryLimits } from '../../../core/api/status.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { snapshotLoader } from '../../../core/machine/index.ts'
 import { type Held, heldNode } from '../../support/held/node.ts'
@@ -8,9 +9,9 @@ import { type Held, heldNode } from '../../support/held/node.ts'
 const VALUE = 'x'.repeat(400)
 
 /** Puts once, and returns how that ended. */
-async function put({ clock, db }: Held, key = 'k'): Promise<string> {
+async function put({ clock, db }: Held, key = 'k', value = VALUE): Promise<string> {
   let ended = 'pending'
-  db.put(key, VALUE).then(
+  db.put(key, value).then(
     () => (ended = 'done'),
     (error: ConcordError) => (ended = error.code),
   )
@@ -123,4 +124,54 @@ test('a failed snapshot reports its cause, even if its files cannot be removed',
   snapshots.letGo()
   await taking
   assert.match(failures[0]?.message ?? '', /on fire/)
+})
+
+/** A node with about 200 KB of data and a snapshot of it. Its log may grow beyond 4 KiB. */
+async function largeNode(memory?: MemoryLimits): Promise<Held> {
+  const held = await heldNode({ snapshotLogBytes: 4096, mayExtendLog: true, memory })
+  for (let n = 0; n < 10; n++) await put(held, `large/${n}`, 'x'.repeat(20_000))
+  const taking = held.raftNode.snapshot()
+  await held.clock.settle()
+  await taking
+  return held
+}
+
+async function putsUntilSnapshot(held: Held, value: string): Promise<number> {
+  const { tried } = held.snapshots
+  let puts = 0
+  for (; held.snapshots.tried === tried && puts < 1000; puts++)
+    assert.equal(await put(held, 'k', value), 'done')
+  return puts
+}
+
+test('the log grows to half of the data, but not until its replay takes longer than loading a snapshot', async () => {
+  const held = await largeNode()
+  const largePuts = await putsUntilSnapshot(held, 'x'.repeat(5000))
+  assert.ok(largePuts >= 20 && largePuts <= 22, `${largePuts} puts`)
+  // Half of the data would be 800 of these entries, and 4 KiB would be 32.
+  const smallPuts = await putsUntilSnapshot(held, '')
+  assert.ok(smallPuts >= 50 && smallPuts <= 60, `${smallPuts} puts`)
+})
+
+test('the log does not grow into a heap that is nearly full', async () => {
+  const held = await largeNode({ quotaBytes: 2 ** 30, heapQuotaBytes: 5000, capacityBytes: 2 ** 30 })
+  const puts = await putsUntilSnapshot(held, 'x'.repeat(5000))
+  assert.ok(puts > 1 && puts < 8, `${puts} puts`)
+})
+
+test('when a grown log no longer fits the quota, writes go on during the snapshot, up to the usual limit', async () => {
+  const held = await largeNode()
+  const { raftNode, snapshots } = held
+  const { tried } = snapshots
+  for (let n = 0; n < 15; n++) await put(held, 'k', 'x'.repeat(5000))
+  assert.equal(snapshots.tried, tried)
+  snapshots.held = 'write'
+  const limits = { quotaBytes: 250_000, heapQuotaBytes: 2 ** 30, capacityBytes: 2 ** 30 }
+  raftNode.memory.setOthers([{ name: 'small', limits }])
+  const { revision } = raftNode.machine
+  assert.equal(await putUntilRefused(held), 'OVERLOADED')
+  assert.equal(snapshots.tried, tried + 1)
+  // The limit is 7 times `snapshotLogBytes` beyond the point at which the snapshot became due.
+  const accepted = raftNode.machine.revision - revision
+  assert.ok(accepted >= 50 && accepted <= 60, `${accepted} puts`)
 })

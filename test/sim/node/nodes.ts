@@ -15,6 +15,7 @@ import { LostTail } from './durable-log.ts'
 import { startMessages } from './messages.ts'
 import { observerOf } from './observer.ts'
 import { addressOf, fail, type Member, log, type SimulatedCluster } from './cluster.ts'
+import { withSnapshotOptions } from '../../support/snapshot-options.ts'
 
 /** Starts a process with a node in it, and checks how it ends. */
 export function start(cluster: SimulatedCluster, member: Member): void {
@@ -138,7 +139,7 @@ export function configOf(cluster: SimulatedCluster, member: Member): ResolvedCon
     logger: loggerOf(cluster),
     raft: { ...config.raft, electionTimeoutMs },
     limits: { ...config.limits, entryBytes, queueBytes },
-    snapshot: { ...config.snapshot, logBytes: snapshotLogBytes, keepBytes },
+    ...withSnapshotOptions(config, { logBytes: snapshotLogBytes, keepBytes }),
     plugins: {
       ...config.plugins,
       observer: {},

@@ -18,6 +18,7 @@ import { reporter } from './observed-changes.ts'
 import { Application, type Load, type Sample } from './slow/application.ts'
 import { sendHeartbeats } from './watchdog.ts'
 import { type InProcessWatch, watchInside } from './watchers/in-process-watch.ts'
+import { withSnapshotOptions } from '../../support/snapshot-options.ts'
 
 export interface Orders {
   readonly config: Config
@@ -63,7 +64,7 @@ try {
   }
   const resolved = await resolveConfig(watched, { builtins })
   const snapshot = { logBytes: snapshotLogBytes, keepBytes: Math.ceil(snapshotLogBytes / 4) }
-  const own = snapshotLogBytes === 0 ? resolved : { ...resolved, snapshot }
+  const own = snapshotLogBytes === 0 ? resolved : { ...resolved, ...withSnapshotOptions(resolved, snapshot) }
   // On PostgreSQL the node may start again, and has neither peers nor a use for its wall clock.
   const node =
     postgresIn(own) !== undefined

@@ -16,6 +16,7 @@ import { Bucket } from './bucket.ts'
 import { createCounters } from './counters.ts'
 import { useMemoryFiles } from './memory-files.ts'
 import type { Profile } from './plan.ts'
+import { withSnapshotOptions } from '../../../support/snapshot-options.ts'
 
 /** Shorter than the default, because simulated seconds are the cost of a run. */
 export const REMOVE_AFTER_MS = 6000
@@ -293,7 +294,7 @@ export class World {
       node: { id: name, ...(zone === undefined ? {} : { zone }) },
       cluster: { ...config.cluster!, listen: address, advertise: address },
       raft: { ...config.raft, heartbeatMs, leaseMs: 3 * heartbeatMs },
-      snapshot: { ...config.snapshot, logBytes: snapshotLogBytes, keepBytes: 0 },
+      ...withSnapshotOptions(config, { logBytes: snapshotLogBytes, keepBytes: 0 }),
     }
   }
 
