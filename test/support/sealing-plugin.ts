@@ -1,6 +1,6 @@
 /** A plugin that wraps the values below its prefixes, with the faults that a release can reveal. */
 import { ConcordError, type Slice, type Write, definePlugin, optionsSchema } from '../../engine/plugin.ts'
-import type { Concord } from '../../runtime/index.ts'
+import type { Store } from '../../runtime/index.ts'
 
 interface Options {
   readonly prefixes: readonly string[]
@@ -50,7 +50,7 @@ export const sealing = (fault: Fault) =>
 export const release = {
   options: { prefixes: ['secret/'] },
   next: { options: { prefixes: ['secret/', 'cards/'] } },
-  exercise: async (_: unknown, db: Concord): Promise<void> => {
+  exercise: async (_: unknown, db: Store): Promise<void> => {
     for (const key of ['secret/a', 'cards/a']) await db.put(key, 'text')
   },
 }

@@ -2,12 +2,14 @@
 import type { Store } from '../../../engine/api/store.ts'
 import type { Value } from '../../../core/api/types.ts'
 import { withDeadline } from '../../../core/base/time.ts'
+import { messageOf } from '../../../core/errors.ts'
 import { takesTurn } from '../../../engine/plugin-host/operations/operation-order.ts'
 import { CONTROL } from '../../../engine/calls/internal.ts'
 import { resolveConfig } from '../../config/index.ts'
 import { openResolved } from '../../lifecycle/open.ts'
 import { systemPorts } from '../../system/system-ports.ts'
-import { TIMEOUT_MS } from './beside/checks.ts'
+import { newAdminToken, withAdminToken } from './admin-token.ts'
+import { TIMEOUT_MS, isAuthRefusal } from './beside/checks.ts'
 import { callOperation, repeatCall } from './beside/samples.ts'
 import {
   type Breach,
@@ -19,7 +21,7 @@ import {
   checkStall,
   hasCode,
 } from './call-promises.ts'
-import type { ConformanceWarning } from './findings.ts'
+import type { ConformanceWarning, Skipped } from './findings.ts'
 import { type LifecycleTest, builtinsWith, configWith } from './lifecycle.ts'
 import type { MethodUse, Step } from './usage.ts'
 
@@ -50,11 +52,14 @@ const ADVICE: Readonly<Record<ConformanceWarning['promise'], string>> = {
 
 const WAIT_ADVICE = 'An operation that waits for another caller declares timeoutMs, and ends on call.signal'
 
+/** Returns the warnings, and adds the checks that could not run to `skipped`. */
 export async function warningsAboutCalls(
-  life: LifecycleTest,
+  test: LifecycleTest,
   steps: readonly Step[],
   methods: readonly MethodUse[],
+  skipped: Skipped[],
 ): Promise<ConformanceWarning[]> {
+  const life = await withAdminToken(test, newAdminToken())
   const running = new Set<{ readonly name: string }>()
   const samples = samplesOf(life, steps, methods, running)
   if (samples.length === 0) return []
@@ -62,13 +67,14 @@ export async function warningsAboutCalls(
   const declarations: ReadonlyMap<string, string>[] = []
   const opened: Subject[] = []
   const open = async (limits?: { readonly memoryBytes: number }): Promise<Subject> => {
-    const { definition } = life
+    const { definition, token } = life
     const config = { ...configWith(life, definition), limits: { ...life.config.limits, ...limits } }
     const resolved = await resolveConfig(config, { builtins: builtinsWith(life, definition) })
-    const db = await openResolved(resolved, { openEndpoint: undefined })
-    declarations.push(db[CONTROL].orderWarnings.messages)
-    opened.push({ name: 'a node', db, close: () => db.close() })
-    await db.ready()
+    const node = await openResolved(resolved, { openEndpoint: undefined })
+    const db = token === undefined ? node : node.with({ token })
+    declarations.push(node[CONTROL].orderWarnings.messages)
+    opened.push({ name: 'a node', db, close: () => node.close() })
+    await node.ready()
     for (const step of steps)
       if ('key' in step) await db.put(step.key, step.value as Value).catch(() => undefined)
     return opened.at(-1)!
@@ -90,11 +96,15 @@ export async function warningsAboutCalls(
         warnings.push({ promise, message: `${name} has not ended after ${TIMEOUT_MS} ms. ${WAIT_ADVICE}` })
       return []
     }
+    const skip = (reason: string): Breach[] => {
+      skipped.push({ check: `the promise ${promise}`, reason })
+      return []
+    }
     // The plugin may refuse the puts that a check needs.
     const breaches = await withDeadline(
       systemPorts.clock,
       TIMEOUT_MS,
-      check().catch(() => []),
+      check().catch((error: unknown) => skip(messageOf(error))),
       tooLate,
       { keepAlive: true },
     )
@@ -105,6 +115,7 @@ export async function warningsAboutCalls(
     )
     const names = failed.map(({ call }) => call)
     if (times > 1 && names.length > 0) return run(promise, check, times - 1, names)
+    for (const { message, error } of breaches) if (isAuthRefusal(error)) skip(message)
     for (const { message } of failed) warnings.push({ promise, message: `${message}. ${ADVICE[promise]}` })
   }
   await run('stall', async () => checkStall([await open()], samples))

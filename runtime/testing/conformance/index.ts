@@ -133,7 +133,7 @@ export async function conformance<O, S>(
       onWarning = ({ message }) =>
         process.emitWarning(`plugin "${definition.name}": ${message}`, 'ConcordWarning'),
     } = given
-    for (const warning of await warningsAboutCalls(life, steps, methodUses)) onWarning(warning)
+    for (const warning of await warningsAboutCalls(life, steps, methodUses, skipped)) onWarning(warning)
   }
   if (given.onSkipped === undefined) warnOf(definition.name, skipped)
   else for (const each of skipped) given.onSkipped(each)

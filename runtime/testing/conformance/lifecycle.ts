@@ -14,11 +14,13 @@
 import { openResolved } from '../../lifecycle/open.ts'
 import { type Config, resolveConfig } from '../../config/index.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
+import type { Store } from '../../../engine/api/store.ts'
 import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
 import type { Concord } from '../../lifecycle/embedded-node.ts'
 import type { BuiltinPlugins } from '../../../engine/plugin.ts'
 import { type MetricValue, metricValueIn } from '../metric-value.ts'
 import { TestCluster } from '../cluster.ts'
+import { isAuthRefusal } from './beside/checks.ts'
 import type { ConformanceRule, Findings } from './findings.ts'
 import { Inventory } from './left-behind.ts'
 import { type Observed, observe } from './observed.ts'
@@ -31,6 +33,8 @@ export interface LifecycleTest {
   /** The rest of the config. */
   readonly config: Config
   readonly builtins: BuiltinPlugins
+  /** The token for the test's own calls, if `withAdminToken` has found `auth` on. */
+  readonly token?: string
   /** The author's function that uses the plugin as an application would. `service` is the result of `db.plugin`. */
   readonly exercise: (service: never, db: Concord, node: { readonly metric: MetricValue }) => unknown
 }
@@ -161,17 +165,27 @@ async function use(
 ): Promise<void> {
   try {
     await db.ready()
-    for (const call of [() => db.put(KEY, 1), () => db.get(KEY), () => db.delete(KEY)]) {
-      // A plugin may refuse these calls.
-      await call().catch(() => {})
-    }
+    const basicErrors = await makeBasicCalls(db)
     await exercise(db.plugin(definition.name as never), db, { metric: metricValueIn(observed.metrics) })
+    // Create a token only after `exercise`, which may expect a store without tokens.
+    if (basicErrors.some(isAuthRefusal)) {
+      const { token } = await db.plugin('auth').createToken({ name: KEY, roles: ['admin'] })
+      await makeBasicCalls(db.with({ token }))
+    }
     // Read each metric, as a monitoring system would. If a metric's `collect` function throws, the node emits
     // `plugin.failed`, which the wrapper around the plugin turns into a finding.
     for (const metric of observed.metrics) metric.read()
   } catch (error) {
     findings.add(rule, `${when}${messageOf(error)}`)
   }
+}
+
+/** Writes, reads and deletes a key. Returns the errors instead of throwing, because a plugin may refuse these calls. */
+async function makeBasicCalls(db: Store): Promise<unknown[]> {
+  const errors: unknown[] = []
+  for (const call of [() => db.put(KEY, 1), () => db.get(KEY), () => db.delete(KEY)])
+    await call().catch((error: unknown) => errors.push(error))
+  return errors
 }
 
 /** Closes the node. Then reports the plugin's lifecycle functions that are still running, and its pending timers. */
@@ -194,12 +208,12 @@ const isBuiltin = ({ builtins, definition }: LifecycleTest): boolean =>
  * belongs to a built-in plugin, it is left out of `use`, and `builtinsWith` supplies it instead.
  */
 export function configWith(life: LifecycleTest, watched: AnyDefinition): Config {
-  const { config, definition, options } = life
-  return {
-    ...config,
-    use: [...(config.use ?? []), isBuiltin(life) ? false : watched],
-    plugins: { ...config.plugins, [definition.name]: options },
-  }
+  const { config, definition, options, token } = life
+  const plugins: Record<string, unknown> = { ...config.plugins, [definition.name]: options }
+  // With `staleReads`, `auth` accepts the token also while the test replaces the leader.
+  if (token !== undefined)
+    plugins['auth'] = { ...Object(plugins['auth']), bootstrapToken: token, staleReads: true }
+  return { ...config, use: [...(config.use ?? []), isBuiltin(life) ? false : watched], plugins }
 }
 
 /**

@@ -73,6 +73,8 @@ export function checkSliceRules(
   observed: Observed | undefined,
   findings: Findings,
 ): void {
+  // `slicesOf` would return an empty slice for a plugin with `everyMember`.
+  if (definition.slice === undefined) return
   const { options, commands: proposed = [], history = [] } = observed ?? {}
   const given = [...listed, ...proposed]
   const [code] = slicesOf([definition])

@@ -168,7 +168,8 @@ describe('a check is skipped, and reported as such,', () => {
       }),
     )
     const { findings, skipped } = await check(plugin, { config: besideOnly('http') })
-    assert.deepEqual([findings, skipped.at(-1)?.check], [[], 'on a client'])
+    const lastSkipped = skipped.slice(-2).map((each) => each.check)
+    assert.deepEqual([findings, lastSkipped], [[], ['on a client', 'beside http']])
   })
 
   test('by a warning of the process, without onSkipped', async (t) => {

@@ -92,11 +92,14 @@ export class Checks {
    * - The write may have been applied, or has timed out.
    * - The error comes from a `read` tap.
    * - An `authorize` tap has refused a call that a plugin made during this check. `run` must report that.
+   *
+   * A refusal by `auth` says nothing about the plugin, so it makes the check `Inconclusive`.
    */
   async unlessRefused<T>(write: Promise<T>): Promise<T | undefined> {
     try {
       return await write
     } catch (error) {
+      if (isAuthRefusal(error)) throw new Inconclusive(`auth has refused a write: ${error.message}`)
       const isRefused =
         ConcordError.is(error) &&
         error.outcome === 'not-applied' &&
@@ -110,6 +113,12 @@ export class Checks {
 
 /** Thrown by a check that could not be made, by no fault of the plugin. The check then counts as skipped. */
 export class Inconclusive extends Error {}
+
+/** Whether the plugin `auth` has refused a call for its token. Such a call has not reached the plugin under test. */
+export const isAuthRefusal = (error: unknown): error is ConcordError =>
+  ConcordError.is(error) &&
+  error.details?.['plugin'] === 'auth' &&
+  (error.code === 'UNAUTHORIZED' || error.code === 'FORBIDDEN')
 
 /** Compares two values in their JSON encoding, which is how a client would get them. */
 export const isSame = (one: unknown, other: unknown): boolean => isDeepStrictEqual(toJson(one), toJson(other))

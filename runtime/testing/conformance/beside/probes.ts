@@ -22,7 +22,7 @@ import { fromJson } from '../../../../core/codec/tagged-json.ts'
 import { ConcordError } from '../../../../core/errors.ts'
 import { isTransformRefusal } from '../../../../core/hooks/tap-errors.ts'
 import type { Concord } from '../../../lifecycle/embedded-node.ts'
-import { type Checks, expectValue, isSame, withDescription, shown } from './checks.ts'
+import { type Checks, Inconclusive, expectValue, isSame, withDescription, shown } from './checks.ts'
 import type { Sample } from './samples.ts'
 
 /** What a probe works with. */
@@ -284,9 +284,10 @@ async function probeHttp({ node, db, token, samples, checks }: ProbeContext): Pr
       headers,
     })
     const body = (await response.json()) as { data?: { value?: unknown }; error?: { message: string } }
-    // Accept an error if the plugin is known to refuse calls from other processes. A separate check, through a client
+    // Skip the check if the plugin is known to refuse calls from other processes. A separate check, through a client
     // (one-node.ts), decides whether the plugin does so on purpose.
-    if (!response.ok && checks.taps.refusesClients) continue
+    if (!response.ok && checks.taps.refusesClients)
+      throw new Inconclusive(`it refuses a GET of ${shown(sample.key)}`)
     await sample.expect(db, 'a GET', () => {
       if (!response.ok) throw new Error(`status ${response.status}: ${body.error?.message}`)
       return fromJson(body.data?.value)

@@ -12,6 +12,7 @@
  *
  * A check that throws `Inconclusive` counts as skipped instead of failed.
  */
+import type { Store } from '../../../../engine/api/store.ts'
 import type { Value } from '../../../../core/api/types.ts'
 import { ConcordError, messageOf } from '../../../../core/errors.ts'
 import type { BuiltinPlugins } from '../../../../engine/plugin.ts'
@@ -57,16 +58,19 @@ async function runChecks(
   // Runs one check, and returns whether it has passed. `settle` lets simulated time pass until the check has ended.
   const run = (where: string, check: () => Promise<void>): Promise<boolean> =>
     checks.run('cluster', where, () => cluster.settle(check()).catch(unlessLate))
-  const first = cluster.node('n1')
+  let token: string | undefined
+  const storeOf = (name: string): Store => cluster.node(name).db.with(token === undefined ? {} : { token })
   let samples: Sample[] = []
   const expectOn = async (name: string, what: string): Promise<void> => {
     for (const sample of samples)
-      await sample.expect(first.db, what, () => cluster.node(name).db.get(sample.key))
+      await sample.expect(storeOf('n1'), what, () => storeOf(name).get(sample.key))
   }
   const isSound = await run(WHERE, async () => {
-    samples = await writeSamples(first.db, steps, checks, {
-      operation: (use) => callOperation(first.db, use, checks.taps.clock).catch(() => {}),
-      refused: (put) => checkRefusal(cluster, put, checks),
+    // Call with a token, as on one node, because a plugin may refuse a caller whom it cannot identify.
+    if (names.includes('auth')) token = (await cluster.node('n1').db.plugin('auth').bootstrap()).token
+    samples = await writeSamples(storeOf('n1'), steps, checks, {
+      operation: (use) => callOperation(storeOf('n1'), use, checks.taps.clock).catch(() => {}),
+      refused: (put) => checkRefusal(storeOf('n1'), storeOf('n2'), put, checks),
     })
     for (const name of ['n2', 'n3']) await expectOn(name, `after a put on n1, a get on ${name}`)
     await cluster.stop('n1')
@@ -76,9 +80,9 @@ async function runChecks(
   })
   if (!isSound) return
   const leader = await cluster.leader()
-  const { db } = cluster.nodes.find(({ name }) => name !== leader.name)!
+  const follower = cluster.nodes.find(({ name }) => name !== leader.name)!
   for (const name of names) {
-    const context = { node: db, db, token: undefined, samples, checks }
+    const context = { node: follower.db, db: storeOf(follower.name), token, samples, checks }
     await run(`beside ${name}, ${WHERE}`, () => BUILTINS[name]!.probe!(context))
   }
 }
@@ -96,18 +100,14 @@ function unlessLate(error: unknown): never {
  * Called when n1 has refused a put. Throws if n2 accepts the same put. The message advises the author to keep the
  * deciding state in a slice, which is the part of a plugin's state that is replicated to all nodes.
  */
-async function checkRefusal(cluster: TestCluster, { key, value }: Put, checks: Checks): Promise<void> {
+async function checkRefusal(n1: Store, n2: Store, { key, value }: Put, checks: Checks): Promise<void> {
   // Repeat the put on n1 to get its error.
-  const refusal = await cluster
-    .node('n1')
-    .db.put(key, value as Value)
-    .catch((error: unknown) => error)
+  const refusal = await n1.put(key, value as Value).catch((error: unknown) => error)
   // Compare only lasting refusals by the plugin. A retryable one, as from a rate limit, may differ between nodes.
   if (!checks.isRefusal(refusal) || refusal.retryable) return
-  const { db } = cluster.node('n2')
   // Let n2 catch up. With the default consistency, a read returns only after n2 has applied all earlier writes.
-  await db.ttl(key).catch(() => {})
-  if ((await checks.unlessRefused(db.put(key, value as Value))) === undefined) return
+  await n2.ttl(key).catch(() => {})
+  if ((await checks.unlessRefused(n2.put(key, value as Value))) === undefined) return
   const advice = 'state that decides on writes belongs in a slice'
   throw new Error(`n2 accepts a put of ${shown(key)} that n1 refuses (${refusal.message}): ${advice}`)
 }

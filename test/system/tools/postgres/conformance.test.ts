@@ -8,11 +8,16 @@ import { type Fault, release, sealing } from '../../../support/sealing-plugin.ts
 const server = await startPostgres({ settings: { fsync: 'off' } })
 after(() => server.close())
 
-async function messagesOf(fault: Fault): Promise<string[]> {
+async function messagesOf(fault: Fault, hasAuth = false): Promise<string[]> {
   const skipped: string[] = []
   const findings = await pluginConformance(sealing(fault), {
     ...release,
-    postgres: { url: server.url, name: fault.replaceAll('-', '_'), pollMs: 20 },
+    config: { plugins: hasAuth ? { auth: true } : {} },
+    async exercise(service, db) {
+      const token = hasAuth ? (await db.plugin('auth').bootstrap()).token : undefined
+      await release.exercise(service, db.with({ token }))
+    },
+    postgres: { url: server.url, name: `${fault.replaceAll('-', '_')}_${hasAuth}`, pollMs: 20 },
     onSkipped: ({ check, reason }) => void skipped.push(`${check}: ${reason}`),
   })
   assert.deepEqual(
@@ -35,6 +40,14 @@ test('a plugin that keeps to the agreed settings passes', async () => {
 test('a plugin that stores less than its config says is found', async () => {
   assertOnAllKinds(
     await messagesOf('never-waits'),
+    "a process of the next release stores 'cards/a' unchanged",
+  )
+})
+
+test('with auth on, the release is tested with a token', async () => {
+  assert.deepEqual(await messagesOf('none', true), [])
+  assertOnAllKinds(
+    await messagesOf('never-waits', true),
     "a process of the next release stores 'cards/a' unchanged",
   )
 })
