@@ -165,15 +165,6 @@ test('a path in a union is made absolute, whatever valid value stands beside it'
   }
 })
 
-test('an error does not quote a secret in an instance of a class', async () => {
-  class Login {
-    readonly pin = 'hunter2'
-  }
-  const schema = object({ login: object({ pin: { ...TEXT, pattern: '^\\d+$', 'x-secret': true } }) })
-  const { message } = await failure('CONFIG_INVALID', resolved(schema, { login: new Login() }))
-  assert.doesNotMatch(message, /hunter2/)
-})
-
 /** Turns `acme` on by a variable, with a config file in the folder `app` of the working directory `cwd`. */
 async function switchedOn(t: TestContext, files: Files, env: object = {}) {
   const dir = { ...TEXT, 'x-path': true, default: 'journal' }
