@@ -15,7 +15,7 @@ import { isPlainObject } from '../config/load/layers.ts'
 const REDACTED = '[redacted]'
 const DEPTH = 8
 const SECRET_NAME =
-  /^(?:value|previous|current|expected|body|cookie|_header)$|token|secret|passw|authorization|credential|(?:private|api)[-_]?key/i
+  /^(?:value|previous|current|expected|body|cookie|_header)$|token|secret|passw|passphrase|authorization|credential|(?:private|api)[-_]?key/i
 /** What a foreign error keeps. `errors` has the causes of an `AggregateError`. */
 const KEPT = ['name', 'message', 'code', 'stack', 'cause', 'errors']
 /** The most objects that are copied for one foreign error and its causes. */

@@ -36,7 +36,10 @@ describe('the log', () => {
     log.info({ value: SECRET, key: 'k' }, 'a put')
     log.info({ request: { options: [{ token: SECRET }] } }, 'a call')
     log.info({ headers: { Authorization: SECRET, cookie: SECRET }, clusterSecret: SECRET }, 'http')
-    log.info({ private_key: SECRET, api_key: SECRET, apiKey: SECRET, 'x-api-key': SECRET }, 'keys')
+    log.info(
+      { passphrase: SECRET, private_key: SECRET, api_key: SECRET, apiKey: SECRET, 'x-api-key': SECRET },
+      'keys',
+    )
     log.child({ password: SECRET, plugin: 'acme' }).info('a child')
     log.error(new ConcordError('FORBIDDEN', 'no', { details: { token: SECRET, key: 'k' } }), 'an error')
     log.error({ err: new Error('outer', { cause: new Error('inner') }) }, 'a chain')
@@ -47,7 +50,7 @@ describe('the log', () => {
       [],
     )
     assert.ok(!all.includes('115,107,95'))
-    assert.equal(all.match(/\[redacted\]/g)?.length, 13)
+    assert.equal(all.match(/\[redacted\]/g)?.length, 14)
     assert.match(all, /"key":"k"/)
     assert.match(all, /outer/)
     assert.match(all, /inner/)
