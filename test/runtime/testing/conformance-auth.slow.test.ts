@@ -93,8 +93,10 @@ test('three nodes are checked with a token, for a plugin that refuses unknown ca
 
 test('a plugin without a slice gets no finding about a slice', async (t) => {
   useRealClock(t)
-  const plugin = pluginOf({}, 'sample', { everyMember: true, setup: () => assert.fail('broken') })
-  const { findings } = await conformanceOf(plugin, {})
+  // The node fails before it sets the plugin up.
+  const broken = pluginOf({}, 'broken', { setup: () => assert.fail('broken') })
+  const plugin = pluginOf({}, 'sample', { everyMember: true, requires: ['broken'] })
+  const { findings } = await conformanceOf(plugin, { config: { use: [broken], plugins: { broken: true } } })
   assert.deepEqual(
     findings.map((finding) => finding.split(':')[0]),
     ['lifecycle'],
