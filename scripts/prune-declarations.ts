@@ -15,7 +15,7 @@ interface Binding {
   readonly name: string
 }
 
-interface Statement {
+export interface Statement {
   /** With the comments before it. */
   readonly text: string
   readonly code: string
@@ -40,7 +40,7 @@ const EFFECT = /^(?:declare (?:module|global)|import ['"].*\.ts['"])/
 const resolve = (file: string, specifier: string): string =>
   posix.join(posix.dirname(file), specifier.replace(/\.ts$/, '.d.ts'))
 
-function parse(file: string, declaration: string): Statement[] {
+export function parse(file: string, declaration: string): Statement[] {
   return declaration.split(BOUNDARY).map((text) => {
     const code = text.replace(/^\s*\/\*[^]*?\*\//gm, '').trim()
     const [, specifier] =
