@@ -110,8 +110,12 @@ export class Expiry {
     // refuses writes gets no other entries, so it needs this empty command to remove them.
     if (keys.length === 0 && !this.#node.memory.hasExpiredRequests(this.#policy.dueTime())) return
     const { batch } = this.#node.machine.settings
-    do this.#expire(term, keys.splice(0, batch))
-    while (keys.length > 0)
+    this.#expire(term, keys.splice(0, batch))
+    while (keys.length > 0) {
+      // Each command gets an entry of its own, because an entry is applied in one step, and hooks get all its changes.
+      this.#node.proposals.seal()
+      this.#expire(term, keys.splice(0, batch))
+    }
   }
 
   /** Proposes one command, and tells its outcome to the reads that wait for its keys. */
