@@ -1,6 +1,7 @@
 // A node keeps creating the indexes of its config while it runs.
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
+import { definePlugin } from '../../../engine/plugin.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { atEnd } from '../../support/node.ts'
 
@@ -46,4 +47,29 @@ test('an index of the config does not undo the retirement of the plugin', async 
   const { db, after } = await start(t)
   await db.cluster.retire('query')
   assert.deepEqual(await after(10_000), { paths: [], missing: [] })
+})
+
+test('while a member lacks the plugin, an index of the config does not read the keys again and again', async (t) => {
+  let checkedValues = 0
+  const counting = definePlugin({
+    name: 'counting',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup: (ctx) => void ctx.hooks.read.tap(() => void checkedValues++),
+  })
+  const cluster = await testCluster({ config: { use: [counting], plugins: { counting: true } } })
+  atEnd(t, () => cluster.close())
+  const deploy = async (name: string) => {
+    await cluster.stop(name)
+    return cluster.start(name, {}, { plugins: { counting: true, query: { indexes: [TAGS] } } })
+  }
+  await (await cluster.leader()).db.put('article', { tags: ['news'] })
+  const { db } = await deploy('n1')
+  await cluster.until(() => checkedValues > 0)
+  await cluster.advance(60_000)
+  assert.equal(checkedValues, 1)
+
+  await deploy('n2')
+  await deploy('n3')
+  await cluster.until(async () => (await db.indexes.list()).length === 1, 10_000)
 })
