@@ -32,7 +32,7 @@ import {
 import { areIndexedAlike } from '../../../core/machine/indexes/index-keys.ts'
 import { keysInOrder } from '../../../core/machine/keyspace/keyspace.ts'
 import { OPTIONS } from '../call-options.ts'
-import { tryRead } from '../transforms.ts'
+import { OWN_READ, tryRead } from '../transforms.ts'
 
 /**
  * One step checks at most this many keys, and stops early after `STEP_BYTES` of values. It takes about a millisecond.
@@ -44,6 +44,11 @@ const STEP_BYTES = 256 * 1024
  * walks over all keys again. The walk recognizes the changed keys by their revisions.
  */
 const MAX_CHANGED = 16_384
+/**
+ * The store's own check of a large index lets this share of its keys wait instead. That check runs every few seconds,
+ * so with a fixed bound, steady writes would make it walk over all keys each time.
+ */
+const CHANGED_SHARE = 1 / 8
 /** An upper bound on the checks that are kept for one index. Different callers may each need their own. */
 const MAX_CHECKS = 32
 
@@ -67,6 +72,7 @@ export class IndexCheck {
   #cursor: Key | undefined = ''
   /** The store's revision when the verdict was last `sound`. Values that have not changed since then are skipped. */
   #soundUpTo: Revision = -1
+  #maxChanged = MAX_CHANGED
 
   constructor(definition: IndexDefinition) {
     this.#definition = definition
@@ -80,7 +86,7 @@ export class IndexCheck {
   written(key: Key): void {
     if (!key.startsWith(this.#definition.prefix) || this.#cursor === '') return
     this.#waiting.add(key)
-    if (this.#waiting.size <= MAX_CHANGED) return
+    if (this.#waiting.size <= this.#maxChanged) return
     this.#waiting.clear()
     this.#cursor = ''
   }
@@ -109,6 +115,8 @@ export class IndexCheck {
     }
     if (this.#cursor !== undefined) return 'pending'
     this.#soundUpTo = machine.revision
+    if (request === OWN_READ)
+      this.#maxChanged = Math.max(MAX_CHANGED, countKeys(users, definition.prefix) * CHANGED_SHARE)
     return 'sound'
   }
 
