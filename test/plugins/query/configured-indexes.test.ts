@@ -57,11 +57,12 @@ test('while a member lacks the plugin, an index of the config does not read the 
     apiVersion: 1,
     setup: (ctx) => void ctx.hooks.read.tap(() => void checkedValues++),
   })
-  const cluster = await testCluster({ config: { use: [counting], plugins: { counting: true } } })
+  const plugins: object = { counting: true }
+  const cluster = await testCluster({ config: { use: [counting], plugins } })
   atEnd(t, () => cluster.close())
   const deploy = async (name: string) => {
     await cluster.stop(name)
-    return cluster.start(name, {}, { plugins: { counting: true, query: { indexes: [TAGS] } } })
+    return cluster.start(name, {}, { plugins: { ...plugins, query: { indexes: [TAGS] } } })
   }
   await (await cluster.leader()).db.put('article', { tags: ['news'] })
   const { db } = await deploy('n1')
