@@ -485,7 +485,7 @@ function accessOf(
   input: object,
 ): readonly Access[] | undefined {
   if (access === 'public' || access === 'store') return undefined
-  const demanded = typeof access === 'function' ? access(input as never, options as never) : access
+  const demanded = typeof access === 'function' ? access(input as never, options) : access
   return checkAccessList(plugin, `operations.${name}.access`, demanded)
 }
 

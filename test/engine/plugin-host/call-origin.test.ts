@@ -106,7 +106,7 @@ for (const hasAuth of [false, true]) {
         const origins = await originsOf(async () => {
           await store.put('k', 1)
           await store.get('k')
-          await store.txn(async (tx) => void tx.put('k', (await tx.get<number>('k'))! + 1))
+          await store.txn(async (tx) => tx.put('k', (await tx.get<number>('k'))! + 1))
           await call(store, 'save')
         })
         assert.deepEqual(origins, [expected])

@@ -97,7 +97,7 @@ describe('the plugin reference', () => {
 
   test('publisher.ts lets only its own writes pass', async (t) => {
     const plugins = { publisher: { prefix: 'live/' }, auth: true, http: { port: 0 } }
-    const node = await memoryNode(t, { use: [await loadPlugin('publisher')], plugins } as never)
+    const node = await memoryNode(t, { use: [await loadPlugin('publisher')], plugins })
     const grants = [{ prefix: 'live/', permissions: ['read', 'write', 'admin'] as const }]
     const { token } = await node.plugin('auth').createToken({ name: 'ada', grants })
     const db = node.with({ token })

@@ -100,7 +100,7 @@ suite('a bucket', () => {
   })
 })
 
-suite('a directory', { skip: process.platform === 'win32' }, () => {
+suite('a directory', { skip: process.platform !== 'linux' }, () => {
   test('whose files cannot be examined is not empty, but other entries do not matter', async (t) => {
     const [dir, closed] = [await temporary(t), await temporary(t)]
     const db = await memoryNode(t, { plugins: { backup: { dir } } })

@@ -55,7 +55,7 @@ test('while a member lacks the plugin, an index of the config does not read the 
     name: 'counting',
     version: '1.0.0',
     apiVersion: 1,
-    setup: (ctx) => void ctx.hooks.read.tap(() => void checkedValues++),
+    setup: (ctx) => ctx.hooks.read.tap(() => void checkedValues++),
   })
   const plugins: object = { counting: true }
   const cluster = await testCluster({ config: { use: [counting], plugins } })
