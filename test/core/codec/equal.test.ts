@@ -5,11 +5,13 @@ import { describe, test } from 'node:test'
 
 import * as fc from 'fast-check'
 
+import { Writer } from '../../../core/codec/bytes.ts'
 import {
   WORDS_LIMIT_BYTES,
   deepEqualValues,
   hashKey,
   hashLong,
+  hashReadKey,
   hashWords,
   openStored,
 } from '../../../core/codec/index.ts'
@@ -126,6 +128,18 @@ describe('the hash', () => {
       const rope = flat.slice(0, units >> 1) + flat.slice(units >> 1)
       assert.equal(hashKey(7, twoByte), hashKey(7, flat))
       assert.equal(hashKey(7, rope), hashKey(7, flat))
+    }
+  })
+
+  test('of a key is the same when it is computed from the bytes that the key was read from', () => {
+    for (const last of ['', '\0', '\x7f', 'é', '€', '\u{1f600}']) {
+      for (let units = 0; units < 300; units++) {
+        const key = 'user/0123456789'.repeat(20).slice(0, units) + last
+        const writer = new Writer(16)
+        writer.u8(key.length & 0xff)
+        writer.utf8(key)
+        assert.equal(hashReadKey(7, key, writer.buffer, 1), hashKey(7, key), key)
+      }
     }
   })
 
