@@ -22,6 +22,7 @@ import { type Stored, compareKeys, openStored, storedOf } from '../../codec/inde
 import type { ConcordError } from '../../errors.ts'
 import { removeFact, setEncodedFact } from '../fact.ts'
 import { dueAt, find, keyAt, keysInOrder, scan } from '../keyspace/keyspace.ts'
+import { GROUP, preloadKeys } from '../keyspace/preload.ts'
 import type { Machine } from '../machine.ts'
 import { type IndexDefinition, FieldIndex } from './field-index.ts'
 import { setRules } from '../rules.ts'
@@ -189,7 +190,8 @@ export function buildIndex(
   let last = building.after
   const added: number[] = []
   undo.add(() => unique.takeBack(users, added))
-  for (const key of keys) {
+  for (const [at, key] of keys.entries()) {
+    if (at % GROUP === 0) preloadKeys(users, keys, at)
     if (!key.startsWith(prefix)) break
     const slot = find(users, key)
     last = key
