@@ -8,7 +8,7 @@
  *   key.
  *
  * A command names a limited number of keys. A node proposes its commands in rounds, and has one round under way at a
- * time. A round normally has one command. It has more if commits are slow, because due keys would otherwise pile up.
+ * time. A round normally has one command. It has more if commits are slow (expiry-rounds.ts).
  * The cost depends only on the keys that expire, not on the size of the store.
  *
  * A command carries the term in which its keys were chosen, and has no effect in any other term. So a leader's decision
@@ -24,16 +24,12 @@ import { codesOf } from '../helpers/temporary-errors.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { Clock } from '../ports.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
+import { ExpiryRounds } from './expiry-rounds.ts'
 import type { CallDeadline } from './replicated-log.ts'
 import type { NodeState } from './node-state.ts'
 
 /** Timeout of an `expire` command. Reads that wait for it have their own deadlines. */
 const EXPIRE_TIMEOUT_MS = 60_000
-/**
- * A round gets one command for each `msPerCommand` that the previous round has taken. The other two limits keep a round
- * from blocking the event loop for long.
- */
-const ROUND = { msPerCommand: 8, mostCommands: 20, mostKeys: 10_000 }
 /** The pause between two attempts of `retryExpiry`. It is shorter than an election. */
 const RETRY_MS = 50
 /**
@@ -73,8 +69,8 @@ export class Expiry {
   readonly #cleanup: TelemetryEvent<TelemetryEvents['ttl.cleanup']>
   /** The keys that reads wait for, by `idOf`, in the order in which the reads have found them. */
   readonly #awaited = new Map<string, Awaited>()
+  readonly #rounds = new ExpiryRounds()
   #commandsUnderWay = 0
-  #lastRoundMs = 0
 
   constructor(
     node: NodeState,
@@ -116,6 +112,7 @@ export class Expiry {
       this.#node.proposals.seal()
       this.#expire(term, keys.splice(0, batch))
     }
+    this.#rounds.begun(this.#commandsUnderWay, this.#node.nowMs())
   }
 
   /** Proposes one command, and tells its outcome to the reads that wait for its keys. */
@@ -123,7 +120,7 @@ export class Expiry {
     this.#commandsUnderWay++
     this.#propose(term, keys).then(
       () => {
-        this.#commandsUnderWay--
+        if (--this.#commandsUnderWay === 0) this.#rounds.ended(this.#node.nowMs())
         this.#answer(keys.map(idOf), ({ gone }) => gone.resolve())
         this.maybeExpire()
       },
@@ -163,12 +160,7 @@ export class Expiry {
   /** Chooses the keys for the next round. A full disk keeps only a small reserve, so it gets a single command. */
   #collectRound(): DueKey[] {
     const { batch } = this.#node.machine.settings
-    const commands = Math.min(
-      this.#lastRoundMs / ROUND.msPerCommand,
-      ROUND.mostCommands,
-      ROUND.mostKeys / batch,
-    )
-    const keys = [...this.#collect(batch * Math.max(1, Math.floor(commands))).values()]
+    const keys = [...this.#collect(this.#rounds.mostKeys(batch)).values()]
     if (keys.length <= batch) return keys
     const bytes = keys.reduce((sum, due) => sum + mostBytesOf(due), 0)
     return this.#node.hasSpaceFor(bytes) ? keys : keys.slice(0, batch)
@@ -192,9 +184,8 @@ export class Expiry {
     const startedMs = this.#node.nowMs()
     const encode = (writer: Writer): void => encodeExpire(writer, term, keys)
     const { expired } = await this.#node.proposeInternal<ExpireDone>(encode, EXPIRE_TIMEOUT_MS)
-    this.#lastRoundMs = this.#node.nowMs() - startedMs
     if (keys.length === 0 || !this.#cleanup.isWanted) return
-    this.#cleanup.emit({ durationMs: this.#lastRoundMs, deletedCount: expired })
+    this.#cleanup.emit({ durationMs: this.#node.nowMs() - startedMs, deletedCount: expired })
   }
 }
 

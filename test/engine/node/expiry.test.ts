@@ -163,3 +163,19 @@ test('a read of a range also has expired keys removed behind many live ones, or 
   await clock.settle()
   assert.deepEqual(read, { value: [true, 300] })
 })
+
+test('commits that are slow because of the expired keys themselves do not get ever more keys', async (t) => {
+  const { clock, log, db, raftNode } = await withDue(numbered('k', 10_000))
+  const append = log.append.bind(log)
+  let mostCommands = 0
+  // As on a narrow link, each command adds the same time.
+  t.mock.method(log, 'append', (batch: Parameters<typeof append>[0]) => {
+    mostCommands = Math.max(mostCommands, batch.entries.length)
+    clock.nowMs += 40 * batch.entries.length
+    return append(batch)
+  })
+  outcome(db.get('k0'))
+  await clock.advance(2000)
+  assert.equal(raftNode.machine.users.count, 0)
+  assert.equal(mostCommands, 2)
+})
