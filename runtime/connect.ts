@@ -24,6 +24,7 @@ import { type CallRules, checkCall, invalidOption } from '../engine/calls/call-o
 import { addWaitingMethods } from '../engine/calls/waiting-methods.ts'
 import { describe } from '../core/base/arguments.ts'
 import { inShell } from '../core/base/hints.ts'
+import { withoutCredentials } from '../core/base/quote.ts'
 import type { Dialer } from './client/client.ts'
 import { type Endpoint, dialerOf } from './client/dialer.ts'
 import { dialPath, ignoreFailedWrites } from './system/local-socket.ts'
@@ -173,7 +174,7 @@ async function partsForTarget(
   if (/^https?:/i.test(target)) return partsForEndpoints([urlOf(target)], options, builtins)
   if (/^[a-z][a-z0-9+.-]+:\/\//i.test(target)) {
     throw invalidTarget(
-      `${target}: expected the data directory of a node, such as "./data", or a URL of http or https`,
+      `${withoutCredentials(target)}: expected the data directory of a node, such as "./data", or a URL of http or https`,
     )
   }
   const checked = checkOptions(options)
@@ -442,7 +443,8 @@ function urlOf(target: unknown): URL {
   if (url === null) {
     const isHost = typeof target === 'string' && /^(?:[\w.-]+|\[[\da-f:]+\])(?::\d{1,5})?$/i.test(target)
     const hint = isHost ? `. Write "http://${target}"` : ''
-    throw invalidTarget(`found ${describe(target)}, expected a URL such as "http://127.0.0.1:4000"${hint}`)
+    const text = describe(typeof target === 'string' ? withoutCredentials(target) : target)
+    throw invalidTarget(`found ${text}, expected a URL such as "http://127.0.0.1:4000"${hint}`)
   }
   if (url.username !== '' || url.password !== '') {
     throw invalidTarget(`${url.origin}: a user or a password in it; give a token in the options`)

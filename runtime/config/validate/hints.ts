@@ -9,6 +9,7 @@
  * Concord's own keywords in a schema are `x-unit`, the unit of a number, and `x-path`, which marks a file path.
  */
 import { didYouMean, numberHint } from '../../../core/base/hints.ts'
+import { withoutCredentials } from '../../../core/base/quote.ts'
 import { isQuoted } from './odd-paths.ts'
 import { optionsOf, type Schema } from '../options.ts'
 import { configSchema } from '../schema.ts'
@@ -113,7 +114,7 @@ export const instanceHint = (keys: readonly string[]): string =>
  * For example, `['n1=host:4100']` gets `{ n1: 'host:4100' }`. Only the first item is shown.
  */
 function byName(data: readonly unknown[], schema: Schema): string {
-  const [, name = 'NAME', value] = /^(?:([\w.-]+)=)?(.+)$/.exec(String(data[0])) ?? []
+  const [, name = 'NAME', value] = /^(?:([\w.-]+)=)?(.+)$/.exec(withoutCredentials(String(data[0]))) ?? []
   const isMap = typeof schema.additionalProperties === 'object' && typeof data[0] === 'string'
   return isMap && value !== undefined ? ` Write { ${name}: ${inQuotes(value)} }, with a name for each.` : ''
 }

@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { inspect } from 'node:util'
 import { builtins } from '../../../plugins/index.ts'
 import { loadConfig } from '../../../runtime/config/index.ts'
+import { connect } from '../../../runtime/index.ts'
 import { memoryNode } from '../../support/node.ts'
 import { project } from './project.ts'
 
@@ -45,6 +46,7 @@ const mistakes: readonly (readonly [extension: string, text: string, expected: R
   ['yaml', `plugins: { backup: { s3: "s3://KEY:a/${SECRET}@bucket" } }`, /"s3:\/\/\[secret]@bucket"/],
   ['yaml', `cluster: { tls: -----BEGIN ${SECRET} }`, /found PEM text/],
   ['yaml', `storage: "redis://app:${SECRET}@db"`, /"redis:\/\/\[secret]@db"/],
+  ['yaml', `cluster: { members: ["n1=https://app:${SECRET}@db"] }`, /with a name for each/],
   ['yaml', `plugins: { auth: { embedded: sk_concord_${SECRET} } }`, /a token is not allowed/],
 ]
 
@@ -77,6 +79,16 @@ test('a plugin does not show the secret in an endpoint or a header that it refus
     await assert.rejects(memoryNode(t, { plugins }), (error: Error) => {
       assertHidden(error)
       return /endpoint|headers/.test(error.message)
+    })
+  }
+})
+
+test('connect does not show the password in a URL that it refuses', async () => {
+  const url = `redis://:${SECRET}@db`
+  for (const target of [url, [url], `https://a:${SECRET}#@db`]) {
+    await assert.rejects(connect(target), (error: Error) => {
+      assertHidden(error)
+      return error.message.includes('://[secret]@db')
     })
   }
 })
