@@ -77,6 +77,8 @@ export interface NodeGate {
   readonly refusal: () => Error | undefined
   /** After a start, waits until that state is recent enough, and rejects with the refusal. Later returns undefined. */
   readonly catchUp: (deadline: CallDeadline) => Promise<unknown> | undefined
+  /** Like `catchUp`, but resolves if there is no leader to catch up with. For calls that work without a leader. */
+  readonly tryToCatchUp: (deadline: CallDeadline) => Promise<unknown> | undefined
 }
 
 export class Admission {

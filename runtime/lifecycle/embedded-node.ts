@@ -265,7 +265,11 @@ export class OpenNode extends Kv implements Concord {
       config.limits.queueBytes,
       replicatedLog.replay,
       config.use,
-      authRefusal && { refusal: authRefusal, catchUp: (deadline) => this.#catchUpLog?.catchUp(deadline) },
+      authRefusal && {
+        refusal: authRefusal,
+        catchUp: (deadline) => this.#catchUpLog?.catchUp(deadline),
+        tryToCatchUp: (deadline) => this.#catchUpLog?.tryToCatchUp(deadline),
+      },
     )
     const mayLackPlugin = authRefusal !== undefined || config.cluster !== undefined
     const { queueBytes } = config.limits
@@ -290,7 +294,7 @@ export class OpenNode extends Kv implements Concord {
       hold: holdingAnswers(host.holds),
       status: (reader: StatusReader) => this.#status(id, reader),
       leave: async (call: CallDeadline) => {
-        const catchingUp = replicatedLog.managed && admission.gate?.catchUp(call)
+        const catchingUp = replicatedLog.managed && admission.gate?.tryToCatchUp(call)
         if (catchingUp !== undefined) await catchingUp
         return this.#shutdown.departure.leave(call)
       },

@@ -18,7 +18,7 @@
 import type { Access } from '../../../core/api/hook-events.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { RECHECK_MS, type Monitoring } from '../../calls/access-monitor.ts'
-import { type Admitted, admitLinearizably } from '../../calls/admission.ts'
+import { type Admitted, type NodeGate, admitLinearizably } from '../../calls/admission.ts'
 import type { Call } from '../../calls/call-options.ts'
 import type { CalledStore } from '../../calls/plugin-calls.ts'
 import { withGuardAccess } from '../../calls/write/guard.ts'
@@ -54,8 +54,7 @@ export function authorize(
     operation.isStoreOnly === true
       ? admission.admitOrRefresh(log, name, access, call)
       : admitLinearizably(log, admission, name, access, call)
-  // An operation may change things without the store, so the node must first know whether it may serve calls at all.
-  const catchingUp = operation.effect === 'read' ? undefined : admission.gate?.catchUp(call)
+  const catchingUp = admission.gate && catchUpFor(admission.gate, operation, access, call)
   const admitting = catchingUp === undefined ? admit() : catchingUp.then(admit)
   if (turn === undefined || !(admitting instanceof Promise)) return admitting
   return admitting.catch(async (error: unknown) => {
@@ -68,6 +67,21 @@ export function authorize(
     admission.reauthorize({ ...call, operation: name, access })
     return authorize(one, store, access, call)
   })
+}
+
+/**
+ * An operation may change or reveal things without the store, such as backup files. So a node that has just started must
+ * first know whether it may serve calls at all. Only a change of the data needs a leader in any case.
+ */
+function catchUpFor(
+  gate: NodeGate,
+  { effect, isStoreOnly, isAdminChange }: Registered['operation'],
+  access: readonly Access[],
+  call: Call,
+): Promise<unknown> | undefined {
+  if (effect === 'read')
+    return access.some(({ permission }) => permission === 'admin') ? gate.tryToCatchUp(call) : undefined
+  return isStoreOnly === true || isAdminChange === true ? gate.catchUp(call) : gate.tryToCatchUp(call)
 }
 
 /** Repeats the permission check for one call while it waits and runs. */
@@ -136,14 +150,17 @@ export class CallRights {
     const { name, operation } = this.#operation
     const { admission, log } = this.#store
     admission.checkGate()
-    if (this.#admitted !== undefined) return admission.reauthorize(this.#admitted.request)
+    const request = this.#admitted?.request
     // The operation declares no permissions, but the write may still need a check:
     // - With `'store'`, the caller needs a valid token.
     // - The caller may have passed a `guard`, a key that must exist for the write to apply. The outcome reveals whether
     //   that key exists, so the caller needs permission to read it, even with `'public'`.
     const access = withGuardAccess([], this.#call.guard)
-    if (operation.access === 'public' && access.length === 0) return undefined
-    const admit = (): Admitted | Promise<Admitted> => admission.admitOrRefresh(log, name, access, this.#call)
+    if (request === undefined && operation.access === 'public' && access.length === 0) return undefined
+    const admit = (): Admitted | Promise<Admitted> =>
+      request === undefined
+        ? admission.admitOrRefresh(log, name, access, this.#call)
+        : admission.reauthorize(request)
     return admission.gate?.catchUp(this.#call)?.then(admit) ?? admit()
   }
 

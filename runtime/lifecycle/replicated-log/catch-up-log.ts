@@ -33,6 +33,9 @@ import { asPromise } from '../../../engine/calls/write/postponed-writes.ts'
 import type { Consistency } from '../../../core/api/types.ts'
 import type { Member, MemberStatus } from '../../../core/api/status.ts'
 
+/** How long a member that has just started looks for a leader, before it runs the calls that work without one. */
+const LEADER_SEARCH_MS = 2000
+
 export class CatchUpLog implements ReplicatedLog {
   readonly #log: ReplicatedLog
   readonly #refusal: () => Error | undefined
@@ -51,6 +54,8 @@ export class CatchUpLog implements ReplicatedLog {
    */
   #admitsCalls: boolean
   #holdsEventualReads = false
+  /** When `tryToCatchUp` stops waiting for an unknown leader. Its first call sets this time. */
+  #searchEndsMs: number | undefined
 
   /**
    * @param maxBytes limits the total size of the held writes. A larger write is held only if no other is.
@@ -89,6 +94,22 @@ export class CatchUpLog implements ReplicatedLog {
   /** Waits until the node has caught up, and rejects if it must then refuse calls. Undefined if it has caught up. */
   catchUp(deadline: CallDeadline): Promise<unknown> | undefined {
     return this.#admitsCalls ? undefined : this.#readPoint('leader', 0, deadline)
+  }
+
+  /**
+   * Like `catchUp`, but resolves if no leader is known after `LEADER_SEARCH_MS`. An operator must be able to free disk
+   * space, for example, on a member that has restarted while its cluster has no majority.
+   */
+  tryToCatchUp(deadline: CallDeadline): Promise<unknown> | undefined {
+    if (this.#admitsCalls) return undefined
+    const deadlineMs = (this.#searchEndsMs ??= this.nowMs() + LEADER_SEARCH_MS)
+    if (deadline.deadlineMs <= deadlineMs) return this.catchUp(deadline)
+    const catchUpWithLeader = () => (this.status().leader === null ? undefined : this.catchUp(deadline))
+    if (this.nowMs() >= deadlineMs) return catchUpWithLeader()
+    return this.catchUp({ deadlineMs, signal: deadline.signal })?.catch((error: unknown) => {
+      if (!ConcordError.is(error) || !error.retryable) throw error
+      return catchUpWithLeader()
+    })
   }
 
   propose<R>(

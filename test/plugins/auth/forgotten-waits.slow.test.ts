@@ -13,6 +13,13 @@ function probe(effects: string[], hold?: Promise<void>): NonNullable<Config['use
   type Call = { space: { get(key: string): unknown; put(key: string, value: number): unknown } }
   const operations = {
     'probe.act': { summary: 'Acts.', access, effect: 'cluster', run: () => effects.push('acted') },
+    'probe.reveal': { summary: 'Reveals a file.', access, effect: 'read', run: () => 'secret' },
+    'probe.keep': {
+      summary: 'Writes.',
+      access,
+      effect: 'write',
+      run: ({ space }: Call) => space.put('k', 1),
+    },
     'probe.read': {
       summary: 'Reads.',
       access: 'store',
@@ -46,6 +53,7 @@ const FIRST_CALLS: Record<string, (db: Store) => Promise<unknown>[]> = {
   'a put behind an operation': (db) => [db.deleteWhere({ prefix: 'k' }), db.put('k', 1)],
   'a transaction behind a put': (db) => [db.put('k', 1), db.txn(async (tx) => tx.get('k'))],
   'an operation that acts without the store': (db) => [callByName(db, 'probe.act', [{}])],
+  "an administrator's read without the store": (db) => [callByName(db, 'probe.reveal', [{}])],
   "a read of a plugin's space": (db) => [callByName(db, 'probe.read', [{}])],
   "a write to a plugin's space": (db) => [callByName(db, 'probe.write', [{}])],
   'a new index': (db) => [db.indexes.create({ name: 'byN', prefix: 'k', path: 'n' })],
@@ -104,4 +112,45 @@ test('a member without auth refuses the calls that were waiting when the first t
   await Promise.all(refusals)
   assert.deepEqual(await cluster.node('n1').db.getMany(['held', 'k'], { token }), [undefined, 0])
   assert.deepEqual(effects, [])
+})
+
+test('a member that restarts without a majority runs the operations that need no leader', async (t) => {
+  const effects: string[] = []
+  const cluster = await testCluster({
+    discovery: true,
+    config: { use: [probe(effects)], plugins: { probe: true, autopilot: true } as object },
+  })
+  t.after(() => cluster.close())
+  await Promise.all(cluster.nodes.map(({ db }) => db.ready({ timeoutMs: 60_000 })))
+  for (const { name } of cluster.nodes) cluster.crash(name)
+  const { db } = await cluster.start('n1')
+  await callByName(db, 'probe.act', [{}])
+  assert.equal(await callByName(db, 'probe.reveal', [{ timeoutMs: 10 }]), 'secret')
+  assert.deepEqual(effects, ['acted'])
+  await assert.rejects(db.cluster.leave(), { code: 'CHANGE_REFUSED', message: /reaches no leader/ })
+})
+
+test('a member without auth refuses the write of an operation that began while it had no leader', async (t) => {
+  let plugins: object = { auth: true, ...OTHERS }
+  const config = {
+    use: [probe([])],
+    get plugins() {
+      return plugins
+    },
+  }
+  const cluster = await testCluster({ config })
+  t.after(() => cluster.close())
+  await cluster.stop('n3')
+  const { db: admin } = await cluster.leader()
+  const { token } = await admin.plugin('auth').bootstrap()
+  const { revision } = await admin.status({ token })
+  cluster.partition(['n1', 'n2'], ['n3'])
+  plugins = OTHERS
+  const { db } = await cluster.start('n3')
+  await assert.rejects(callByName(db, 'probe.act', [{ timeoutMs: 10 }]), { code: 'NO_LEADER' })
+  await callByName(db, 'probe.act', [{}])
+  const refusal = assert.rejects(callByName(db, 'probe.keep', [{}]), REFUSED)
+  cluster.heal()
+  await refusal
+  assert.equal((await admin.status({ token, consistency: 'strong' })).revision, revision)
 })
