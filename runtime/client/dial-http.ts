@@ -23,6 +23,7 @@ import { CONNECT_PATH, CONNECT_PROTOCOL } from '../../engine/plugin-host/routes/
 import { KEEP_ALIVE_MS } from '../protocol/frames.ts'
 import { errorOf } from '../protocol/messages.ts'
 import { outside } from '../system/system-ports.ts'
+import { timePerAddress } from '../system/time-per-address.ts'
 import { untraced } from '../../engine/helpers/untraced.ts'
 import type { OverdueDial } from './client.ts'
 import type { Endpoint } from './dialer.ts'
@@ -108,6 +109,7 @@ function upgrade(
     // Check the certificate even if `NODE_TLS_REJECT_UNAUTHORIZED=0` is set, because the token must reach only a
     // trusted server.
     rejectUnauthorized: true,
+    ...timePerAddress(timeoutMs),
     headers: {
       connection: 'Upgrade',
       upgrade: CONNECT_PROTOCOL,

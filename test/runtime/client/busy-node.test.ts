@@ -1,13 +1,15 @@
 // A client keeps its place in the queue of a node that is slow to accept connections.
 
 import assert from 'node:assert/strict'
+import dns from 'node:dns'
 import { once } from 'node:events'
+import { stat } from 'node:fs'
 import { type AddressInfo, type Socket, connect as connectSocket, createServer } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { type Remote, connect } from '../../../runtime/index.ts'
 import { KIND } from '../../../runtime/protocol/frames.ts'
 import type { RequestHead } from '../../../runtime/protocol/messages.ts'
-import { type ManualClock, stopSystemClock } from '../../support/clock.ts'
+import { type ManualClock, stopSystemClock, useRealClock } from '../../support/clock.ts'
 import { fakeNode } from '../../support/endpoint.ts'
 import { api } from '../../support/http-api.ts'
 import { atEnd } from '../../support/node.ts'
@@ -163,4 +165,23 @@ test('a stream that was slow to begin has the default timeout to resume', async 
   assert.ok(Number(timeoutsMs[1]) > 1000, `${String(timeoutsMs[1])} ms`)
   await db.close()
   await reading
+})
+
+test('a busy client reaches a node that listens only at the first address of its host', async (t) => {
+  useRealClock(t)
+  const { url } = await api(t, {}, { shutdownMs: 0 })
+  const addresses = [
+    { address: '127.0.0.1', family: 4 },
+    { address: '::1', family: 6 },
+  ]
+  t.mock.method(dns, 'lookup', (_host: string, _options: object, done: (...result: unknown[]) => void) =>
+    // Answer from the thread pool, as a real lookup does. The application then blocks the rest of that pass.
+    stat('.', () => {
+      done(null, addresses)
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300)
+    }),
+  )
+  const db = await connect(`http://localhost:${new URL(url).port}`, { lazy: true })
+  atEnd(t, () => db.close())
+  assert.equal(await db.get('absent'), undefined)
 })

@@ -7,7 +7,7 @@ import { stat } from 'node:fs'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { test, type TestContext } from 'node:test'
 
-import { ManualClock } from '../../support/clock.ts'
+import { ManualClock, useRealClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
 import { bytes, connected, startNode, type TestNode, text } from './nodes.ts'
 
@@ -67,6 +67,7 @@ for (const [name, options] of [
   ['plain', { security: { kind: 'plain', insecure: false } }],
 ] as const) {
   test(`a busy node reaches a peer that listens only at the first address of its host (${name})`, async (t) => {
+    useRealClock(t)
     const [dialler, peer] = [await startNode(t, 'a', options), await startNode(t, 'b', options)]
     const addresses = [
       { address: '127.0.0.1', family: 4 },
