@@ -162,3 +162,23 @@ test('a link that has proved fast carries megabytes without waiting for a round 
   await link.open()
   await write
 })
+
+test('writes that wait for the link leave the whole queue of the client to further calls', async (t) => {
+  const limits = { queueBytes: 2 ** 20 }
+  const node = await memoryNode(t, { shutdownMs: 1, limits, plugins: { http: { port: 0 } } })
+  const link = await openSlowLink(new URL(node.plugin('http').url!).host, systemPorts)
+  atEnd(t, () => link.close())
+  const db = await connect(`http://${link.address}`, { shutdownMs: 0 })
+  atEnd(t, () => db.close())
+  await link.silence('forward')
+  const abort = new AbortController()
+  const writes = times(20, () => rejection(db.put('large', VALUE, { ...PATIENT, signal: abort.signal })))
+  await new Promise((resolve) => setImmediate(resolve))
+  const read = db.get('absent', PATIENT)
+  await new Promise((resolve) => setImmediate(resolve))
+  // The first write may have begun to cross the link, but none has done so completely.
+  abort.abort()
+  for (const error of await Promise.all(writes)) assert.equal(error.code, 'ABORT_ERR')
+  await link.open()
+  assert.equal(await read, undefined)
+})
