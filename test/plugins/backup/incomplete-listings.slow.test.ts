@@ -83,6 +83,18 @@ suite('a bucket', () => {
     await db.backup.create()
   })
 
+  test('may leave all fields out of an empty listing of the founding records', async (t) => {
+    const { server, s3 } = await bucket(t)
+    server.intercept = ({ query }, response) => {
+      if (query.get('prefix') !== 'concord_founding_') return false
+      response.end('<ListBucketResult></ListBucketResult>')
+      return true
+    }
+    const db = await memoryNode(t, { plugins: { backup: { s3 } } })
+    const { name } = await db.backup.create()
+    assert.deepEqual(await namesIn(db), [name])
+  })
+
   test('may refuse large pages, other prefixes, and reads of missing objects', async (t) => {
     const { server, s3 } = await bucket(t)
     server.refuse = ({ method, key, query }) => {
