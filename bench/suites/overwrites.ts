@@ -6,22 +6,22 @@ import { type Figures, resultOf } from '../single/rounds.ts'
 import type { Suite } from '../suite.ts'
 
 const SIZES = {
-  full: { smallKeys: 100_000, largeKeys: 1_000_000, overwrites: 1_000_000, rounds: 3 },
-  quick: { smallKeys: 1000, largeKeys: 10_000, overwrites: 10_000, rounds: 1 },
+  full: { smallKeys: 100_000, largeKeys: 1_000_000, overwrites: 1_000_000 },
+  quick: { smallKeys: 1000, largeKeys: 10_000, overwrites: 10_000 },
 }
 const NEEDED_MEMORY_BYTES = 3 * 2 ** 30
 
-export const overwritesSuite: Suite = async ({ quick }, say) => {
+export const overwritesSuite: Suite = async ({ quick, plan }, say) => {
   if (process.platform !== 'linux' || (!quick && freemem() < NEEDED_MEMORY_BYTES)) {
     say('skipped, because this suite needs Linux and 3 GiB of free memory')
     return { measured: [], ratios: [] }
   }
-  const { smallKeys, largeKeys, overwrites, rounds: roundCount } = quick ? SIZES.quick : SIZES.full
+  const { smallKeys, largeKeys, overwrites } = quick ? SIZES.quick : SIZES.full
   const child = new URL('../growth/overwrites-child.ts', import.meta.url)
   const measure = (keys: number): Promise<Figures> => reportOf(child, [String(keys), String(overwrites)])
   const rounds: [large: Figures, small: Figures][] = []
-  while (rounds.length < roundCount) {
-    say(`round ${rounds.length + 1} of ${roundCount}`)
+  while (rounds.length < plan.rounds) {
+    say(`round ${rounds.length + 1} of ${plan.rounds}`)
     rounds.push([await measure(largeKeys), await measure(smallKeys)])
   }
   const result = resultOf('overwrite of 1 KiB', rounds, 'a tenth of the keys')

@@ -34,6 +34,6 @@ export function mayLogGrow(
   )
   const mostHeapBytes = (heapQuotaBytes - heapUsedBytes) * SHARE_OF_FREE_QUOTA
   if (cost.logBytes >= mostLogBytes || cost.entryCount * ENTRY_HEAP_BYTES >= mostHeapBytes) return false
-  // Small commands are slow to replay for their size. The longer log must not make a start more than twice as slow.
+  // Small commands are slow to replay for their size. The longer log should at most double the time of a start.
   return cost.replayUs < cost.loadUs(machine)
 }
