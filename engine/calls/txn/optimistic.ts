@@ -358,8 +358,7 @@ class Attempt implements Transaction {
   delete(key: Key, options?: unknown, collection?: unknown): void {
     this.#checkOpen('write')
     checkKey(key)
-    // A number is the position that `Array.from` passes to its callback.
-    if (typeof options !== 'number') checkInnerCall(options, DELETE_OPTIONS, collection)
+    checkInnerCall(options, DELETE_OPTIONS, collection)
     this.#written.set(key, () => undefined)
     this.#writes.push({ op: 'delete', key })
   }

@@ -90,7 +90,6 @@ test('the methods of tx and of local work as callbacks', async (t) => {
     assert.deepEqual(await Promise.all(Array.from(keys, tx.get, tx)), [1, 1, 1])
     keys.slice(0, 2).forEach(tx.delete, tx)
     new Set(['c']).forEach(tx.delete, tx)
-    Array.from(keys, tx.delete, tx)
   })
   assert.deepEqual(await db.getMany(keys), [undefined, undefined, undefined])
 })
