@@ -36,6 +36,7 @@ export const CHUNKS: readonly Chunk[] = [
     'runtime/protocol/',
     'runtime/waiting-calls/',
     'engine/plugin-host/operations/operation-calls.ts',
+    'engine/calls/order/store-calls.ts',
     'engine/calls/txn/key-locks.ts',
   ),
   named('client', 'runtime/client/open-client.ts'),

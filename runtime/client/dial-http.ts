@@ -13,7 +13,7 @@
  */
 import { type IncomingMessage, request as requestHttp } from 'node:http'
 import { request as requestHttps } from 'node:https'
-import type { Socket } from 'node:net'
+import { getDefaultAutoSelectFamilyAttemptTimeout, type Socket } from 'node:net'
 import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { withDeadline } from '../../core/base/time.ts'
@@ -109,7 +109,7 @@ function upgrade(
     // Check the certificate even if `NODE_TLS_REJECT_UNAUTHORIZED=0` is set, because the token must reach only a
     // trusted server.
     rejectUnauthorized: true,
-    ...timePerAddress(timeoutMs),
+    ...timePerAddress(getDefaultAutoSelectFamilyAttemptTimeout(), timeoutMs),
     headers: {
       connection: 'Upgrade',
       upgrade: CONNECT_PROTOCOL,
