@@ -1,4 +1,4 @@
-import { mkdtempSync, rmSync } from 'node:fs'
+import { chmodSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
@@ -8,6 +8,8 @@ import { join } from 'node:path'
  */
 export function ownTemporary(): void {
   const dir = mkdtempSync(join(tmpdir(), 'concord-backup-'))
+  // Other test files share this process, and one that gives up root must still reach its own files.
+  chmodSync(dir, 0o755)
   process.env['TMPDIR'] = dir
   process.on('exit', () => rmSync(dir, { recursive: true, force: true }))
 }
