@@ -125,6 +125,8 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     await shows(row(MARKUP), `failed ${MARKUP} ${hostname()}`)
     await shows(row('report'), /^report .* UTC \d{4}-\S+ \S+ UTC\+9 [\d.]+ m?s ok .* \d+ ok Run now… Pause$/)
     await checkAppearance(page, 'schedules')
+    // The fake clock cannot cancel the real timer of an earlier message, which would then remove a later message.
+    await shows(page.locator('.toast'), /^$/)
     await page.clock.setFixedTime(Date.now() + 3_600_000)
     await shows(row(MARKUP), 'overdue')
     await page.clock.setSystemTime(Date.now())
