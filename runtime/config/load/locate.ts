@@ -115,7 +115,7 @@ async function configKey(manifest: string): Promise<string | undefined> {
 }
 
 /**
- * Whether the key `concord` describes the plugin in this package, and so is no config. A `plugin` that is not a name is
+ * Whether the key `concord` declares this package's plugin, and not a config. A `plugin` that is not a name is
  * probably a misspelt `plugins`.
  */
 function declaresPlugin(fields: unknown): boolean {

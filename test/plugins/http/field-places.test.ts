@@ -129,7 +129,7 @@ test('a route keeps the fields of an open body, and a name that it declares twic
   assert.deepEqual(data, { params: { name: 'old' }, query: { note: 'option' }, body })
 })
 
-test('a route keeps the entries of a map in its body, and moves a field that is no entry', async (t) => {
+test('a route keeps the entries of a map in its body, and moves the other fields', async (t) => {
   const text = { type: 'string' }
   const entries = { name: 'other', owner: 'shop', tier: 'front' }
   for (const [schema, body, query] of [

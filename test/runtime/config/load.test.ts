@@ -167,7 +167,7 @@ describe('where the config is looked for', () => {
     assert.match(other.message, /concord\.config\.yaml and the key "concord" of package\.json/)
   })
 
-  test('the declaration of a plugin in its package.json is no config', async (t) => {
+  test('the declaration of a plugin in its package.json is not taken for a config', async (t) => {
     const files = { 'package.json': '{ "concord": { "plugin": "acme", "callOptions": ["unstamped"] } }' }
     assert.equal((await loadConfig({ cwd: project(t, files), env })).file, undefined)
     const cwd = project(t, { ...files, 'concord.config.json': '{}' })
