@@ -7,9 +7,9 @@
  * The difficulty is that a tap decides by this node's state (its state machine, or "machine"), which may lag behind the
  * cluster. So an `authorize` tap names, in `decidedBy`, the key on which it based its decision. The plugin `auth` names
  * one key that changes whenever any token loses a permission. Such a key is in the plugin's space, a set of keys that
- * is separate from the users' keys. The key together with its current revision is the call's "rights revision".
+ * is separate from the users' keys. The key together with its current revision is the call's "permissions revision".
  *
- * - The state may allow too much. So a write carries its rights revision in the header of its command. If the key had
+ * - The state may allow too much. So a write carries its permissions revision in the header of its command. If the key had
  *   revision 7 at the admission and has 9 when the command is applied, the write is refused and authorized again. A
  *   linearizable read calls `recheck` once the state is known to be current.
  * - The state may allow too little, for example if the token was just created on another node. `admitOrRefresh` then
@@ -32,11 +32,11 @@ import { type Hooks, callWrite, valuePlugins } from '../../core/hooks/hooks.ts'
 import type { ReadTaps } from '../../core/hooks/read-taps.ts'
 import { valueToRewrite } from './write/rewritten-value.ts'
 import { TransformedWrites } from './write/transformed-writes.ts'
-import { RightsOrder } from './write/rights-order.ts'
+import { PermissionsOrder } from './write/permissions-order.ts'
 import type { Access, CallRequest, Write } from '../../core/api/hook-events.ts'
 import type { CallDeadline, ReplicatedLog } from '../node/replicated-log.ts'
 import {
-  type RightsRevision,
+  type PermissionsRevision,
   type Header,
   type Keyspace,
   type Machine,
@@ -63,12 +63,12 @@ const MAX_HEADERS = 1000
 const NODE_STATUS_CALLS: ReadonlySet<string> = new Set(['status', 'members'])
 
 /**
- * An admitted call with its rights revision. `rights` is undefined if no tap has set `decidedBy`, or if the plugin's
+ * An admitted call with its permissions revision. `permissions` is undefined if no tap has set `decidedBy`, or if the plugin's
  * space has not been written to yet.
  */
 export interface Admitted {
   readonly request: CallRequest
-  readonly rights: RightsRevision | undefined
+  readonly permissions: PermissionsRevision | undefined
 }
 
 /** Lets a node refuse all callers, whatever the taps say, because its config lacks a plugin that protects the data. */
@@ -96,8 +96,8 @@ export class Admission {
   readonly hasNoWriteTaps: boolean
   /** Keeps the order of writes that cannot be proposed at once, for example because they wait for a `write` tap. */
   readonly postponedWrites: PostponedWrites
-  /** Keeps later writes from overtaking a write that has to be authorized again because its rights have changed. */
-  readonly rightsOrder: RightsOrder
+  /** Keeps later writes from overtaking a write that has to be authorized again because its permissions have changed. */
+  readonly permissionsOrder: PermissionsOrder
   /** A buffer that is reused to encode commands. */
   readonly scratch = new Writer()
   /** A plugin taps `write`. */
@@ -120,15 +120,15 @@ export class Admission {
   readonly hasNoTaps: boolean
   /** A plugin that is not built in taps one of these three hooks. Only such a tap may use a call's signal. */
   readonly hasForeignTaps: boolean
-  /** Caches the last result of `#rightsNow`. Most calls between two changes of the store can reuse it. */
+  /** Caches the last result of `#permissionsNow`. Most calls between two changes of the store can reuse it. */
   #latest: Latest | undefined
-  /** The cache of `headerOf`, by actor. All its headers have the rights revision `#headersUnder`. */
+  /** The cache of `headerOf`, by actor. All its headers have the permissions revision `#headersUnder`. */
   readonly #headers = new Map<string | undefined, Header>()
-  #headersUnder: RightsRevision | undefined
+  #headersUnder: PermissionsRevision | undefined
 
   /**
    * @param machine returns this node's current state machine.
-   * @param limitBytes bounds the memory of the writes that wait in `postponedWrites`, and separately in `rightsOrder`.
+   * @param limitBytes bounds the memory of the writes that wait in `postponedWrites`, and separately in `permissionsOrder`.
    * @param foreign the names of the plugins that are not built in.
    */
   constructor(
@@ -144,7 +144,7 @@ export class Admission {
     this.#machine = machine
     this.replay = replay
     this.postponedWrites = new PostponedWrites(limitBytes)
-    this.rightsOrder = new RightsOrder(limitBytes)
+    this.permissionsOrder = new PermissionsOrder(limitBytes)
     this.authorizes = hooks.authorize.isUsed()
     this.hasNoWriteTaps = !hooks.authorize.isUsed() && !hooks.write.isUsed()
     this.hasWriteHooks = hooks.write.isUsed()
@@ -184,7 +184,7 @@ export class Admission {
   }
 
   /**
-   * Like `admit`, for a read that completes synchronously and therefore needs no rights revision. Returns false if the
+   * Like `admit`, for a read that completes synchronously and therefore needs no permissions revision. Returns false if the
    * refusal is based on this node's state. That state may be out of date, so the caller must go on to `admitOrRefresh`.
    * Any other refusal is thrown.
    */
@@ -249,9 +249,12 @@ export class Admission {
    * waited, for example for a current state. Throws if the call is refused now.
    */
   recheck(admitted: Admitted): Admitted {
-    const { request, rights } = admitted
+    const { request, permissions } = admitted
     this.checkGate()
-    if (rights === undefined || this.#rightsNow(request.decidedBy!)?.revision === rights.revision)
+    if (
+      permissions === undefined ||
+      this.#permissionsNow(request.decidedBy!)?.revision === permissions.revision
+    )
       return admitted
     return this.reauthorize(request)
   }
@@ -320,39 +323,40 @@ export class Admission {
       throw error
     }
     const { decidedBy } = request
-    if (decidedBy === undefined) return { request, rights: undefined }
+    if (decidedBy === undefined) return { request, permissions: undefined }
     // If this call is made by a plugin's operation whose own check was deferred, check that operation too. It may need
-    // more permissions than this call, and the rights revision returned here has to vouch for both.
+    // more permissions than this call, and the permissions revision returned here has to vouch for both.
     deferredCheckIn(request.options)?.recheck()
-    return { request, rights: this.#rightsNow(decidedBy) }
+    return { request, permissions: this.#permissionsNow(decidedBy) }
   }
 
-  /** The current rights revision for a key of a plugin's space; undefined if the space has not been written to yet. */
-  #rightsNow(decidedBy: DecidedBy): RightsRevision | undefined {
+  /** The current permissions revision for a key of a plugin's space; undefined if the space has not been written to yet. */
+  #permissionsNow(decidedBy: DecidedBy): PermissionsRevision | undefined {
     const machine = this.#machine()
     const latest = this.#latest
-    if (latest?.decidedBy === decidedBy && latest.storeRevision === machine.revision) return latest.rights
+    if (latest?.decidedBy === decidedBy && latest.storeRevision === machine.revision)
+      return latest.permissions
     const space = pluginSpace(machine, decidedBy.plugin)
     if (space === undefined) return undefined
     const { key } = decidedBy
     const revision = revisionOf(space, key)
-    const isSame = latest?.decidedBy === decidedBy && latest.rights.revision === revision
-    const rights = isSame ? latest.rights : { space: space.id, key, revision }
-    this.#latest = { decidedBy, storeRevision: machine.revision, rights }
-    return rights
+    const isSame = latest?.decidedBy === decidedBy && latest.permissions.revision === revision
+    const permissions = isSame ? latest.permissions : { space: space.id, key, revision }
+    this.#latest = { decidedBy, storeRevision: machine.revision, permissions }
+    return permissions
   }
 
   /**
    * Returns the header for a command that has no request id, trace or guard. The writes of an actor share one header
-   * object for as long as the rights revision stays the same.
+   * object for as long as the permissions revision stays the same.
    */
-  headerOf(actor: string | undefined, rights: RightsRevision): Header {
-    if (this.#headersUnder !== rights) this.#headers.clear()
-    this.#headersUnder = rights
+  headerOf(actor: string | undefined, permissions: PermissionsRevision): Header {
+    if (this.#headersUnder !== permissions) this.#headers.clear()
+    this.#headersUnder = permissions
     const known = this.#headers.get(actor)
     if (known !== undefined) return known
     if (this.#headers.size >= MAX_HEADERS) this.#headers.clear()
-    const header = sharedHeader({ space: USERS, actor, rights })
+    const header = sharedHeader({ space: USERS, actor, permissions })
     this.#headers.set(actor, header)
     return header
   }
@@ -450,7 +454,7 @@ export function admitLinearizably(
   call: Call,
 ): Admitted | Promise<Admitted> {
   const admitting = admission.admitOrRefresh(log, operation, access, call)
-  return !(admitting instanceof Promise) && admitting.rights === undefined
+  return !(admitting instanceof Promise) && admitting.permissions === undefined
     ? admitting
     : recheckAtReadPoint(log, admission, admitting, call)
 }
@@ -481,7 +485,7 @@ type DecidedBy = NonNullable<CallRequest['decidedBy']>
 interface Latest {
   readonly decidedBy: DecidedBy
   readonly storeRevision: number
-  readonly rights: RightsRevision
+  readonly permissions: PermissionsRevision
 }
 
 function requestOf(

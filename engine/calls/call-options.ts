@@ -233,7 +233,7 @@ function checkGiven(
 
 /**
  * Merges the options of a call, or of `with`, over the defaults of its store. An explicit `undefined` never removes a
- * default. Otherwise a wrapper that passes on an optional argument could gain rights, write without its lock, or miss
+ * default. Otherwise a wrapper that passes on an optional argument could gain permissions, write without its lock, or miss
  * the abort of its store's signal.
  */
 export function mergeOptions(defaults: StoreDefaults, given: object | undefined): CopiedOptions {

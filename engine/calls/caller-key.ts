@@ -16,14 +16,14 @@ function idOf(object: object): number {
 /**
  * Returns a string by which you can tell whether two `db` objects of one store have the same caller. They get the same
  * string if their default options match, apart from `signal` and `timeoutMs`. Their calls then have the
- * same rights, so they may share a stream or a write. That holds for `call.store` in all calls of one operation, too.
+ * same permissions, so they may share a stream or a write. That holds for `call.store` in all calls of one operation, too.
  * It contains the token of the store: do not log it.
  */
 export const callerKey = (store: Store): string =>
   (store as { readonly [CALLER_KEY]?: () => string })[CALLER_KEY]?.() ?? callerKeyOf(store, {})
 
 /**
- * Options of plugins count like the token, because hooks may derive rights from them. Their objects are compared by
+ * Options of plugins count like the token, because hooks may derive permissions from them. Their objects are compared by
  * identity, and guards by their contents: each call of a client brings a copy.
  *
  * @param origin what a store has in common with all that `with` derives from it.

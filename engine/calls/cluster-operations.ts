@@ -14,8 +14,8 @@
  * - Before the call begins, the node waits until its state is confirmed to be current (`log.readPoint`), and
  *   authorizes the call again.
  * - The token may still be revoked after that. So the calls that use `operate`, and `cluster.retire`, send along the
- *   revision of the key (`rights`). The leader or the state machine refuses a call whose `rights` are out of date. If
- *   the call has had no effect yet, `withCurrentRights` authorizes it again and retries.
+ *   revision of the key (`permissions`). The leader or the state machine refuses a call whose `permissions` are out of date. If
+ *   the call has had no effect yet, `withCurrentPermissions` authorizes it again and retries.
  */
 import { type Call, NO_DETAILS, OPTIONS, throwIfAborted, withGrace } from './call-options.ts'
 import type { Status } from '../../core/api/status.ts'
@@ -50,7 +50,9 @@ async function operate(
   const { log } = backend
   const admitted = await admit(backend, name, call)
   return continueInBackground(log, call, 'the change of the cluster', () =>
-    withCurrentRights(backend, admitted, call, ({ rights }) => log.operate(change, { ...call, rights })),
+    withCurrentPermissions(backend, admitted, call, ({ permissions }) =>
+      log.operate(change, { ...call, permissions }),
+    ),
   )
 }
 
@@ -207,8 +209,8 @@ export const clusterOperations: readonly StoreOperation[] = [
       // Retiring a plugin lets nodes start without it. It is a command in the log, so it does not use `operate`.
       checkPluginName(plugin)
       const retire = async (admitted: Admitted): Promise<unknown> => {
-        const done = await withCurrentRights(backend, admitted, call, ({ request, rights }) => {
-          const header = { space: USERS, actor: request.actor, rights }
+        const done = await withCurrentPermissions(backend, admitted, call, ({ request, permissions }) => {
+          const header = { space: USERS, actor: request.actor, permissions }
           return backend.log.propose<RetireDone>((writer) => encodeSliceRetire(writer, header, plugin), call)
         })
         const pending = await backend.log.confirmRetirement(call)
@@ -225,7 +227,7 @@ export const clusterOperations: readonly StoreOperation[] = [
  * which the authorization relied has changed. So before each retry, the node catches up with the leader and authorizes
  * the call again. Rejects if the caller has lost the permission.
  */
-async function withCurrentRights<R>(
+async function withCurrentPermissions<R>(
   { log, admission }: Backend,
   first: Admitted,
   call: Call,

@@ -5,7 +5,7 @@
  *
  * Two things must not rely on that older state:
  *
- * - A check of a caller's rights could accept a token that was revoked. So the check consults `mayBeOlder`.
+ * - A check of a caller's permissions could accept a token that was revoked. So the check consults `mayBeOlder`.
  * - A stream that begins "now", such as a watch, would report old writes as new. So it begins at `finalRevision`. A
  *   revision is the number that the store gives to a write.
  *

@@ -16,7 +16,7 @@
  * - Cluster time is the clock with which entries are stamped. A key is "due" when its TTL has ended by that clock.
  */
 import type { Writer } from '../../core/codec/bytes.ts'
-import type { CommandResult, RightsRevision, Machine } from '../../core/machine/index.ts'
+import type { CommandResult, PermissionsRevision, Machine } from '../../core/machine/index.ts'
 import type { Deadline } from '../ports.ts'
 import type { Consistency } from '../../core/api/types.ts'
 import type { Member, MemberStatus, Status } from '../../core/api/status.ts'
@@ -39,11 +39,11 @@ export interface CallDeadline extends Deadline {
 }
 
 /**
- * A call whose permissions have been checked. `rights` names the key that granted them, such as the record of the
+ * A call whose permissions have been checked. `permissions` names the key that granted them, such as the record of the
  * caller's token, and that key's revision. The node that carries out the call checks that the key is unchanged.
  */
 export interface AuthorizedCall extends CallDeadline {
-  readonly rights?: RightsRevision | undefined
+  readonly permissions?: PermissionsRevision | undefined
 }
 
 export interface ReplicatedLog {

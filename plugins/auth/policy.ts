@@ -26,7 +26,7 @@ export interface Role {
 }
 
 /** The permissions of a token: its roles by name, and its own grants. */
-export interface Rights {
+export interface Permissions {
   readonly roles: readonly string[]
   readonly grants: readonly Grant[]
 }
@@ -54,7 +54,7 @@ export interface Ruling {
 
 /** All grants of a token, including those of its roles. A deleted role gives none. */
 export function rulingsOf(
-  { roles, grants }: Rights,
+  { roles, grants }: Permissions,
   roleNamed: (name: string) => Role | undefined,
 ): Ruling[] {
   const byRole = roles.flatMap((name) =>

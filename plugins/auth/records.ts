@@ -1,5 +1,5 @@
 /** The records of auth in its replicated space, and their keys. */
-import type { Grant, Rights } from './policy.ts'
+import type { Grant, Permissions } from './policy.ts'
 
 /** Changes whenever a token loses a permission: see `CallRequest.decidedBy`. */
 export const EPOCH = 'epoch'
@@ -21,7 +21,7 @@ export const USED = 'used/'
 export const ROLES = 'role/'
 
 /** A token as it is stored, without its secret. */
-export interface TokenRecord extends Rights {
+export interface TokenRecord extends Permissions {
   readonly name: string
   readonly hash: Uint8Array
   /** By the wall clock; only for display. */

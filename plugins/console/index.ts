@@ -6,7 +6,7 @@ import { definePlugin, type Context } from '../../engine/plugin.ts'
 import { CallHistory } from './call-history.ts'
 import { listNames } from './list-names.ts'
 import type { ConsoleReport } from './report.ts'
-import { rightsIn, rightsRoute } from './rights.ts'
+import { permissionsIn, permissionsRoute } from './permissions.ts'
 import { pageRoutes } from './routes.ts'
 import { saveRoute } from './save.ts'
 import { type ConsoleService, serviceOf } from './service.ts'
@@ -29,9 +29,9 @@ export const consolePlugin = definePlugin({
       catchUp()
       return { atMs: ctx.clock.wallMs(), calls: history.samples(), disk: diskOf(ctx) }
     })
-    const rightsOf = rightsIn(ctx)
-    for (const route of [...pageRoutes, rightsRoute(rightsOf), saveRoute]) ctx.routes.add(route)
-    return serviceOf(http, rightsOf)
+    const permissionsOf = permissionsIn(ctx)
+    for (const route of [...pageRoutes, permissionsRoute(permissionsOf), saveRoute]) ctx.routes.add(route)
+    return serviceOf(http, permissionsOf)
   },
 })
 

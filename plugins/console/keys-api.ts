@@ -1,7 +1,7 @@
 /** What the node and the page's Keys view share: the shapes of results, and how keys form folders. */
 
 /** The prefixes on which a token has each permission; `''` stands for all keys. */
-export type Rights = Readonly<Record<'read' | 'write' | 'delete', readonly string[]>>
+export type Permissions = Readonly<Record<'read' | 'write' | 'delete', readonly string[]>>
 
 /** A key, or a folder. */
 export interface ListedName {

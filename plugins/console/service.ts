@@ -1,5 +1,5 @@
 /** The plugin's service, and what its operation needs besides. */
-import type { RightsOf } from './rights.ts'
+import type { PermissionsOf } from './permissions.ts'
 
 /** The service behind `db.plugin('console')`. */
 export interface ConsoleService {
@@ -10,16 +10,19 @@ export interface ConsoleService {
   readonly url: string | undefined
 }
 
-const rights = new WeakMap<ConsoleService, RightsOf>()
+const permissions = new WeakMap<ConsoleService, PermissionsOf>()
 
-export function serviceOf(http: { readonly url: string | undefined }, rightsOf: RightsOf): ConsoleService {
+export function serviceOf(
+  http: { readonly url: string | undefined },
+  permissionsOf: PermissionsOf,
+): ConsoleService {
   const service = Object.freeze({
     get url() {
       return http.url && `${http.url}/console`
     },
   })
-  rights.set(service, rightsOf)
+  permissions.set(service, permissionsOf)
   return service
 }
 
-export const rightsOfService = (service: ConsoleService): RightsOf => rights.get(service)!
+export const permissionsOfService = (service: ConsoleService): PermissionsOf => permissions.get(service)!

@@ -110,7 +110,7 @@ function skipHeader(reader: Reader, flags: number): number {
   if ((flags & FLAG.actor) !== 0) skipText(reader)
   if ((flags & FLAG.requestId) !== 0) skipText(reader)
   if ((flags & FLAG.trace) !== 0) skipText(reader)
-  if ((flags & FLAG.rights) !== 0) {
+  if ((flags & FLAG.permissions) !== 0) {
     reader.varint()
     skipText(reader)
     reader.varint()

@@ -17,7 +17,7 @@ import {
   COMMAND_VERSION,
   type Compare,
   FLAG,
-  type RightsRevision,
+  type PermissionsRevision,
   type HashTable,
   type Header,
   KIND,
@@ -31,7 +31,7 @@ import type { RestorePlan } from '../restore/restore-plan.ts'
 
 /** The size limit for the amount of an increment, and for a setting. It allows bigints of up to about 8,000 bits. */
 const MAX_BY_BYTES = 1024
-/** The initial buffer size in `sharedHeader`. It is enough for most headers with the fields `actor` and `rights`. */
+/** The initial buffer size in `sharedHeader`. It is enough for most headers with the fields `actor` and `permissions`. */
 const SHARED_HEADER_BYTES = 64
 
 /** Appends one encoded command to the data of an entry. */
@@ -258,12 +258,12 @@ export function encodeRestore(writer: Writer, header: Header, plan: RestorePlan)
 
 /** Writes the first three bytes and the header. `flags` is `FLAG.ttl` or 0. The header's flags are added here. */
 export function writeHeader(writer: Writer, kind: number, flags: number, header: Header): void {
-  const { actor, requestId, trace, rights, fingerprint, guard, encoded } = header
+  const { actor, requestId, trace, permissions, fingerprint, guard, encoded } = header
   const fields =
     (actor === undefined ? 0 : FLAG.actor) |
     (requestId === undefined ? 0 : FLAG.requestId) |
     (trace === undefined ? 0 : FLAG.trace) |
-    (rights === undefined ? 0 : FLAG.rights) |
+    (permissions === undefined ? 0 : FLAG.permissions) |
     (fingerprint === undefined ? 0 : FLAG.fingerprint) |
     (guard === undefined ? 0 : FLAG.guard)
   writer.u8(COMMAND_VERSION)
@@ -285,12 +285,12 @@ export function sharedHeader(header: Header): Header {
 }
 
 function writeFields(writer: Writer, header: Header): void {
-  const { space, actor, requestId, trace, rights, fingerprint, guard } = header
+  const { space, actor, requestId, trace, permissions, fingerprint, guard } = header
   writer.varint(space)
   if (actor !== undefined) writer.utf8(actor)
   if (requestId !== undefined) writer.utf8(requestId)
   if (trace !== undefined) writer.utf8(trace)
-  if (rights !== undefined) writeRights(writer, rights)
+  if (permissions !== undefined) writePermissions(writer, permissions)
   if (fingerprint !== undefined) writer.utf8(fingerprint)
   if (guard !== undefined) writeGuards(writer, guard)
 }
@@ -307,7 +307,7 @@ function writeGuards(writer: Writer, guards: Guards): void {
   }
 }
 
-function writeRights(writer: Writer, { space, key, revision }: RightsRevision): void {
+function writePermissions(writer: Writer, { space, key, revision }: PermissionsRevision): void {
   writer.varint(space)
   // A plugin has chosen this key, and no node could decode a command with an invalid one.
   writer.utf8(checkKey(key))

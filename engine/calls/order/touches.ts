@@ -6,7 +6,7 @@ import type { Touches } from './overlaps.ts'
 
 /**
  * Adds what every call reads: the keys of its guards, so that the release of a lock does not pass it, and its token, so that it
- * follows a call that gives the token rights.
+ * follows a call that gives the token permissions.
  */
 export function touchesOfCall(touches: Touches, { guard, options: { token } }: Call): Touches {
   if (touches === undefined || (guard === undefined && token === undefined)) return touches

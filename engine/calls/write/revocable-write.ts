@@ -3,17 +3,17 @@
  * write by the permissions that it has applied so far. But a revocation may already be in the replicated log, ahead of
  * the write.
  *
- * So if stored permissions have admitted a write, the header of its command carries a rights revision. This is the
+ * So if stored permissions have admitted a write, the header of its command carries a permissions revision. This is the
  * revision of a key that the authorizing plugin, such as `auth`, changes when permissions change. If the key has
  * another revision when the command is applied, the state machine refuses the command with `RIGHTS_CHANGED`. This file
  * then authorizes the write again, by the state that the node has applied by then. If the write is still allowed, it is
  * proposed again with the caller's original input.
  *
- * For example, a put is admitted at rights revision 40, and another user's token is revoked at revision 41. The put is
+ * For example, a put is admitted at permissions revision 40, and another user's token is revoked at revision 41. The put is
  * refused, admitted again at revision 41, and applied. Its caller notices only a delay.
  *
  * The callers are write.ts and, for the writes of a plugin to its own space (its private keys),
- * engine/plugin-host/state/space-proposals.ts. rights-order.ts keeps later writes from overtaking a refused write.
+ * engine/plugin-host/state/space-proposals.ts. permissions-order.ts keeps later writes from overtaking a refused write.
  */
 import { lateRejection } from '../../helpers/late-rejection.ts'
 import type { Writer } from '../../../core/codec/bytes.ts'
@@ -24,7 +24,12 @@ import type { Backend } from '../operation.ts'
 import type { ErrorCode } from '../../../core/errors.ts'
 import type { CallRequest } from '../../../core/api/hook-events.ts'
 import { hiddenViolation } from '../hidden-keys.ts'
-import { type CommandResult, type RightsRevision, type Header, USERS } from '../../../core/machine/index.ts'
+import {
+  type CommandResult,
+  type PermissionsRevision,
+  type Header,
+  USERS,
+} from '../../../core/machine/index.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Observer } from '../../node/waiters.ts'
 
@@ -46,8 +51,8 @@ export interface RevocableCommand<R> {
 }
 
 /**
- * Proposes a command, and proposes it again whenever it is refused because rights have changed. The command first waits
- * if it could overtake an earlier write, such as one that was admitted by older rights and is still in progress.
+ * Proposes a command, and proposes it again whenever it is refused because permissions have changed. The command first waits
+ * if it could overtake an earlier write, such as one that was admitted by older permissions and is still in progress.
  *
  * @param bytes returns the memory that the command holds while it waits.
  */
@@ -57,9 +62,9 @@ export function proposeRevocably<R>(
   command: RevocableCommand<R>,
   bytes: () => number,
 ): Promise<R> {
-  if (admission.rightsOrder.isTurnOf(admitted.rights))
+  if (admission.permissionsOrder.isTurnOf(admitted.permissions))
     return new RevocableWrite(log, admission, admitted, command).propose()
-  return admission.rightsOrder.inTurn(
+  return admission.permissionsOrder.inTurn(
     bytes(),
     (turn) => log.within(turn, command.call),
     () => new RevocableWrite(log, admission, admission.recheck(admitted), command).propose(),
@@ -75,7 +80,7 @@ export class RevocableWrite<R> implements Observer {
   readonly #admission: Admission
   readonly #command: RevocableCommand<R>
   #admitted: Admitted
-  /** True exactly while `RightsOrder` counts this write as in progress, between its `begin` and its `end`. */
+  /** True exactly while `PermissionsOrder` counts this write as in progress, between its `begin` and its `end`. */
   #isInProgress = false
 
   constructor(log: ReplicatedLog, admission: Admission, admitted: Admitted, command: RevocableCommand<R>) {
@@ -86,18 +91,18 @@ export class RevocableWrite<R> implements Observer {
   }
 
   /**
-   * Proposes the command with the rights revision that admitted it last. `RightsOrder` counts the write as in progress
+   * Proposes the command with the permissions revision that admitted it last. `PermissionsOrder` counts the write as in progress
    * until it completes or is refused.
    */
   propose(): Promise<R> {
-    const { request, rights } = this.#admitted
+    const { request, permissions } = this.#admitted
     const { encode, call, map, isOfPlugin } = this.#command
     const trace = isOfPlugin ? undefined : this.#admission.traceOf(request.operation, call)
     const header =
       trace === undefined && call.requestId === undefined && call.guard === undefined
-        ? this.#admission.headerOf(request.actor, rights!)
-        : headerOf(call, trace, request.actor, rights)
-    this.#admission.rightsOrder.begin(rights)
+        ? this.#admission.headerOf(request.actor, permissions!)
+        : headerOf(call, trace, request.actor, permissions)
+    this.#admission.permissionsOrder.begin(permissions)
     this.#isInProgress = true
     return this.#log.propose<R>(
       (writer) => encode(writer, header),
@@ -128,7 +133,7 @@ export class RevocableWrite<R> implements Observer {
 
   /** Waits for the other writes in progress, authorizes this write again, and proposes it if it is still allowed. */
   #proposeAgain(): Promise<R> {
-    const result = this.#admission.rightsOrder.retry(
+    const result = this.#admission.permissionsOrder.retry(
       (turn) => this.#log.within(turn, this.#command.call),
       () => {
         this.#admitted = this.#admission.recheck(this.#admitted)
@@ -140,18 +145,18 @@ export class RevocableWrite<R> implements Observer {
   }
 
   /**
-   * Tells `RightsOrder` that the write is no longer in progress. A second call does nothing. That matters because
+   * Tells `PermissionsOrder` that the write is no longer in progress. A second call does nothing. That matters because
    * `failed` follows `done` if the result cannot be delivered.
    */
   #end(): void {
     if (!this.#isInProgress) return
     this.#isInProgress = false
-    this.#admission.rightsOrder.end()
+    this.#admission.permissionsOrder.end()
   }
 }
 
 /**
- * Observes a write that a plugin has authorized without a rights revision. Such a write is not authorized again. The
+ * Observes a write that a plugin has authorized without a permissions revision. Such a write is not authorized again. The
  * only job here is to keep the error of a unique index from naming a key that the caller may not read.
  */
 export class AuthorizedWrite implements Observer {
@@ -180,14 +185,14 @@ export function headerOf(
   call: Call,
   trace: string | undefined,
   actor?: string,
-  rights?: RightsRevision,
+  permissions?: PermissionsRevision,
 ): Header {
   const { requestId, fingerprint, guard } = call
   return requestId === undefined &&
     trace === undefined &&
     actor === undefined &&
-    rights === undefined &&
+    permissions === undefined &&
     guard === undefined
     ? PLAIN_HEADER
-    : { space: USERS, actor, requestId, trace, rights, fingerprint, guard }
+    : { space: USERS, actor, requestId, trace, permissions, fingerprint, guard }
 }

@@ -21,7 +21,7 @@
  *   caller that touch its keys wait for it (postponed-writes.ts).
  * - A value contains a `Buffer`, and the members must first be asked whether they support that (buffer-rules.ts). This
  *   write is postponed too.
- * - The write was admitted with a rights revision, the version of the permissions that allowed it. If the permissions
+ * - The write was admitted with a permissions revision, the version of the permissions that allowed it. If the permissions
  *   change before the write is applied, it is authorized and proposed again (revocable-write.ts). Small primitive
  *   values normally need no bare command for that, because they can simply be encoded again.
  *
@@ -293,9 +293,9 @@ function propose<R>(
   { reads, encode, map }: RequestedWrite<R>,
 ): Promise<R> {
   const { log, admission } = backend
-  const { request, rights } = admitted
+  const { request, permissions } = admitted
   const compressor = admission.compressorOf(call)
-  if (rights === undefined) {
+  if (permissions === undefined) {
     const header = headerOf(call, admission.traceOf(request.operation, call), request.actor)
     const mapped = map && ((done: CommandResult) => map(done, request))
     const encodeCommand = (writer: Writer): void => {
@@ -318,9 +318,12 @@ function propose<R>(
     }
     return log.propose<R>(encodeCommand, call, mapped, observerOf(admission, request))
   }
-  // The write has a rights revision, so it may have to be proposed again. Small primitive values can simply be encoded
+  // The write has a permissions revision, so it may have to be proposed again. Small primitive values can simply be encoded
   // again then, and need no bare command.
-  if (admission.rightsOrder.isTurnOf(rights) && writes.every((each) => canEncodeLater(each, compressor))) {
+  if (
+    admission.permissionsOrder.isTurnOf(permissions) &&
+    writes.every((each) => canEncodeLater(each, compressor))
+  ) {
     const again: EncodeUnder = (writer, header) => encode(writer, header, writes, maxValueBytes(backend))
     return new RevocableWrite(log, admission, admitted, { encode: again, call, map }).propose()
   }
@@ -345,8 +348,8 @@ function proposeBare<R>(
   map: MapResult<R> | undefined,
 ): Promise<R> {
   const { log, admission } = backend
-  const { request, rights } = admitted
-  if (rights === undefined) {
+  const { request, permissions } = admitted
+  if (permissions === undefined) {
     const header = headerOf(call, admission.traceOf(request.operation, call), request.actor)
     return log.propose<R>(
       (writer) => encodeUnder(writer, header, command),

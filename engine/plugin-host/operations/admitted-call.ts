@@ -39,7 +39,7 @@ import { fingerprintOf } from '../../calls/write/copied-values.ts'
 import { type FirstResult, type OperationRequest, forRequest } from '../../calls/write/first-result.ts'
 import type { ProposeOptions } from '../context-types.ts'
 import type { CallerState, WriteAuthority } from '../state/space.ts'
-import { CallRights } from './call-rights.ts'
+import { CallPermissions } from './call-permissions.ts'
 import type { OperationCall } from './operation.ts'
 import type { Registered } from './operation-calls.ts'
 import type { OperationTurn } from './operation-turn.ts'
@@ -70,7 +70,7 @@ export interface CheckedCall {
 export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   readonly call: Call
   readonly input: object
-  readonly rights: CallRights
+  readonly permissions: CallPermissions
   /**
    * The call's place in the order of its caller's writes, which the operation's own writes have to respect. It is set
    * before `run`, and stays undefined if the call is not ordered.
@@ -97,11 +97,11 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
     const { requestId } = call
     this.call = call
     this.input = input
-    this.rights = new CallRights(registered, store, call, admitted, monitoring)
+    this.permissions = new CallPermissions(registered, store, call, admitted, monitoring)
     this.#checked = checked
     this.#admitted = admitted
     this.#admittedMs = admittedMs
-    if (admitted?.rights !== undefined && registered.operation.isStoreOnly === true)
+    if (admitted?.permissions !== undefined && registered.operation.isStoreOnly === true)
       this.#deferredCheck = new DeferredCheck(store.admission, admitted)
     this.#request = requestId === undefined ? undefined : { requestId, fingerprint: undefined }
     if (memory !== undefined) this.#setDeadlineOf(memory)
@@ -246,7 +246,7 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   }
 
   admit(): ReturnType<WriteAuthority['admit']> {
-    return this.rights.admitWrite()
+    return this.permissions.admitWrite()
   }
 
   proposed(): void {
@@ -322,7 +322,7 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
 
   #scan(...[range, pick]: Parameters<OperationCall['scan']>): ReturnType<OperationCall['scan']> {
     const { registered, store, clock } = this.#checked
-    const onAdmitted = (admitted: Admitted): void => this.rights.onScan(admitted)
+    const onAdmitted = (admitted: Admitted): void => this.permissions.onScan(admitted)
     const counted = range.memory instanceof TappedMemory ? { ...range, memory: range.memory.counted } : range
     return store.scan({ plugin: registered.plugin, clock, onAdmitted }, this.#storeDefaults(), counted, pick)
   }

@@ -34,7 +34,7 @@ import type { CalledStore, PluginCalls } from '../../calls/plugin-calls.ts'
 import { type Operation, targetIn } from './operation.ts'
 import type { Fields } from './input-fields.ts'
 import { checkDefined, checkInput, refuseLocalFields, toleratedFields } from './operation-input.ts'
-import { authorize } from './call-rights.ts'
+import { authorize } from './call-permissions.ts'
 import { acceptsGuard } from './operation-guard.ts'
 import { takesTurn } from './operation-order.ts'
 import { OperationTurn } from './operation-turn.ts'
@@ -229,7 +229,7 @@ export class OperationCalls implements PluginCalls {
       const waiting = called.turn?.waitToStart() ?? asStep
       if (waiting !== undefined) {
         await waiting
-        admitted.rights.recheck()
+        admitted.permissions.recheck()
       }
     } catch (error) {
       called.turn?.end()
@@ -252,7 +252,7 @@ export class OperationCalls implements PluginCalls {
       // and it may have revoked its own token, which must not turn its success into an error.
       if (one.operation.effect !== 'read') store.changed?.()
       else
-        admitted.rights.checkResult(
+        admitted.permissions.checkResult(
           (pending === undefined ? returnedMs : this.#clock.monotonicMs()) - startedMs,
         )
       return result
@@ -300,7 +300,7 @@ export class OperationCalls implements PluginCalls {
         this.#clock.monotonicMs(),
       )
       if (asStep !== undefined) await asStep
-      const { call, input, rights } = admitted
+      const { call, input, permissions } = admitted
       stream.endWith(call.signal)
       // Limit the wait for the first batch of a watch's snapshot. A client applies this limit itself: it sends a
       // timeout even if its caller has given none, so the node cannot tell whether a limit is wanted.
@@ -319,7 +319,7 @@ export class OperationCalls implements PluginCalls {
         // "now" waits for the end of that replay, or it would deliver old changes as new ones.
         calledAt: isDuringReplay && beginsNow ? replay.finalRevision(signal) : calledAt,
         reauthorize: () => {
-          rights.recheck()
+          permissions.recheck()
           if (isOpened) return
           isOpened = true
           begun?.opened()

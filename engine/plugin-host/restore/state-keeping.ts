@@ -1,5 +1,5 @@
 /** What `ctx.state` needs of the code that gives a new cluster its first state (runtime/lifecycle/managed/first-state.ts). */
-import type { RightsRevision } from '../../../core/machine/index.ts'
+import type { PermissionsRevision } from '../../../core/machine/index.ts'
 import type { PluginSpace } from '../context-types.ts'
 import type { RestoreOptions, RestoreResult, StateKeeper, WholeState } from './whole-state-types.ts'
 
@@ -14,7 +14,7 @@ export interface KeepingPlugin {
   restore(
     state: AsyncIterable<Uint8Array>,
     options: RestoreOptions,
-    fence: RightsRevision,
+    fence: PermissionsRevision,
   ): Promise<RestoreResult>
 }
 

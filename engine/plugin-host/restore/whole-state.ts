@@ -33,7 +33,7 @@ import {
   RESTORE_VERSION,
   type RestoreDone,
   type RestorePlan,
-  type RightsRevision,
+  type PermissionsRevision,
   STAGED_PREFIX,
   Trial,
   USERS,
@@ -261,7 +261,7 @@ export class StateOfCluster implements WholeState {
   async #restore(
     state: AsyncIterable<Uint8Array>,
     options: RestoreOptions,
-    fence?: RightsRevision,
+    fence?: PermissionsRevision,
   ): Promise<RestoreResult> {
     const { prefix, clusterTime, elapsedMs, signal, progress } = options
     const { spaces, replaced, ignored } = this.#spacesToRestore(options.spaces, prefix)
@@ -392,7 +392,7 @@ export class StateOfCluster implements WholeState {
   #commit(
     plan: RestorePlan,
     { token, actor, signal, timeoutMs = COMMIT_MS }: RestoreOptions,
-    fence: RightsRevision | undefined,
+    fence: PermissionsRevision | undefined,
   ): Promise<RestoreDone> {
     const { clock, admit } = this.#ports
     const log = this.#ports.log()
@@ -401,7 +401,11 @@ export class StateOfCluster implements WholeState {
       const admitted = token === undefined ? undefined : await admit(`${this.#plugin}.restore`, token)
       // A plugin that has staged no part may have no space.
       const space = log.machine.spaceIds.get(this.#plugin) ?? USERS
-      const header = { space, actor: actor ?? admitted?.request.actor, rights: fence ?? admitted?.rights }
+      const header = {
+        space,
+        actor: actor ?? admitted?.request.actor,
+        permissions: fence ?? admitted?.permissions,
+      }
       try {
         const done = log.propose<RestoreDone>((writer) => encodeRestore(writer, header, plan), deadline)
         // Follow the restore with a command that changes no setting, and only takes the next revision. The restore of a

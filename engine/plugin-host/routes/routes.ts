@@ -241,7 +241,7 @@ export interface RouteCall {
   readonly token: string | undefined
   /** The caller, if the route itself requires a permission. */
   readonly actor: string | undefined
-  /** The store with the rights of the caller, and with the deadline and the consistency that were requested. */
+  /** The store with the permissions of the caller, and with the deadline and the consistency that were requested. */
   readonly store: Store
   /**
    * Counts the memory of the response against the node's budget for reads, until the response has been sent.

@@ -44,7 +44,7 @@ const POLL_MS = { first: 5, most: 500 }
 export interface CompactionParts {
   readonly clock: Clock
   readonly log: ReplicatedLog
-  /** Checks the caller's rights; undefined for a caller without a token. */
+  /** Checks the caller's permissions; undefined for a caller without a token. */
   readonly admit: () => Promise<Admitted> | undefined
 }
 
@@ -89,7 +89,7 @@ async function raise(
   deadline: Deadline,
 ): Promise<void> {
   const admitted = await admit()
-  const caller = { actor: actor ?? admitted?.request.actor, rights: admitted?.rights }
+  const caller = { actor: actor ?? admitted?.request.actor, permissions: admitted?.permissions }
   // `freesMemory` exempts the writes from the memory quota. A full store must be able to forget a secret, too.
   const call = { ...deadline, freesMemory: true }
   if (!log.machine.spaceIds.has(HISTORY_SPACE))

@@ -41,7 +41,7 @@ export interface CommandOption {
 export interface CommandCall<Service = unknown> {
   /** What `setup` returned on the node that runs this. */
   readonly service: Service
-  /** The store, with the rights of the user. */
+  /** The store, with the permissions of the user. */
   readonly store: Store
   /** The user's token, for services that check permissions themselves. Never log it. */
   readonly token: string | undefined
@@ -226,7 +226,7 @@ export interface StandaloneCommandCall<Service = unknown> extends Pick<
 
 /** A running node, as `runStandalone` reaches it. */
 export interface ConnectedNode {
-  /** Its store, with the rights of the user. */
+  /** Its store, with the permissions of the user. */
   readonly store: Store
   /** Calls the command's `run` on the node. If `run` returns a stream, you get a stream here. */
   run(given: Pick<CommandCall, 'arguments' | 'options'>): Promise<unknown>

@@ -11,7 +11,7 @@
  * every turn (one round of the node's main loop), `advance` calls that function if no change is in progress, and
  * proposes the result. The caller is answered when the committed membership leaves nothing to do.
  *
- * Two names recur. `rights` names the plugin's key on which the caller's permissions were decided, and that
+ * Two names recur. `permissions` names the plugin's key on which the caller's permissions were decided, and that
  * key's revision. The operation is refused if the key has changed. `managed` is present if a plugin, such as
  * `autopilot`, adds and removes the members.
  */
@@ -36,7 +36,7 @@ import {
 } from '../../node/admin.ts'
 import { decodeAdminResult } from '../peers/peer-answers.ts'
 import { encodeCall } from '../peers/peer-calls.ts'
-import { type RightsRevision, rightsHold } from '../../../core/machine/index.ts'
+import { type PermissionsRevision, permissionsHold } from '../../../core/machine/index.ts'
 import type { AuthorizedCall } from '../../node/replicated-log.ts'
 import type { RaftNode } from '../node.ts'
 
@@ -44,7 +44,7 @@ import type { RaftNode } from '../node.ts'
 interface Pending {
   readonly request: ChangeRequest
   readonly deadlineMs: number
-  readonly rights: RightsRevision | undefined
+  readonly permissions: PermissionsRevision | undefined
   readonly resolve: () => void
   readonly reject: (error: Error) => void
   /** A change for this request has entered the log. If the request fails after that, its outcome is unknown. */
@@ -132,7 +132,7 @@ export class ClusterChanges implements Leader {
   async #operateAtLeader(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult> {
     const leader = this.leader()
     if (this.#node.leads || leader === null) return this.operateHere(operation, call)
-    const request = encodeCall({ kind: 'operate', operation, rights: call.rights })
+    const request = encodeCall({ kind: 'operate', operation, permissions: call.permissions })
     const answer = await this.#node.ports.network.call(leader, request, call).catch(asMoved('CANNOT_CONNECT'))
     return Promise.resolve(answer).then(decodeAdminResult).catch(asMoved('STOPPED'))
   }
@@ -144,27 +144,27 @@ export class ClusterChanges implements Leader {
   }
 
   /**
-   * Waits until it is known that the caller's rights still hold, and throws if they do not. This is the only check for
+   * Waits until it is known that the caller's permissions still hold, and throws if they do not. This is the only check for
    * what is not proposed to the log: a handover, or the question to an invited node about who it is. A change of the
    * membership is checked again by `#advanceOne`, just before it is proposed.
    */
   async #authorized(call: AuthorizedCall): Promise<void> {
-    while (call.rights !== undefined) {
+    while (call.permissions !== undefined) {
       if (!this.#node.leads) throw new ConcordError('NOT_LEADER', 'this node does not lead')
       await this.#node.readPoint('strong', 0, call)
-      if (this.#isAuthorized(call.rights, 'not-applied')) return
+      if (this.#isAuthorized(call.permissions, 'not-applied')) return
     }
   }
 
   /**
-   * Returns true if the caller's rights still hold, and throws `RIGHTS_CHANGED` if they do not. Returns false if that
+   * Returns true if the caller's permissions still hold, and throws `RIGHTS_CHANGED` if they do not. Returns false if that
    * is not known yet, because some committed entries are not applied. Only the whole committed state is sure to contain
    * every revocation that was confirmed to a caller.
    */
-  #isAuthorized(rights: RightsRevision, outcome: Outcome): boolean {
+  #isAuthorized(permissions: PermissionsRevision, outcome: Outcome): boolean {
     const { machine, raft } = this.#node
     if (machine.appliedIndex < status(raft).commitIndex) return false
-    if (rightsHold(machine, rights)) return true
+    if (permissionsHold(machine, permissions)) return true
     const why = 'permissions have changed since the call was authorized'
     throw new ConcordError('RIGHTS_CHANGED', why, { outcome, retryable: true })
   }
@@ -192,7 +192,7 @@ export class ClusterChanges implements Leader {
   }
 
   /** Resolves when the membership is as requested, and committed. */
-  change(request: ChangeRequest, { deadlineMs, rights }: AuthorizedCall): Promise<void> {
+  change(request: ChangeRequest, { deadlineMs, permissions }: AuthorizedCall): Promise<void> {
     if (!this.#node.leads) {
       return Promise.reject(new ConcordError('NOT_LEADER', 'this node does not lead'))
     }
@@ -200,7 +200,7 @@ export class ClusterChanges implements Leader {
       return Promise.reject(new ConcordError('OVERLOADED', 'too many membership changes are waiting'))
     }
     const done = new Promise<void>((resolve, reject) => {
-      this.#pending.push({ request, deadlineMs, rights, resolve, reject, proposed: false })
+      this.#pending.push({ request, deadlineMs, permissions, resolve, reject, proposed: false })
     })
     this.advance()
     return done
@@ -243,8 +243,11 @@ export class ClusterChanges implements Leader {
     try {
       const change = pending.request(membershipNow(this.#node.raft))
       if (change !== undefined) {
-        const { rights } = pending
-        return (rights === undefined || this.#isAuthorized(rights, outcome)) && this.#propose(pending, change)
+        const { permissions } = pending
+        return (
+          (permissions === undefined || this.#isAuthorized(permissions, outcome)) &&
+          this.#propose(pending, change)
+        )
       }
       pending.resolve()
     } catch (error) {

@@ -117,7 +117,7 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
       return encodePoint({ index: node.machine.appliedIndex, clusterTime: node.clusterTimeNow() })
     case 'operate':
       return encodeAdminResult(
-        await node.changes.operateHere(call.operation, { ...deadline, rights: call.rights }),
+        await node.changes.operateHere(call.operation, { ...deadline, permissions: call.permissions }),
       )
     case 'presence':
       return encodePresenceAnswer(managedOf(node).judge(call.presence))

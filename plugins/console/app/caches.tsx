@@ -1,6 +1,6 @@
 /** Lists the caches that the token may read, with their sizes and a button to clear each. */
 import type { VNode } from 'preact'
-import { may, useRights } from './keys/rights.ts'
+import { may, usePermissions } from './keys/permissions.ts'
 import { labelOf } from './keys/text.ts'
 import { call } from './shared/api.ts'
 import { type Column, Panel, Problem, Show, Table } from './shared/components.tsx'
@@ -37,14 +37,14 @@ async function clear(name: string): Promise<void> {
 
 export function CachesView(): VNode {
   const list = useLoad((signal) => call<CacheList>('GET', 'caches/list', { signal }), [], REFRESH_MS)
-  const { data: rights } = useRights()
+  const { data: permissions } = usePermissions()
   const { run, isBusy, error } = useAction()
   const actions: Column<Cache> = {
     title: 'Actions',
     kind: 'actions',
     cell: ({ name }) =>
-      rights !== undefined &&
-      may(rights, 'write', `cache/${name}`) && (
+      permissions !== undefined &&
+      may(permissions, 'write', `cache/${name}`) && (
         <button aria-disabled={isBusy} onClick={() => run(() => clear(name).finally(list.reload))}>
           Clear…
         </button>

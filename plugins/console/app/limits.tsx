@@ -1,8 +1,8 @@
 /** The counters of rate limits: find a key, and reset it. */
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
-import { grantedWithin, type Rights } from '../keys-api.ts'
-import { forbidden, may, useRights } from './keys/rights.ts'
+import { grantedWithin, type Permissions } from '../keys-api.ts'
+import { forbidden, may, usePermissions } from './keys/permissions.ts'
 import { labelOf, quoted } from './keys/text.ts'
 import { call } from './shared/api.ts'
 import { Badge, type Column, Panel, Problem, Show, Table } from './shared/components.tsx'
@@ -55,7 +55,13 @@ async function reset(key: string): Promise<void> {
   notify(result.reset ? `Reset ${labelOf(key)}.` : `${labelOf(key)} had no counter any more.`)
 }
 
-function Counters({ rights, prefix }: { readonly rights: Rights; readonly prefix: string }): VNode {
+function Counters({
+  permissions,
+  prefix,
+}: {
+  readonly permissions: Permissions
+  readonly prefix: string
+}): VNode {
   const [starts, setStarts] = useState<readonly string[]>([])
   const query = { prefix, after: starts.at(-1), limit: PAGE_SIZE }
   const page = useLoad(
@@ -68,7 +74,7 @@ function Counters({ rights, prefix }: { readonly rights: Rights; readonly prefix
     title: 'Actions',
     kind: 'actions',
     cell: ({ key }) =>
-      may(rights, 'write', LIMITS + key) && (
+      may(permissions, 'write', LIMITS + key) && (
         <button aria-disabled={isBusy} onClick={() => run(() => reset(key).finally(page.reload))}>
           Reset…
         </button>
@@ -94,9 +100,9 @@ function Counters({ rights, prefix }: { readonly rights: Rights; readonly prefix
   )
 }
 
-function Limits({ rights }: { readonly rights: Rights }): VNode {
+function Limits({ permissions }: { readonly permissions: Permissions }): VNode {
   // The node lists a prefix only for a token that may read all of it.
-  const readable = grantedWithin(rights.read, LIMITS).map((part) => part.slice(LIMITS.length))
+  const readable = grantedWithin(permissions.read, LIMITS).map((part) => part.slice(LIMITS.length))
   const [prefix, setPrefix] = useState(readable[0] ?? '')
   const refused =
     readable.length === 0
@@ -115,8 +121,8 @@ function Limits({ rights }: { readonly rights: Rights }): VNode {
   )
   return (
     <Panel title="Rate limits" actions={search}>
-      {may(rights, 'read', LIMITS + prefix) ? (
-        <Counters key={prefix} rights={rights} prefix={prefix} />
+      {may(permissions, 'read', LIMITS + prefix) ? (
+        <Counters key={prefix} permissions={permissions} prefix={prefix} />
       ) : (
         <Problem error={forbidden(refused)} />
       )}
@@ -125,7 +131,7 @@ function Limits({ rights }: { readonly rights: Rights }): VNode {
 }
 
 export const LimitsView = (): VNode => (
-  <Show of={useRights()} what="counters">
-    {(rights) => <Limits rights={rights} />}
+  <Show of={usePermissions()} what="counters">
+    {(permissions) => <Limits permissions={permissions} />}
   </Show>
 )

@@ -1,6 +1,6 @@
 /** The last and the next run of each schedule: run it now, pause and resume it. */
 import type { VNode } from 'preact'
-import { may, useRights } from './keys/rights.ts'
+import { may, usePermissions } from './keys/permissions.ts'
 import { labelOf } from './keys/text.ts'
 import { call } from './shared/api.ts'
 import { Badge, type Column, Time } from './shared/components.tsx'
@@ -122,7 +122,7 @@ const loadSchedules: LoadPage<Schedule & { readonly key: string }> = async (pref
 }
 
 export function SchedulesView(): VNode {
-  const { data: rights } = useRights()
+  const { data: permissions } = usePermissions()
   const { run, isBusy, error } = useAction()
   const button = (label: string, work: () => Promise<void>): VNode => (
     <button aria-disabled={isBusy} onClick={() => run(work)}>
@@ -134,8 +134,8 @@ export function SchedulesView(): VNode {
     kind: 'actions',
     cell: (schedule) =>
       schedule.isPaused !== undefined &&
-      rights !== undefined &&
-      may(rights, 'write', `schedules/${schedule.name}/`) && (
+      permissions !== undefined &&
+      may(permissions, 'write', `schedules/${schedule.name}/`) && (
         <>
           {button('Run now…', () => runNow(schedule).finally(reload))}{' '}
           {button(schedule.isPaused ? 'Resume' : 'Pause', () => pauseOrResume(schedule).finally(reload))}

@@ -59,7 +59,7 @@ const reserves = new WeakMap<AbortSignal, Reserves>()
 /**
  * The identity of a `db` object. `db.with` derives such objects with other defaults, such as another access token.
  *
- * - `key` is equal for two objects only if they have the same rights.
+ * - `key` is equal for two objects only if they have the same permissions.
  * - `signal` is the object's default abort signal.
  */
 interface Caller {
@@ -173,7 +173,7 @@ function admit(
     onRestart(() => reserves.set(signal, new Reserves(clock)))
   }
   // Only calls with the same key and variant share permits. Add the caller and the token to the variant, so that nobody
-  // gets permits that were taken with someone else's rights.
+  // gets permits that were taken with someone else's permissions.
   const variant = `${call.variant} ${caller.key} ${'token' in options ? `:${token}` : ''}`
   if (key.length + variant.length > MAX_REMEMBERED_LENGTH) return call.take(0)
   const hasSignal = options.signal !== undefined

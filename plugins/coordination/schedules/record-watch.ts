@@ -1,6 +1,6 @@
 /**
  * Tells the schedules of one process of changes of their records, such as a request to run now. Schedules with the same
- * rights share a stream.
+ * permissions share a stream.
  */
 import { type LoopPorts, StreamLoop } from '../../../engine/helpers/stream-loop.ts'
 import { callerKey, type Key, type MethodContext, type Revision, type Store } from '../../../engine/plugin.ts'

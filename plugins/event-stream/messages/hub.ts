@@ -1,7 +1,7 @@
 /**
  * Lets the subscriptions (`db.subscribe`) of a process share streams from the node, without letting a slow subscriber
  * hold up the others. subscribe.ts adds each new subscriber to a hub. There is one hub for each "caller", which means a
- * store together with the token and other options that decide its rights.
+ * store together with the token and other options that decide its permissions.
  *
  * A hub has two "feeds" (feed.ts). Each feed reads one stream, and puts the messages into the queues of its
  * subscribers. A subscriber's "position" is the revision (the store's counter of writes) up to which its messages have

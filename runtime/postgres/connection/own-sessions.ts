@@ -1,7 +1,7 @@
 /**
  * The rows of `pg_stat_activity` for the sessions of this login, as a subquery.
  *
- * The server hides a session's statement and state from a role that lacks the rights of its login. A login with `SET role`
+ * The server hides a session's statement and state from a role that lacks the permissions of its login. A login with `SET role`
  * is such a case, so the subquery first returns to the login's own role, until the end of the statement's transaction. The
  * server evaluates that condition once, before it reads the view; `offset 0` keeps the outer conditions out of it.
  */

@@ -19,7 +19,10 @@ import { pick, type RandomInteger, seededIntegers } from '../../support/seeds.ts
 const anyHeader = (chance: RandomInteger): Header => ({
   space: pick(chance, [0, 0, 7, 300]),
   actor: pick(chance, [undefined, 'token:a', 'token:b', 'token:é']),
-  rights: pick(chance, [undefined, ...[1, 2, 300].map((revision) => ({ space: 9, key: 'epoch', revision }))]),
+  permissions: pick(chance, [
+    undefined,
+    ...[1, 2, 300].map((revision) => ({ space: 9, key: 'epoch', revision })),
+  ]),
   guard: pick(chance, [
     undefined,
     ...[1, 300].map((createRevision) => ({ key: 'lock', createRevision })),

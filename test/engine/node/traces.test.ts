@@ -146,7 +146,7 @@ test('traces are found in an entry behind any optional header fields', () => {
     encodeDelete(writer, { space: 0, actor: 'me', requestId: 'r'.repeat(128), trace: 't' }, 'k'),
   )
   add((writer) =>
-    encodeDelete(writer, { space: 300, rights: { space: 16, key: 'g', revision: 2 }, trace }, 'k'),
+    encodeDelete(writer, { space: 300, permissions: { space: 16, key: 'g', revision: 2 }, trace }, 'k'),
   )
   assert.deepEqual(tracesIn(entry.take()), [TRACE, 't'])
 })

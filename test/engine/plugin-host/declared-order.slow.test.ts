@@ -211,7 +211,7 @@ test('a write may use the permissions that an earlier call gives to its token', 
   assert.deepEqual(await db.getMany(['k', 'l']), [1, 2])
 })
 
-const WITH_RIGHTS: Record<string, (store: Store) => Promise<unknown>> = {
+const WITH_PERMISSIONS: Record<string, (store: Store) => Promise<unknown>> = {
   deleteWhere: (store) => store.deleteWhere({ prefix: 'a/' }),
   'a dry run': (store) => store.deleteWhere({ prefix: 'a/', dryRun: true }),
   limit: (store) => store.limit('a', { limit: 5, window: 60 }),
@@ -223,7 +223,7 @@ test('an operation has the permissions that earlier calls have given to its toke
   const { db } = await start(t, { auth: { embedded: 'trusted' } })
   const { id, token } = await db.tokens.create({ name: 't' })
   const store = db.with({ token })
-  for (const [name, make] of Object.entries(WITH_RIGHTS)) {
+  for (const [name, make] of Object.entries(WITH_PERMISSIONS)) {
     await make(db)
     const slow = () => call(db, 'undeclared', { key: 'slow', ms: 50 })
     await Promise.all([
@@ -239,7 +239,7 @@ test('an operation has the permissions that earlier calls have given to its toke
 test('a burst of refused operations delays other writes by one read', async (t) => {
   const { db, timeOf } = await start(t, { auth: { embedded: 'trusted' } })
   const store = db.with({ token: (await db.tokens.create({ name: 't' })).token })
-  for (const make of Object.values(WITH_RIGHTS).slice(0, -1)) {
+  for (const make of Object.values(WITH_PERMISSIONS).slice(0, -1)) {
     await make(db)
     const calls = Array.from({ length: 200 }, () => assert.rejects(make(store), { code: 'FORBIDDEN' }))
     assert.ok((await timeOf(db.put('other', 1))) < 20)

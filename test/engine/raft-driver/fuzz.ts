@@ -46,7 +46,10 @@ const calls: { readonly [Kind in PeerCall['kind']]: Omit<PeerCall & { kind: Kind
   lag: {},
   read: { level: 'strong' },
   expire: { keys: [{ space: 0, key: 'clé' }] },
-  operate: { operation: { kind: 'remove', member: 'n2/b' }, rights: { space: 9, key: 'epoch', revision: 3 } },
+  operate: {
+    operation: { kind: 'remove', member: 'n2/b' },
+    permissions: { space: 9, key: 'epoch', revision: 3 },
+  },
   hash: { member: 'n1/a', index: 300, hash: 'ab' },
   state: {},
   presence: { presence },

@@ -70,8 +70,8 @@ describe('a change of the cluster', () => {
   })
 
   test('is forwarded to the leader together with its authorization', () => {
-    const rights = { space: 3, key: 'epoch', revision: 2 ** 40 }
-    const call: PeerCall = { kind: 'operate', operation: { kind: 'remove', member: 'n2' }, rights }
+    const permissions = { space: 3, key: 'epoch', revision: 2 ** 40 }
+    const call: PeerCall = { kind: 'operate', operation: { kind: 'remove', member: 'n2' }, permissions }
     const bytes = encodeCall(call)
     assert.deepEqual(decodeCall(bytes), call)
     for (let length = 0; length < bytes.length; length++) {

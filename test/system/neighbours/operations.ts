@@ -8,16 +8,16 @@ import { callByName } from '../../../runtime/testing/conformance/beside/samples.
 import { builtinSamples } from '../contract/call-samples.ts'
 import { type Sample, SAMPLES, type Scene } from './samples.ts'
 
-const REMOVES_RIGHTS = 'It can remove rights, and any later write may depend on them.'
+const REMOVES_PERMISSIONS = 'It can remove rights, and any later write may depend on them.'
 const CHANGES_MEMBERS = 'Raft allows one change of the members at a time.'
 
 /** The operations that must stand alone, each with its reason. Being slow is not a reason. */
 const STANDS_ALONE: Readonly<Record<string, string>> = {
-  'tokens.revoke': REMOVES_RIGHTS,
-  'tokens.rotate': REMOVES_RIGHTS,
-  'tokens.grant': REMOVES_RIGHTS,
-  'roles.delete': REMOVES_RIGHTS,
-  'roles.revoke': REMOVES_RIGHTS,
+  'tokens.revoke': REMOVES_PERMISSIONS,
+  'tokens.rotate': REMOVES_PERMISSIONS,
+  'tokens.grant': REMOVES_PERMISSIONS,
+  'roles.delete': REMOVES_PERMISSIONS,
+  'roles.revoke': REMOVES_PERMISSIONS,
   'cluster.addMember': CHANGES_MEMBERS,
   'cluster.removeMember': CHANGES_MEMBERS,
   'cluster.promote': CHANGES_MEMBERS,

@@ -1,14 +1,14 @@
 /** The form that creates, changes and deletes a key. It follows the stored value until the user edits it. */
 import type { VNode } from 'preact'
 import { useMemo, useState } from 'preact/hooks'
-import type { Rights } from '../../keys-api.ts'
+import type { Permissions } from '../../keys-api.ts'
 import { Field, Problem } from '../shared/components.tsx'
 import { confirm, notify } from '../shared/dialogs.tsx'
 import { useAction } from '../shared/hooks.ts'
 import { type Session, session } from '../shared/session.ts'
 import { Difference } from './difference.tsx'
 import { ABSENT, deleteEntry, type Entry, writeEntry } from './entry.ts'
-import { forbidden, may } from './rights.ts'
+import { forbidden, may } from './permissions.ts'
 import { Switch } from './switch.tsx'
 import { type Format, formatOf, FORMATS, guessFormat, jsonOf, labelOf, quoted, textOf } from './text.ts'
 
@@ -59,19 +59,19 @@ interface EditorProps {
   /** The user is still choosing the name, so `entry` was not read from the store. */
   readonly isNew?: boolean
   readonly entry: Entry
-  readonly rights: Rights
+  readonly permissions: Permissions
   /** Called after each attempt to write, with the new entry; with undefined after a conflict. */
   readonly onWrite: (entry: Entry | undefined) => void
 }
 
-export function Editor({ name, isNew = false, entry, rights, onWrite }: EditorProps): VNode {
+export function Editor({ name, isNew = false, entry, permissions, onWrite }: EditorProps): VNode {
   const [edited, setDraft] = useDraft(isNew ? undefined : name)
   const stored = useMemo(() => draftOf(entry), [entry.revision])
   const draft = edited ?? stored
   const format = draft.format ?? guessFormat(draft.text)
   const edit = (fields: Partial<Draft>): void => setDraft({ ...draft, ...fields })
   const { run, isBusy, error } = useAction()
-  const mayWrite = may(rights, 'write', name)
+  const mayWrite = may(permissions, 'write', name)
   const hasTtl = entry.expiresAt !== undefined
   const label = <code>{labelOf(name)}</code>
 
@@ -120,7 +120,7 @@ export function Editor({ name, isNew = false, entry, rights, onWrite }: EditorPr
       await save(draft.base).finally(() => setWriting(false))
     })
   }
-  const deleteButton = entry.revision > 0 && may(rights, 'delete', name) && (
+  const deleteButton = entry.revision > 0 && may(permissions, 'delete', name) && (
     <button type="button" class="danger last" aria-disabled={isBusy} onClick={() => run(remove)}>
       Delete…
     </button>

@@ -7,7 +7,7 @@ import { Empty, Show } from '../shared/components.tsx'
 import { Pager } from '../shared/pager.tsx'
 import { href } from '../shared/route.ts'
 import { useLive } from './live.ts'
-import { may } from './rights.ts'
+import { may } from './permissions.ts'
 import { type ListProps, loadPreviews, PAGE_ITEMS, type Previews, Rows } from './rows.tsx'
 import { compareKeys, labelOf, quoted } from './text.ts'
 
@@ -49,7 +49,7 @@ async function loadPage(
 /** @param onShown called when a page has appeared. */
 export function KeyList({
   feed,
-  rights,
+  permissions,
   prefix,
   onShown,
 }: ListProps & { readonly onShown: () => void }): VNode {
@@ -61,7 +61,7 @@ export function KeyList({
     (key, { next }) =>
       compareKeys(key, after ?? '') > 0 &&
       (next === null || compareKeys(key, next) <= 0 || key.startsWith(next)),
-    [prefix, after, rights.read.join()],
+    [prefix, after, permissions.read.join()],
   )
   const isShown = page.data !== undefined
   useLayoutEffect(() => (isShown ? onShown() : undefined), [isShown])
@@ -78,11 +78,17 @@ export function KeyList({
           items.length === 0 ? (
             <Empty>{none}</Empty>
           ) : (
-            <Rows items={items} previews={previews} rights={rights} label={label} onWrite={page.reload} />
+            <Rows
+              items={items}
+              previews={previews}
+              permissions={permissions}
+              label={label}
+              onWrite={page.reload}
+            />
           )
         }
       </Show>
-      {mayBeDeleted && !isFolder && may(rights, 'read', prefix) && (
+      {mayBeDeleted && !isFolder && may(permissions, 'read', prefix) && (
         <a href={href('keys', { prefix, key: prefix })}>History of the key {labelOf(prefix)}</a>
       )}
       <Pager starts={starts} next={page.data?.next ?? undefined} onChange={setStarts} />

@@ -1,12 +1,12 @@
 /** The table of folders and keys, for a folder and for the results of a search. */
 import type { ComponentChildren, VNode } from 'preact'
-import type { ListedName, Rights } from '../../keys-api.ts'
+import type { ListedName, Permissions } from '../../keys-api.ts'
 import { ApiError } from '../shared/api.ts'
 import { Badge, type Column, Problem, Table } from '../shared/components.tsx'
 import { href, useRoute } from '../shared/route.ts'
 import { type Entry, readEntries, timeLeft } from './entry.ts'
 import type { Feed } from './live.ts'
-import { may } from './rights.ts'
+import { may } from './permissions.ts'
 import { Switch } from './switch.tsx'
 
 export const PAGE_ITEMS = 25
@@ -15,7 +15,7 @@ const PREVIEW_LENGTH = 200
 /** What both kinds of list get from the view. */
 export interface ListProps {
   readonly feed: Feed
-  readonly rights: Rights
+  readonly permissions: Permissions
   readonly prefix: string
 }
 
@@ -45,12 +45,12 @@ interface RowsProps {
   readonly items: readonly ListedName[]
   /** Undefined while they load. */
   readonly previews: Previews | undefined
-  readonly rights: Rights
+  readonly permissions: Permissions
   readonly label: (name: string) => ComponentChildren
   readonly onWrite: () => void
 }
 
-export function Rows({ items, previews, rights, label, onWrite }: RowsProps): VNode {
+export function Rows({ items, previews, permissions, label, onWrite }: RowsProps): VNode {
   const { prefix, search, key: open } = useRoute().params
   const link = ({ name, isFolder }: ListedName): VNode =>
     isFolder ? (
@@ -68,7 +68,7 @@ export function Rows({ items, previews, rights, label, onWrite }: RowsProps): VN
     if (entry === undefined) return undefined
     if (entry.revision === 0) return <em class="muted">no longer exists</em>
     if (entry.refusal) return <Badge tone="bad">unreadable</Badge>
-    if (typeof entry.value === 'boolean' && may(rights, 'write', name))
+    if (typeof entry.value === 'boolean' && may(permissions, 'write', name))
       return <Switch name={name} entry={entry} onWrite={onWrite} />
     return <code class="preview muted">{entry.text}</code>
   }

@@ -29,7 +29,7 @@ function marked(name: string, search: string): ComponentChildren {
 
 export function SearchResults({
   feed,
-  rights,
+  permissions,
   prefix,
   search,
 }: ListProps & { readonly search: string }): VNode {
@@ -88,7 +88,7 @@ export function SearchResults({
         <Rows
           items={items}
           previews={previews.data}
-          rights={rights}
+          permissions={permissions}
           label={(name) => marked(name, search)}
           onWrite={previews.reload}
         />

@@ -1,7 +1,7 @@
 /** The Keys view: the list, and beside it one key with its history, or the form for a new key. */
 import type { VNode } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
-import { grantedWithin, type Rights } from '../../keys-api.ts'
+import { grantedWithin, type Permissions } from '../../keys-api.ts'
 import { Field, Panel, Problem, Show } from '../shared/components.tsx'
 import { useEscape } from '../shared/escape.ts'
 import { navigate, useRoute } from '../shared/route.ts'
@@ -10,7 +10,7 @@ import { ABSENT, type Entry, readEntries, timeLeft } from './entry.ts'
 import { History } from './history.tsx'
 import { KeyList, Path } from './list.tsx'
 import { type Feed, useFeed, useLive } from './live.ts'
-import { forbidden, may, useRights, writableWithin } from './rights.ts'
+import { forbidden, may, usePermissions, writableWithin } from './permissions.ts'
 import { SearchResults } from './search.tsx'
 import { labelOf, quoted } from './text.ts'
 
@@ -18,11 +18,11 @@ const TYPING_MS = 200
 
 interface DetailProps {
   readonly name: string
-  readonly rights: Rights
+  readonly permissions: Permissions
   readonly close: VNode
 }
 
-function OpenKey({ name, rights, close, feed }: DetailProps & { readonly feed: Feed }): VNode {
+function OpenKey({ name, permissions, close, feed }: DetailProps & { readonly feed: Feed }): VNode {
   const loaded = useLive(
     feed,
     async (signal) => (await readEntries([name], signal))[0]!,
@@ -47,13 +47,13 @@ function OpenKey({ name, rights, close, feed }: DetailProps & { readonly feed: F
                 {shown.revision === 0 ? 'This key does not exist.' : `Revision ${shown.revision}`}
                 {shown.expiresAt !== undefined && `, expires in ${timeLeft(shown.expiresAt)}`}
               </p>
-              <Editor name={name} entry={shown} rights={rights} onWrite={onWrite} />
+              <Editor name={name} entry={shown} permissions={permissions} onWrite={onWrite} />
             </>
           )}
         </Show>
       </Panel>
       {entry && (
-        <History name={name} entry={entry} mayRevert={may(rights, 'write', name)} onRevert={onWrite} />
+        <History name={name} entry={entry} mayRevert={may(permissions, 'write', name)} onRevert={onWrite} />
       )}
     </>
   )
@@ -61,7 +61,7 @@ function OpenKey({ name, rights, close, feed }: DetailProps & { readonly feed: F
 
 function NewKey({
   name: start,
-  rights,
+  permissions,
   close,
   onClose,
   onCreate,
@@ -86,7 +86,13 @@ function NewKey({
           The exact name is <code>{labelOf(name)}</code>.
         </p>
       )}
-      <Editor name={name} isNew entry={ABSENT} rights={rights} onWrite={(entry) => entry && onCreate(name)} />
+      <Editor
+        name={name}
+        isNew
+        entry={ABSENT}
+        permissions={permissions}
+        onWrite={(entry) => entry && onCreate(name)}
+      />
     </Panel>
   )
 }
@@ -128,19 +134,19 @@ function Filter({ label, param, placeholder, onRepeat }: FilterProps): VNode {
 
 export function KeysView(): VNode {
   return (
-    <Show of={useRights()} what="keys">
-      {(rights) => <Keys rights={rights} />}
+    <Show of={usePermissions()} what="keys">
+      {(permissions) => <Keys permissions={permissions} />}
     </Show>
   )
 }
 
-function Keys({ rights }: { readonly rights: Rights }): VNode {
+function Keys({ permissions }: { readonly permissions: Permissions }): VNode {
   const { params } = useRoute()
   const { prefix = '', search = '', key } = params
-  const [writable] = writableWithin(rights, prefix)
+  const [writable] = writableWithin(permissions, prefix)
   const isNew = key === undefined && params['new'] !== undefined && writable !== undefined
-  const mayOpen = key === undefined || may(rights, 'read', key)
-  const feed = useFeed(prefix, key, mayOpen && may(rights, 'read', prefix))
+  const mayOpen = key === undefined || may(permissions, 'read', key)
+  const feed = useFeed(prefix, key, mayOpen && may(permissions, 'read', prefix))
   const [searches, setSearches] = useState(0)
   const go = (more: object = {}, replace = false): void =>
     navigate('keys', { prefix: prefix || undefined, search: search || undefined, ...more }, { replace })
@@ -168,7 +174,7 @@ function Keys({ rights }: { readonly rights: Rights }): VNode {
   // The editor keeps an unsaved edit, so there is nothing to ask.
   useEscape(key === undefined ? undefined : go)
 
-  const list = { feed, rights, prefix }
+  const list = { feed, permissions, prefix }
   const close = <button onClick={() => go()}>Close</button>
   return (
     <div class="keys columns">
@@ -187,7 +193,7 @@ function Keys({ rights }: { readonly rights: Rights }): VNode {
         </div>
         <Path prefix={prefix} search={search} />
         <div class="names" role="group" aria-label="List" tabIndex={-1} ref={names}>
-          {grantedWithin(rights.read, prefix).length === 0 ? (
+          {grantedWithin(permissions.read, prefix).length === 0 ? (
             <Problem
               error={forbidden(prefix === '' ? 'read any key' : `read keys below ${quoted(prefix)}`)}
             />
@@ -203,13 +209,13 @@ function Keys({ rights }: { readonly rights: Rights }): VNode {
           {key === undefined ? (
             <NewKey
               name={writable!}
-              rights={rights}
+              permissions={permissions}
               close={close}
               onClose={go}
               onCreate={(created) => go({ key: created }, true)}
             />
           ) : mayOpen ? (
-            <OpenKey key={key} feed={feed} name={key} rights={rights} close={close} />
+            <OpenKey key={key} feed={feed} name={key} permissions={permissions} close={close} />
           ) : (
             <Panel title={labelOf(key)} actions={close}>
               <Problem error={forbidden(`read the key ${quoted(key)}`)} />

@@ -3,7 +3,7 @@ import { call, hasCode, replaceOwnToken } from '../shared/api.ts'
 import { Field } from '../shared/components.tsx'
 import { confirm, notify } from '../shared/dialogs.tsx'
 import { session, signOut } from '../shared/session.ts'
-import type { Token, TokenWithSecret } from './rights.tsx'
+import type { Token, TokenWithSecret } from './permissions.tsx'
 import { showSecret } from './secret.tsx'
 
 const OVERLAP_SECONDS = {

@@ -5,7 +5,7 @@ import { call } from '../shared/api.ts'
 import { Field, Panel, Problem, Show } from '../shared/components.tsx'
 import { useEscape } from '../shared/escape.ts'
 import { useAction, useLoad } from '../shared/hooks.ts'
-import { GrantText, type Role, type TokenWithSecret } from './rights.tsx'
+import { GrantText, type Role, type TokenWithSecret } from './permissions.tsx'
 import { showSecret } from './secret.tsx'
 
 const PERMISSIONS = ['read', 'write', 'delete', 'admin']

@@ -3,7 +3,7 @@ import type { VNode } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { session } from '../shared/session.ts'
 import { PageState } from '../shared/state.ts'
-import type { TokenWithSecret } from './rights.tsx'
+import type { TokenWithSecret } from './permissions.tsx'
 
 /** Oldest first: a slow response may arrive while another secret is shown. */
 const unread = new PageState<readonly TokenWithSecret[]>([])

@@ -8,7 +8,7 @@ import { useAction, useLoad } from '../shared/hooks.ts'
 import { Pager } from '../shared/pager.tsx'
 import { idIn, isOwn, revoke, rotate } from './actions.tsx'
 import { NewToken } from './form.tsx'
-import { GrantText, type Token } from './rights.tsx'
+import { GrantText, type Token } from './permissions.tsx'
 
 const PAGE_SIZE = 50
 /** Maximum number of grants that a row shows before it is expanded. */
@@ -40,7 +40,7 @@ function matching(tokens: readonly Listed[], search: string): readonly Listed[] 
   )
 }
 
-function rightsCell({ roles, grants }: Token): VNode {
+function permissionsCell({ roles, grants }: Token): VNode {
   if (roles.length + grants.length === 0) return <span class="muted">none</span>
   const lines = grants.map((grant) => (
     <div>
@@ -94,7 +94,7 @@ export function TokensView(): VNode {
         </>
       ),
     },
-    { title: 'Roles and grants', kind: 'wide', cell: rightsCell },
+    { title: 'Roles and grants', kind: 'wide', cell: permissionsCell },
     { title: 'Created', cell: ({ createdAt }) => <Time at={createdAt} /> },
     { title: 'Last used', cell: ({ usedAt }) => timeCell(usedAt, 'not recorded') },
     { title: 'Expires', cell: ({ expiresAtMs }) => timeCell(expiresAtMs, 'never') },

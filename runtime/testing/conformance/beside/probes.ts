@@ -29,7 +29,7 @@ import type { Sample } from './samples.ts'
 export interface ProbeContext {
   /** The node, for the services of its plugins. */
   readonly node: Concord
-  /** The node or a client of it, with the rights of an admin. */
+  /** The node or a client of it, with the permissions of an admin. */
   readonly db: Store
   /** The token of `db`; undefined if `auth` is off. */
   readonly token: string | undefined

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { RightsOrder } from '../../../engine/calls/write/rights-order.ts'
+import { PermissionsOrder } from '../../../engine/calls/write/permissions-order.ts'
 import { rejection } from '../../support/outcome.ts'
 
 const old = { space: 1, key: 'epoch', revision: 5 }
@@ -14,13 +14,13 @@ const ever = (turn: Promise<void>): Promise<void> => turn
 const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
 /** Counts a write as under way until `answer` settles. */
-function count<R>(order: RightsOrder, rights: typeof old, answer: Promise<R>): Promise<R> {
-  order.begin(rights)
+function count<R>(order: PermissionsOrder, permissions: typeof old, answer: Promise<R>): Promise<R> {
+  order.begin(permissions)
   return answer.finally(() => order.end())
 }
 
 function world(limitBytes = 1024 * 1024) {
-  const order = new RightsOrder(limitBytes)
+  const order = new PermissionsOrder(limitBytes)
   const done: string[] = []
   const say = (word: string) => (): Promise<string> => {
     done.push(word)

@@ -1,14 +1,14 @@
 /** What the caller may do with which keys: the page offers only that, and a listing begins at those keys. */
 import type { Context, Route } from '../../engine/plugin.ts'
-import type { Rights } from './keys-api.ts'
+import type { Permissions } from './keys-api.ts'
 
 /** Only a hint: the store still authorizes each call, and another plugin may refuse more. */
-export type RightsOf = (token: string | undefined) => Rights
+export type PermissionsOf = (token: string | undefined) => Permissions
 
-export function rightsIn(ctx: Context): RightsOf {
+export function permissionsIn(ctx: Context): PermissionsOf {
   const auth = ctx.plugin('auth', { optional: true })
   return (token) => {
-    const of = (permission: keyof Rights): readonly string[] =>
+    const of = (permission: keyof Permissions): readonly string[] =>
       auth === undefined || token === undefined ? [''] : auth.prefixesOf(token, permission)
     return { read: of('read'), write: of('write'), delete: of('delete') }
   }
@@ -16,7 +16,7 @@ export function rightsIn(ctx: Context): RightsOf {
 
 const prefixes = { type: 'array', items: { type: 'string' } }
 
-export const rightsRoute = (rightsOf: RightsOf): Route => ({
+export const permissionsRoute = (permissionsOf: PermissionsOf): Route => ({
   method: 'GET',
   path: '/console/rights',
   tag: 'Console',
@@ -33,5 +33,5 @@ export const rightsRoute = (rightsOf: RightsOf): Route => ({
       },
     },
   },
-  handle: ({ token }) => rightsOf(token),
+  handle: ({ token }) => permissionsOf(token),
 })

@@ -1,22 +1,22 @@
 /**
- * Keeps writes in order while permissions ("rights") change. A node admits (authorizes) a write by the rights that it
- * knows, and notes their version, the rights revision, in the command. If the rights have changed by the time the
+ * Keeps writes in order while permissions change. A node admits (authorizes) a write by the permissions that it
+ * knows, and notes their version, the permissions revision, in the command. If the permissions have changed by the time the
  * command is applied, it is refused. revocable-write.ts then authorizes the write again, and proposes it again to the
  * replicated log.
  *
- * That could reorder writes. Suppose that write A is admitted at rights revision 40, the rights change, and write B is
+ * That could reorder writes. Suppose that write A is admitted at permissions revision 40, the permissions change, and write B is
  * admitted at revision 41. A is refused and proposed again, so it would be applied after B.
  *
- * To prevent this, B waits until no write that was admitted by older rights is in progress. A write is in progress from
+ * To prevent this, B waits until no write that was admitted by older permissions is in progress. A write is in progress from
  * its proposal until it completes or is refused. Refused writes wait for the same moment. Then all are proposed
- * together, the refused writes first. If each refused write were proposed again at once, a further change of rights
+ * together, the refused writes first. If each refused write were proposed again at once, a further change of permissions
  * could refuse an earlier write once more, and let a later write through.
  *
- * A node has one `RightsOrder`, which all its callers share.
+ * A node has one `PermissionsOrder`, which all its callers share.
  */
 import { inMicrotask } from '../../helpers/deferred.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import type { RightsRevision } from '../../../core/machine/index.ts'
+import type { PermissionsRevision } from '../../../core/machine/index.ts'
 import { asPromise } from './postponed-writes.ts'
 
 /** Memory of a waiting write, besides its command. */
@@ -25,10 +25,10 @@ const WAITING_BYTES = 512
 /** Waits for `turn`, but rejects if the write's call times out or is aborted first. */
 type WithDeadline = (turn: Promise<void>) => Promise<void>
 
-export class RightsOrder {
+export class PermissionsOrder {
   readonly #limitBytes: number
-  /** The rights revision that admitted the writes in progress. */
-  #rights: RightsRevision | undefined
+  /** The permissions revision that admitted the writes in progress. */
+  #permissions: PermissionsRevision | undefined
   /** The number of calls of `begin` whose `end` has not been called yet. */
   #inProgress = 0
   /** For each refused write, the function that proposes it again. In the order of the refusals. */
@@ -42,9 +42,9 @@ export class RightsOrder {
     this.#limitBytes = limitBytes
   }
 
-  /** Whether a write that was admitted by `rights` may be proposed now, without overtaking an earlier write. */
-  isTurnOf(rights: RightsRevision | undefined): boolean {
-    return !this.#hasWaiting && (this.#inProgress === 0 || same(rights, this.#rights))
+  /** Whether a write that was admitted by `permissions` may be proposed now, without overtaking an earlier write. */
+  isTurnOf(permissions: PermissionsRevision | undefined): boolean {
+    return !this.#hasWaiting && (this.#inProgress === 0 || same(permissions, this.#permissions))
   }
 
   get #hasWaiting(): boolean {
@@ -52,8 +52,8 @@ export class RightsOrder {
   }
 
   /** Counts a write as in progress, until `end`. */
-  begin(rights: RightsRevision | undefined): void {
-    this.#rights = rights
+  begin(permissions: PermissionsRevision | undefined): void {
+    this.#permissions = permissions
     this.#inProgress++
   }
 
@@ -124,7 +124,7 @@ export class RightsOrder {
   }
 }
 
-const same = (a: RightsRevision | undefined, b: RightsRevision | undefined): boolean =>
+const same = (a: PermissionsRevision | undefined, b: PermissionsRevision | undefined): boolean =>
   a?.revision === b?.revision && a?.key === b?.key && a?.space === b?.space
 
 const tooManyWait = (): ConcordError =>

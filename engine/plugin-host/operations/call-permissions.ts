@@ -2,7 +2,7 @@
  * Checks that the caller of an operation has the permissions for it. An operation is a method that a plugin adds to the
  * store, and `run` is the plugin's function that carries it out. One check at the start is not enough, because the
  * caller's token can be revoked while the call waits or runs. So `authorize` checks a call before it starts, and a
- * `CallRights` repeats the check at later points.
+ * `CallPermissions` repeats the check at later points.
  *
  * An operation's field `access` normally gives the permissions that it needs. With two special values, the operation
  * "declares no permissions", so there is no check at the start to repeat:
@@ -85,7 +85,7 @@ function catchUpFor(
 }
 
 /** Repeats the permission check for one call while it waits and runs. */
-export class CallRights {
+export class CallPermissions {
   readonly #operation: Registered
   readonly #store: CalledStore
   readonly #call: Call
