@@ -231,9 +231,9 @@ export function figuresOf(node: NodeState, facts: ReplicationFacts): LogFigures 
   }
 }
 
-function wantedVotersOf({ ports, limits: { managed, voters } }: NodeState): number | null {
+function wantedVotersOf({ ports, limits: { autopilot, voters } }: NodeState): number | null {
   if (ports.network === undefined) return null
-  return managed === undefined ? voters : (managed.wantedVoters ?? null)
+  return autopilot === undefined ? voters : (autopilot.wantedVoters ?? null)
 }
 
 function membersOf(node: NodeState, log: LogStatus, { peers: followers }: ReplicationFacts): MemberFigures[] {

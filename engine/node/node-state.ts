@@ -46,7 +46,7 @@ import type { SliceFailures } from './member-checks/slice-failures.ts'
 import type { MemoryLevel, MemoryQuota } from './memory-quota.ts'
 import type { Network } from './network.ts'
 import type { Pacing } from './pacing.ts'
-import type { ManagedSettings } from './managed-membership.ts'
+import type { AutopilotSettings } from './autopilot-membership.ts'
 import type { Proposals } from './proposals.ts'
 import type { ReplicatedLog } from './replicated-log.ts'
 import type { Installed, SnapshotDone, Snapshots } from './snapshots.ts'
@@ -189,7 +189,7 @@ export interface NodeLimits {
   /** The intended number of voters. */
   readonly voters: number
   /** Present if a plugin manages the members; `voters` then has no effect. */
-  readonly managed?: ManagedSettings | undefined
+  readonly autopilot?: AutopilotSettings | undefined
 }
 
 export interface NodePorts {

@@ -17,7 +17,7 @@ import { within } from '../helpers/deadline.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { Clock } from '../ports.ts'
 import type { Lag } from './lag.ts'
-import type { ManagedMembership } from './managed-membership.ts'
+import type { AutopilotMembership } from './autopilot-membership.ts'
 import type { CallDeadline } from './replicated-log.ts'
 
 /** The facts about a node from which its readiness is computed. */
@@ -45,9 +45,9 @@ interface ReadyingNode {
   readonly awaitsSnapshot?: boolean
   /**
    * Present if a plugin, such as `autopilot`, adds and removes the members. The node is then not ready until a leader
-   * has confirmed that the node votes or could be given a vote. See `ManagedMembership.isConfirmed` for an exception.
+   * has confirmed that the node votes or could be given a vote. See `AutopilotMembership.isConfirmed` for an exception.
    */
-  readonly managed?: Pick<ManagedMembership, 'isConfirmed' | 'isLeaving' | 'waitsFor'> | undefined
+  readonly autopilot?: Pick<AutopilotMembership, 'isConfirmed' | 'isLeaving' | 'waitsFor'> | undefined
 }
 
 /** Implemented by the code that opens the node. That code can delay readiness, and learns when it is first reached. */
@@ -76,13 +76,13 @@ export class Readiness {
   get state(): ReadinessState {
     const node = this.#node
     if (node.isStopped) return 'stopped'
-    if (node.managed?.isLeaving === true) return 'leaving'
+    if (node.autopilot?.isLeaving === true) return 'leaving'
     if (!node.hasLeader) return 'no-leader'
     if (node.machine.isFreed) return 'catching-up'
     if (!node.hasCaughtUp || node.ports.network?.isBelowFloor === true) return 'catching-up'
     if (this.#lagsFor !== undefined) return 'lagging'
     if (this.owner?.awaitedState() !== undefined) return 'awaiting-state'
-    return node.managed?.isConfirmed === false ? 'awaiting-vote' : 'ready'
+    return node.autopilot?.isConfirmed === false ? 'awaiting-vote' : 'ready'
   }
 
   /**
@@ -117,7 +117,7 @@ export class Readiness {
     if (state === 'catching-up') return 'the writes that were committed before it started'
     if (state === 'lagging') return this.#lagsFor
     if (state === 'awaiting-state') return this.owner?.awaitedState()
-    return state === 'awaiting-vote' ? this.#node.managed?.waitsFor : undefined
+    return state === 'awaiting-vote' ? this.#node.autopilot?.waitsFor : undefined
   }
 
   /**

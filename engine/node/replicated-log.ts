@@ -2,7 +2,7 @@
  * The interface between the store, which offers calls such as `put` and `get`, and the node that replicates them.
  *
  * The store mainly needs three things: to propose a command, to know when it may read the local state, and the status.
- * `ReplicatedLog` offers these. `ManagedLog` adds starting and stopping, for the code that opens a node. Neither
+ * `ReplicatedLog` offers these. `StartableLog` adds starting and stopping, for the code that opens a node. Neither
  * depends on how the log is kept, so there is one implementation with Raft (engine/raft-driver/node.ts) and one with
  * PostgreSQL (runtime/postgres/node.ts).
  *
@@ -27,7 +27,7 @@ import type { ReadPoint } from './read-waiters.ts'
 import type { Readiness } from './readiness.ts'
 import type { ReplayProgress } from './replay.ts'
 import type { NodeFigures } from './figures.ts'
-import type { ManagedMembership } from './managed-membership.ts'
+import type { AutopilotMembership } from './autopilot-membership.ts'
 import type { Observer } from './waiters.ts'
 
 /** How long a caller waits, and what makes it stop waiting. */
@@ -158,7 +158,7 @@ export interface ReplicatedLog {
 }
 
 /** A `ReplicatedLog` with its life cycle and its health, for the code that opens and closes a node. */
-export interface ManagedLog extends ReplicatedLog {
+export interface StartableLog extends ReplicatedLog {
   start(): void
   readonly readiness: Readiness
   /**
@@ -177,7 +177,7 @@ export interface ManagedLog extends ReplicatedLog {
    */
   confirmEveryMember(plugin: string, deadline: CallDeadline): Promise<boolean>
   /** Present if a plugin manages the members of this node's cluster. */
-  readonly managed?: ManagedMembership | undefined
+  readonly autopilot?: AutopilotMembership | undefined
   /** Before a clean stop: hands leadership to another node, if one can take over in time. Never rejects. */
   yieldLeadership(timeoutMs: number): Promise<void>
   /** Accepts no new commands. Resolves when no call and no membership change waits for this node any more, or after the timeout. */

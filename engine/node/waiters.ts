@@ -244,7 +244,7 @@ export interface LeaderSearch {
   /** Why another member has refused this node's data, if one has. */
   readonly dataRefusal: string | undefined
   /** A plugin manages the members. Default false. */
-  readonly isManaged?: boolean | undefined
+  readonly hasAutopilot?: boolean | undefined
 }
 
 /**
@@ -269,7 +269,7 @@ export function noLeader(what: string, search: LeaderSearch): ConcordError {
       ? ''
       : `. An unfinished membership change also needs a majority of the old voters: ${outgoing.join(', ')}`
   const refused = dataRefusal === undefined ? '' : `. A member has refused this node with ${dataRefusal}`
-  const remedy = search.isManaged === true && voters.length > 1 ? `. ${LOST_MAJORITY}` : ''
+  const remedy = search.hasAutopilot === true && voters.length > 1 ? `. ${LOST_MAJORITY}` : ''
   const text = `no leader ${what}; this node is a ${role} in term ${term}, ${among}${change}${refused}${remedy}`
   return new ConcordError('NO_LEADER', text, { details: { role, term, voters } })
 }

@@ -98,7 +98,7 @@ export interface HostPorts {
   sliceSettings(plugin: string): unknown
   /**
    * For a plugin that declares `everyMember`: resolves with whether the plugin is active, which requires that every
-   * member of the cluster has it. See `ManagedLog.confirmEveryMember`.
+   * member of the cluster has it. See `StartableLog.confirmEveryMember`.
    *
    * @param options the options of the write that waits for the answer.
    */

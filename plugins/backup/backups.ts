@@ -47,7 +47,7 @@ import { PartUploads } from './parts.ts'
 import { type BackupPlace, directoryOf, placeAt } from './targets/place.ts'
 import { readBackup } from './format/read-file.ts'
 import { checkRequest, LEFT_OUT, Restorer } from './restorer.ts'
-import { type Retention, type Selection, isManagedBy, removeOld, selectOld } from './retention.ts'
+import { type Retention, type Selection, isRemovableBy, removeOld, selectOld } from './retention.ts'
 import type { SaveTime } from './save-time.ts'
 import { Spool } from './spool.ts'
 import { TemporaryFiles } from './temporary-files.ts'
@@ -557,11 +557,11 @@ export class Backups {
     if (others.length > 0) log.info({ clusters: others }, 'retention keeps the backups of other clusters')
     const fork = isConfigured ? await this.forks.check(signal) : undefined
     if (fork !== undefined) log.error(`a new cluster would not restore this one's backups, because ${fork}`)
-    const managed = await this.#managedAmong(all, cluster, origin, from, signal)
+    const removable = await this.#removableAmong(all, cluster, origin, from, signal)
     const nowMs = clock.wallMs()
     let selection: Selection
     try {
-      selection = await selectOld(catalogue, managed.filter(select), rules, { nowMs, signal, intervalMs })
+      selection = await selectOld(catalogue, removable.filter(select), rules, { nowMs, signal, intervalMs })
     } finally {
       // Share the verdicts even if a download has failed, so that the downloads before it are not repeated.
       if (isConfigured) await this.#shareVerdicts()
@@ -580,9 +580,9 @@ export class Backups {
   /**
    * Returns the backups that retention may count and delete for `cluster`: its own, and, if `origin` is given, the
    * backups that it inherits from its former clusters. It leaves out the backup that `fallbackOf` names, and those that
-   * `isManagedBy` rejects.
+   * `isRemovableBy` rejects.
    */
-  async #managedAmong(
+  async #removableAmong(
     all: readonly Listed[],
     cluster: string,
     origin: Origin | undefined,
@@ -596,7 +596,7 @@ export class Backups {
       info.cluster === cluster
         ? Date.parse(info.createdAt) !== fallbackMs
         : inherited?.has(info.name) === true
-    return all.filter((listed) => isManagedBy(listed.info.cluster ?? cluster, listed)).filter(isContinued)
+    return all.filter((listed) => isRemovableBy(listed.info.cluster ?? cluster, listed)).filter(isContinued)
   }
 
   /**
@@ -607,8 +607,8 @@ export class Backups {
   async listRecent(cluster: string, signal: AbortSignal): Promise<Listed[]> {
     const from = this.#configured
     const all = await this.#turns.run('list', signal, () => from.catalogue.list())
-    const managed = await this.#managedAmong(all, cluster, originOf(this.#ctx), from, signal)
-    return managed.filter(({ header }) => header?.isRecent === true)
+    const removable = await this.#removableAmong(all, cluster, originOf(this.#ctx), from, signal)
+    return removable.filter(({ header }) => header?.isRecent === true)
   }
 
   /**

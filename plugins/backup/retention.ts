@@ -72,7 +72,7 @@ export function expendable(backups: readonly DatedBackup[], rules: Retention, no
  * - It is not a recent backup that someone has uploaded again, which also shows the wish to keep it.
  * - It is not known to be damaged, and has not been moved to archive storage (such as S3 Glacier).
  */
-export const isManagedBy = (cluster: string, { file, info, header, isUploaded }: Listed): boolean =>
+export const isRemovableBy = (cluster: string, { file, info, header, isUploaded }: Listed): boolean =>
   info.cluster === cluster &&
   info.name === (header?.isRecent === true ? recentNameOf : nameOf)(Date.parse(info.createdAt), cluster) &&
   !(header?.isRecent === true && isUploaded === true) &&

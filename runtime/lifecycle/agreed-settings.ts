@@ -5,7 +5,7 @@
 import type { ResolvedConfig } from '../config/index.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { USERS, checkSettings, encodeSettings } from '../../core/machine/index.ts'
-import type { ManagedLog, ReplicatedLog } from '../../engine/node/replicated-log.ts'
+import type { StartableLog, ReplicatedLog } from '../../engine/node/replicated-log.ts'
 
 /** For the settings of slices: `configure` may read all keys. */
 const CONFIGURE_MS = 60_000
@@ -36,7 +36,7 @@ export function differing(
  *   slice has failed.
  */
 export async function agreeOnSettings(
-  log: ManagedLog,
+  log: StartableLog,
   config: Pick<ResolvedConfig, 'limits' | 'requests'>,
 ): Promise<void> {
   const deadline = { deadlineMs: Infinity }

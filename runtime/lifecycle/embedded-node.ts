@@ -51,7 +51,7 @@ import {
   pluginSpace,
   stateHash,
 } from '../../core/machine/index.ts'
-import type { CallDeadline, ManagedLog } from '../../engine/node/replicated-log.ts'
+import type { CallDeadline, StartableLog } from '../../engine/node/replicated-log.ts'
 import { memoryQuotaWarning } from '../../engine/node/memory-quota.ts'
 import type { NodeRun } from './node-run.ts'
 import type { NodeStorage } from './node-storage.ts'
@@ -239,14 +239,14 @@ export class OpenNode extends Kv implements Concord {
   readonly #forgottenPlugin: string | undefined
   readonly #readers: OpenReaders
   readonly #events: CallEvents
-  readonly #replicatedLog: ManagedLog
+  readonly #replicatedLog: StartableLog
   readonly #catchUpLog: CatchUpLog | undefined
   readonly #storage: NodeStorage
   readonly #listeners: Listeners<ConcordEvents>
   readonly #shutdown: Shutdown
   #hasLoggedRefusal = false
 
-  constructor(parts: NodeParts, replicatedLog: ManagedLog, storage: NodeStorage, id: string) {
+  constructor(parts: NodeParts, replicatedLog: StartableLog, storage: NodeStorage, id: string) {
     const { config, host, rules, firstState } = parts
     const { tokenPlugin } = config
     const isForgotten = tokenPlugin !== undefined && config.plugins[tokenPlugin] === undefined
@@ -294,7 +294,7 @@ export class OpenNode extends Kv implements Concord {
       hold: holdingAnswers(host.holds),
       status: (reader: StatusReader) => this.#status(id, reader),
       leave: async (call: CallDeadline) => {
-        const catchingUp = replicatedLog.managed && admission.gate?.tryToCatchUp(call)
+        const catchingUp = replicatedLog.autopilot && admission.gate?.tryToCatchUp(call)
         if (catchingUp !== undefined) await catchingUp
         return this.#shutdown.departure.leave(call)
       },
@@ -560,7 +560,7 @@ const FULL = 'the volume of storage.dir is full: new writes are refused until th
 const OUT_OF_FILES = 'too many files are open (ulimit -n): new writes are refused until some are closed'
 
 /** Returns the lines of `status().unsafe` for problems with the log's storage that may go away again. */
-const currentProblems = ({ isFull, isTailInDoubt }: ManagedLog, isOutOfFiles: boolean): string[] => [
+const currentProblems = ({ isFull, isTailInDoubt }: StartableLog, isOutOfFiles: boolean): string[] => [
   ...(isFull ? [isOutOfFiles ? OUT_OF_FILES : FULL] : []),
   ...(isTailInDoubt ? [IN_DOUBT] : []),
 ]

@@ -24,7 +24,7 @@ import type { TransientFlags } from '../../engine/plugin-host/state/transient-sp
 import { StateOfCluster } from '../../engine/plugin-host/restore/whole-state.ts'
 import type { FirstState } from './managed/first-state.ts'
 import { activeSlice } from '../../core/machine/index.ts'
-import type { ManagedLog, ReplicatedLog } from '../../engine/node/replicated-log.ts'
+import type { StartableLog, ReplicatedLog } from '../../engine/node/replicated-log.ts'
 import type { EndpointPort, NodeOfPlugins } from '../../engine/plugin.ts'
 import type { Clock, Entropy } from '../../engine/ports.ts'
 import { type CallRules, OPTIONS, checkCall } from '../../engine/calls/call-options.ts'
@@ -58,7 +58,7 @@ export interface OpeningNode {
   /** Limits the memory that the results of reads may take. */
   readonly reads: ReadBudget
   readonly storage: NodeStorage | undefined
-  readonly log: ManagedLog | undefined
+  readonly log: StartableLog | undefined
   /**
    * A new cluster may have to restore a backup, its "first state", before it serves calls. This component tracks that
    * restore. If it is undefined when the plugins are set up, no such restore is pending.
@@ -92,7 +92,7 @@ export function hostPortsOf(
 ): HostPorts {
   const { clock, rules } = opening
   const running = (): OpenNode => present(opening.node)
-  const log = (): ManagedLog => present(opening.log)
+  const log = (): StartableLog => present(opening.log)
   const logOfPlugins = (): ReplicatedLog => opening.logOfPlugins ?? log()
   // Calls accept the option `token` only if a plugin has added it.
   const hasTokens = (): boolean => rules.pluginOptions.has('token')

@@ -11,7 +11,7 @@
  * - `CommitRecorder` stores how much of the log is committed, so that a restarted node still refuses a leader that
  *   lacks those entries.
  *
- * The members are "managed" if a plugin such as `autopilot` adds and removes them. The node then also has watches that
+ * If a plugin such as `autopilot` adds and removes the members, the node also has watches that
  * notice its own removal and, if DNS takes the place of `cluster.members`, another cluster of the same name. An
  * "incarnation" is the id that a node gets whenever it starts without data, and a "run" is one start of a node.
  */
@@ -25,7 +25,7 @@ import { ownAddress } from '../discovery/own-address.ts'
 import { staticDiscovery } from '../discovery/static.ts'
 import { CommitRecorder } from '../../engine/raft-driver/cluster/commit-recorder.ts'
 import { HistorySync } from '../../engine/raft-driver/cluster/history-sync.ts'
-import type { ManagedParts, Watches } from './managed/managed-parts.ts'
+import type { AutopilotParts, Watches } from './managed/autopilot-parts.ts'
 import { ClusterBootstrap, type BootstrapPlan } from '../../engine/raft-driver/cluster/bootstrap.ts'
 import { Peering } from '../../engine/raft-driver/peers/peering.ts'
 import { PeerFinder } from '../../engine/raft-driver/peers/peer-finder.ts'
@@ -118,16 +118,16 @@ export async function peersOf(
   transport: Transport,
   log: Log,
   system: PeerPorts,
-  managed: ManagedParts,
+  autopilot: AutopilotParts,
 ): Promise<Peers> {
   const { identity, runId, previousRunId, commits } = storage
-  const isManaged = config.membershipPlugin !== undefined
+  const hasAutopilot = config.membershipPlugin !== undefined
   const dns = await dnsOf(cluster, log, system)
   const address = await addressOf(cluster, config.node.id, dns, system)
   const discovery = await discoveryOf(cluster, dns, identity.incarnation, address, log, system)
-  const lookUp = isManaged && cluster.members === undefined ? dns?.lookUp : undefined
+  const lookUp = hasAutopilot && cluster.members === undefined ? dns?.lookUp : undefined
   const fsync = filesIn(config)?.fsync ?? 'never'
-  const { removalWatch, otherClusters } = managed.watchesOf({
+  const { removalWatch, otherClusters } = autopilot.watchesOf({
     address,
     discovery,
     dns: lookUp && dns,
@@ -174,7 +174,7 @@ export async function peersOf(
     plan: planOf(cluster),
     lookUp,
     maxAgeMs: lookUp && dns?.maxAgeMs,
-    rejoins: isManaged,
+    rejoins: hasAutopilot,
     candidates: () => discovery.candidates(),
     call: (at, request, deadline) => peering.call({ address: at }, request, deadline),
     waitsFor: (problem) => waiting.for(problem),

@@ -12,7 +12,7 @@
  * 6. It opens the local socket for those clients, the "endpoint", and watches for the deletion of the node's files.
  *
  * "Ports" are not network ports here. They are the node's dependencies on the outside world, such as the clock and the
- * disk, which tests replace. `managed` holds the parts that are needed if a plugin such as `autopilot` adds and removes
+ * disk, which tests replace. `autopilot` holds the parts that are needed if a plugin such as `autopilot` adds and removes
  * the cluster's members. A "shared" node (`shared: true`) serves several processes. One of them runs it, and the
  * "succession" decides which one runs it next. A "slice" is a plugin's part of the replicated state machine.
  */
@@ -29,7 +29,7 @@ import { valuePlugins } from '../../core/hooks/hooks.ts'
 import type { Machine } from '../../core/machine/index.ts'
 import { PluginHost } from '../../engine/plugin-host/host.ts'
 import { type NodeLog, createLog } from './node-log.ts'
-import type { ManagedLog } from '../../engine/node/replicated-log.ts'
+import type { StartableLog } from '../../engine/node/replicated-log.ts'
 import { emitStatus, nodeListener } from './node-events.ts'
 import {
   type OpenTransport,
@@ -48,7 +48,7 @@ import { type NodeStorage, type OpenStorage, openStorage } from './node-storage.
 import { OpenNode } from './embedded-node.ts'
 import { FirstStateLog } from './managed/first-state-log.ts'
 import type { FirstState } from './managed/first-state.ts'
-import { type ManagedParts, managedPartsOf } from './managed/managed-parts.ts'
+import { type AutopilotParts, autopilotPartsOf } from './managed/autopilot-parts.ts'
 import { hostPortsOf, present } from './host-ports.ts'
 import type { Clock, IdentityStore } from '../../engine/ports.ts'
 import type { CallRules } from '../../engine/calls/call-options.ts'
@@ -145,9 +145,9 @@ class NodeBuilder {
   #stopRenewals: (() => void) | undefined
   storage: NodeStorage | undefined
   peers: Peers | undefined
-  log: ManagedLog | undefined
+  log: StartableLog | undefined
   firstState: FirstState | undefined
-  managed: ManagedParts | undefined
+  autopilot: AutopilotParts | undefined
   logOfPlugins: FirstStateLog | undefined
   node: OpenNode | undefined
   sessions: Sessions | undefined
@@ -257,7 +257,7 @@ class NodeBuilder {
     if (warning !== undefined) nodeLog.log.warn(warning)
     if (storage.unsafe !== undefined) nodeLog.log.warn(storage.unsafe)
     checkClusterName(identity, config)
-    const managed = managedPartsOf({
+    const autopilot = autopilotPartsOf({
       config,
       clock,
       stepClock: this.#system.stepClock ?? clock,
@@ -267,16 +267,16 @@ class NodeBuilder {
       deleteFormerData: () => storage.deleteFormerData?.(),
       log: () => present(this.log),
     })
-    this.managed = managed
-    const firstState = (this.firstState = managed.firstState)
+    this.autopilot = autopilot
+    const firstState = (this.firstState = autopilot.firstState)
     // Set up the plugins only now that the directory is locked. A plugin may write files from its setup on, and the
     // directory could have belonged to a running node.
     await withPackages(config, () => host.setup())
     const id = idOf(identity)
-    const peers = (this.peers = await this.#openPeers(storage, managed))
+    const peers = (this.peers = await this.#openPeers(storage, autopilot))
     if (firstState?.hasKeepingPlugin === true)
       peers?.bootstrap.restrict({ obstacle: () => undefined, awaitsState: true })
-    if (peers !== undefined) managed.endWatch?.restrict(peers.bootstrap)
+    if (peers !== undefined) autopilot.endWatch?.restrict(peers.bootstrap)
     const retention = storage.changes.isVolatile ? this.#readRoom.bound(host.retention) : host.retention
     const changeLog = retention && new NodeChangeLog(retention, { clock, store: storage.changes })
     this.changeLog = changeLog
@@ -294,7 +294,7 @@ class NodeBuilder {
       storage,
       dataDir: this.#dataDir,
       peers,
-      endWatch: managed.endWatch,
+      endWatch: autopilot.endWatch,
       changeLog,
       slices: host.slices,
       sliceSettings: host.sliceSettings,
@@ -368,7 +368,7 @@ class NodeBuilder {
    * Waits up to `READY_MS` for a node without peers to become ready. Its plugins, or PostgreSQL, may delay that. If it
    * takes longer, the start goes on, and the node's status says what it waits for.
    */
-  async #untilReady(log: ManagedLog): Promise<void> {
+  async #untilReady(log: StartableLog): Promise<void> {
     try {
       await log.readiness.wait({ deadlineMs: log.nowMs() + READY_MS, signal: this.run?.signal })
     } catch (error) {
@@ -394,7 +394,7 @@ class NodeBuilder {
     signal?.throwIfAborted()
   }
 
-  async #openPeers(storage: NodeStorage, managed: ManagedParts): Promise<Peers | undefined> {
+  async #openPeers(storage: NodeStorage, autopilot: AutopilotParts): Promise<Peers | undefined> {
     const { config, clock, telemetry } = this
     if (config.cluster === undefined) return undefined
     const { listen, warning } = await listenAddress(config.cluster, config.sources)
@@ -405,7 +405,7 @@ class NodeBuilder {
       telemetry,
       log: this.nodeLog.log,
     })
-    return peersOf(config.cluster, config, storage, transport, this.nodeLog.log, this.#system, managed)
+    return peersOf(config.cluster, config, storage, transport, this.nodeLog.log, this.#system, autopilot)
   }
 
   /**

@@ -14,7 +14,7 @@
  * - "Sessions" are the connections of clients. When several processes share a node, one process runs it. The others are
  *   "standbys": clients that can take the node over. To "dismiss" them is to tell them that the node closes, and which
  *   of them takes over.
- * - In a "managed" cluster, a plugin adds and removes the members. A closing node tries to hand its vote to another
+ * - In an autopilot cluster, a plugin adds and removes the members. A closing node tries to hand its vote to another
  *   member first, which is its "departure".
  */
 import type { Closed, KeptVote } from '../../core/api/status.ts'
@@ -22,8 +22,8 @@ import { ConcordError, messageOf } from '../../core/errors.ts'
 import { type MethodRunner, timeLeft } from '../../engine/plugin-host/client-methods.ts'
 import type { PluginHost } from '../../engine/plugin-host/host.ts'
 import type { OperationCalls } from '../../engine/plugin-host/operations/operation-calls.ts'
-import type { ManagedParts } from './managed/managed-parts.ts'
-import type { ManagedLog } from '../../engine/node/replicated-log.ts'
+import type { AutopilotParts } from './managed/autopilot-parts.ts'
+import type { StartableLog } from '../../engine/node/replicated-log.ts'
 import { stoppedError } from '../../engine/node/state-errors.ts'
 import type { Clock, Failure, Timer } from '../../engine/ports.ts'
 import type { UnfinishedCalls } from '../../engine/calls/unfinished-calls.ts'
@@ -43,13 +43,13 @@ export interface BuiltParts {
   readonly host: PluginHost
   readonly methods: MethodRunner
   readonly nodeLog: NodeLog
-  readonly managed?: ManagedParts | undefined
+  readonly autopilot?: AutopilotParts | undefined
   /** The connections to other nodes; undefined for a single node, and on PostgreSQL. */
   readonly peers: Pick<Peers, 'close' | 'remember'> | undefined
 }
 
 export interface ShutdownParts extends BuiltParts {
-  readonly replicatedLog: ManagedLog
+  readonly replicatedLog: StartableLog
   readonly storage: NodeStorage
   readonly operations: OperationCalls
   readonly unfinished: UnfinishedCalls
@@ -72,7 +72,7 @@ export class Shutdown {
   #stopping: Promise<void> | undefined
   #hasBegunToStop = false
   #lastError: Error | undefined
-  /** Why the last voter of a managed cluster could not save the state while it closed. Reported in `closed`. */
+  /** Why the last voter of an autopilot cluster could not save the state while it closed. Reported in `closed`. */
   #unsaved: Error | undefined
   #beganAtMs: number | undefined
   /** A standby takes the node over. The node therefore stays in its cluster, and does not make the last save. */
@@ -107,7 +107,7 @@ export class Shutdown {
   }
 
   /**
-   * Closes the node in an orderly way. It runs the cleanups of methods, makes its departure from a managed cluster
+   * Closes the node in an orderly way. It runs the cleanups of methods, makes its departure from an autopilot cluster
    * unless a standby takes over, dismisses the standbys, and then calls `stop`. A second call returns the same promise.
    *
    * @param handleMethods the methods of the node's handle, which are closed together with the node's own methods.
@@ -183,7 +183,7 @@ export class Shutdown {
     const ended = why.error === undefined ? new ConcordError('STOPPED', CLOSED_WHILE_READ) : stopped
     // End the streams of the application and of clients. Plugins keep their streams until they have drained.
     operations.close(ended, 'others')
-    this.#parts.managed?.stop()
+    this.#parts.autopilot?.stop()
     let leftMs = Math.min(methods.shutdownLeftMs, this.#handleMethods?.shutdownLeftMs ?? Infinity)
     // Finish the calls in progress before the plugins drain, because an operation's further steps need the plugins.
     const finishing = why.error === undefined ? this.#parts.unfinished.finish(clock, leftMs) : undefined
@@ -204,10 +204,10 @@ export class Shutdown {
     // be waiting for the process that runs the node next, so the snapshot must not hold them up for long.
     const snapshotByMs = clock.monotonicMs() + leftMs / 4
     await replicatedLog.drain(leftMs).catch(report)
-    // A node that still leads here has found no member to take over. In a managed cluster, it may be the last voter,
+    // A node that still leads here has found no member to take over. In an autopilot cluster, it may be the last voter,
     // which saves the state outside the cluster before it ends.
     if (why.error === undefined && !this.#isPassedOn && replicatedLog.status().role === 'leader')
-      this.#unsaved = await this.#parts.managed?.saveLast(clock.monotonicMs() - this.#beganAtMs)
+      this.#unsaved = await this.#parts.autopilot?.saveLast(clock.monotonicMs() - this.#beganAtMs)
     if (why.error === undefined && this.#mayOpenAgain) {
       await replicatedLog.snapshotBeforeClose(snapshotByMs - clock.monotonicMs())
       // If the snapshot has failed, only log that. The log is complete without it, so the stop still counts as clean.

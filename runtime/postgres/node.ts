@@ -4,7 +4,7 @@
  * process applies all entries to its own "machine", the in-memory state with the keys and values.
  *
  * `PostgresNode` holds the parts that do this work, and drives them. It offers the same interface as a Raft node,
- * `ManagedLog`, so some of its members are constants or do nothing. `openPostgresLog` creates it. The main parts are:
+ * `StartableLog`, so some of its members are constants or do nothing. `openPostgresLog` creates it. The main parts are:
  * - `rounds` exchanges entries with the database. A "round" is one request that may append an entry, and that returns
  *   the entries which this process lacks.
  * - `applier` applies the entries, and `reader` makes a consistent read wait until the machine is up to date.
@@ -29,7 +29,7 @@ import { type DueKey, Expiry } from '../../engine/node/expiry.ts'
 import { Node } from '../../engine/node/node.ts'
 import type { NodeLimits, NodeListener, NodeStart, NodeState } from '../../engine/node/node-state.ts'
 import type { ReadPoint } from '../../engine/node/read-waiters.ts'
-import type { CallDeadline, LogFigures, LogStatus, ManagedLog } from '../../engine/node/replicated-log.ts'
+import type { CallDeadline, LogFigures, LogStatus, StartableLog } from '../../engine/node/replicated-log.ts'
 import { type SnapshotDone, Snapshots } from '../../engine/node/snapshots.ts'
 import { figuresOf } from '../../engine/node/figures.ts'
 import { Ticker } from '../../engine/node/ticker.ts'
@@ -80,7 +80,7 @@ export interface PostgresStart extends NodeStart {
   readonly position: Position
 }
 
-export class PostgresNode extends Node implements ManagedLog {
+export class PostgresNode extends Node implements StartableLog {
   readonly database: Database
   /**
    * When the store was created. Each new epoch skips revisions, so that the revisions of lost entries are not used

@@ -182,7 +182,7 @@ export class SliceAgreement {
 
   /**
    * Returns whether a plugin that every member must run is active, after trying to activate it. Returns false if a
-   * member has said "no", or if the plugin was retired. See `ManagedLog.confirmEveryMember`.
+   * member has said "no", or if the plugin was retired. See `StartableLog.confirmEveryMember`.
    */
   async confirmEveryMember(name: string, deadline: CallDeadline): Promise<boolean> {
     const node = this.#node

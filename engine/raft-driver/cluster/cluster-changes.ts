@@ -12,7 +12,7 @@
  * proposes the result. The caller is answered when the committed membership leaves nothing to do.
  *
  * Two names recur. `permissions` names the plugin's key on which the caller's permissions were decided, and that
- * key's revision. The operation is refused if the key has changed. `managed` is present if a plugin, such as
+ * key's revision. The operation is refused if the key has changed. `autopilot` is present if a plugin, such as
  * `autopilot`, adds and removes the members.
  */
 import { waitAtMost } from '../../../core/base/time.ts'
@@ -188,7 +188,7 @@ export class ClusterChanges implements Leader {
    * choice.
    */
   asChoice(id: NodeId, promotion: () => Promise<void>): Promise<void> {
-    return this.#node.managed?.asChoice(id, promotion) ?? promotion()
+    return this.#node.autopilot?.asChoice(id, promotion) ?? promotion()
   }
 
   /** Resolves when the membership is as requested, and committed. */
@@ -220,9 +220,9 @@ export class ClusterChanges implements Leader {
    */
   maybeChangeMembership(): void {
     if (!this.#node.leads) return
-    const { raft, managed, limits } = this.#node
-    const due = membershipDue(raft, managed === undefined ? limits.voters : 0)
-    if (due === undefined || managed?.objectionTo(due) !== undefined) return
+    const { raft, autopilot, limits } = this.#node
+    const due = membershipDue(raft, autopilot === undefined ? limits.voters : 0)
+    if (due === undefined || autopilot?.objectionTo(due) !== undefined) return
     if (proposeMembership(raft, this.#node.time(), due).ok) this.#node.schedule()
   }
 
@@ -258,9 +258,9 @@ export class ClusterChanges implements Leader {
 
   /** Proposes the change if that is possible now. Returns true only if it has rejected the caller's promise. */
   #propose(pending: Pending, change: MembershipChange): boolean {
-    const objection = this.#node.managed?.objectionTo(change)
+    const objection = this.#node.autopilot?.objectionTo(change)
     if (objection !== undefined) throw objection
-    if (this.#node.managed !== undefined && !this.#hasNewQuorum(pending, change)) return false
+    if (this.#node.autopilot !== undefined && !this.#hasNewQuorum(pending, change)) return false
     const proposal = proposeMembership(this.#node.raft, this.#node.time(), change)
     if (proposal.ok) {
       pending.proposed = true

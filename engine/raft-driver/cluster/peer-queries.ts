@@ -35,7 +35,7 @@ const ANSWER_MS = 1000
 /** Interval between two requests for a member's report, once it has answered. */
 const POLL_MS = 5000
 /** If a plugin manages the members: for how long a question is repeated to a member that does not answer. */
-const MANAGED_WAIT_MS = 10_000
+const AUTOPILOT_WAIT_MS = 10_000
 
 export interface NodeWithPeers extends NodeState {
   readonly leader: LeaderView
@@ -43,7 +43,7 @@ export interface NodeWithPeers extends NodeState {
   readonly membership: Membership
   readonly ticker: Pick<Ticker, 'stalledMsSince'>
   /** Present if a plugin manages the members. */
-  readonly managed?: object | undefined
+  readonly autopilot?: object | undefined
 }
 
 /** What a member has last reported. The report is kept while the member is down. */
@@ -74,7 +74,7 @@ export class PeerQueries implements OtherMembers {
     const isFirstUse = question.kind === 'slice' && question.isFirstUse === true
     // If a plugin manages the members, they join and leave all the time, and each is silent for a moment as it does. So
     // for most questions, ask a silent member again, instead of counting its silence as an objection at once.
-    const waits = this.#node.managed !== undefined && !isFirstUse && question.kind !== 'retired'
+    const waits = this.#node.autopilot !== undefined && !isFirstUse && question.kind !== 'retired'
     const all = await Promise.all(
       others.map(([id, { name: member }]) =>
         (waits ? this.#askUntilAnswered(id, question, deadline) : this.#call(id, question, deadline))
@@ -97,11 +97,11 @@ export class PeerQueries implements OtherMembers {
 
   /**
    * Repeats the question until the member answers. Rejects if an attempt fails and the answer is no longer needed, or
-   * if the next attempt would begin after the deadline or after `MANAGED_WAIT_MS`.
+   * if the next attempt would begin after the deadline or after `AUTOPILOT_WAIT_MS`.
    */
   #askUntilAnswered(id: NodeId, question: Question, deadline: CallDeadline): Promise<Uint8Array> {
     const node = this.#node
-    const deadlineMs = Math.min(deadline.deadlineMs, node.nowMs() + MANAGED_WAIT_MS)
+    const deadlineMs = Math.min(deadline.deadlineMs, node.nowMs() + AUTOPILOT_WAIT_MS)
     return retry(
       node.ports.clock,
       { ...deadline, deadlineMs },

@@ -1,6 +1,6 @@
 /**
  * Lets a member find out from its leader when it may report itself as ready, and when it may shut down. This matters
- * when a plugin decides which members vote (managed-members.ts). During a deploy, an old instance should end only after
+ * when a plugin decides which members vote (autopilot-members.ts). During a deploy, an old instance should end only after
  * its vote has moved to a new instance.
  *
  * The member sends the leader its "presence": its zone, and whether it is ready or leaving. The leader answers with a
@@ -11,12 +11,12 @@
  * - To be "released" after `leave`. The verdict `mayGo` says that the member has no vote, and will be given none.
  * - To have its latest change of mind answered, for example after `stay` has withdrawn a `leave`.
  *
- * The plugin may be off on the leader, for example while it is being turned on member by member. Such a leader is
- * "unmanaged", and gives no verdicts. `#acceptUnmanaged` handles that case.
+ * The plugin may be off on the leader, for example while it is being turned on member by member. Such a leader
+ * gives no verdicts. `#acceptLeaderWithoutAutopilot` handles that case.
  */
 import { within } from '../../helpers/deadline.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import type { LeaveOutcome, ManagedSettings } from '../../node/managed-membership.ts'
+import type { LeaveOutcome, AutopilotSettings } from '../../node/autopilot-membership.ts'
 import type { CallDeadline } from '../../node/replicated-log.ts'
 import { type NodeId, status } from '../../../core/raft/index.ts'
 import type { RaftNode } from '../node.ts'
@@ -50,8 +50,8 @@ export class OwnPresence {
   /** Gives the verdict without a network call, for when this node is the leader itself. */
   readonly #judge: (presence: Presence) => Verdict
   #confirmedAtMs: number | undefined
-  /** The leader that answered last, if that leader is unmanaged. Otherwise undefined. */
-  #unmanagedLeader: NodeId | undefined
+  /** The leader that answered last, if that leader lacks autopilot. Otherwise undefined. */
+  #leaderWithoutAutopilot: NodeId | undefined
   /** Rises whenever `isLeaving` changes, so that an answer to an earlier presence can be recognized. */
   #sequence = 0
   /** The last `sequence` that a leader has answered. */
@@ -65,7 +65,7 @@ export class OwnPresence {
 
   constructor(
     node: RaftNode,
-    { zone, hasFixedMembers }: ManagedSettings,
+    { zone, hasFixedMembers }: AutopilotSettings,
     judge: (presence: Presence) => Verdict,
   ) {
     this.#node = node
@@ -90,8 +90,8 @@ export class OwnPresence {
 
   /** Why this node is not confirmed yet, as a text that follows the words "waits for". */
   get waitsFor(): string {
-    return this.#unmanagedLeader === this.#node.leader.id
-      ? `a leader that can give it a vote: ${this.#unmanagedLeader} has no plugin that manages the members. Turn the plugin on in the voters first, or promote this member`
+    return this.#leaderWithoutAutopilot === this.#node.leader.id
+      ? `a leader that can give it a vote: ${this.#leaderWithoutAutopilot} has no plugin that manages the members. Turn the plugin on in the voters first, or promote this member`
       : 'its leader to confirm that it keeps up with the log, and can take a vote'
   }
 
@@ -111,7 +111,7 @@ export class OwnPresence {
   }
 
   /**
-   * Announces that this node is leaving. Resolves when a leader has released it, or has turned out to be unmanaged.
+   * Announces that this node is leaving. Resolves when a leader has released it, or has turned out to lack autopilot.
    * Rejects with `TIMEOUT` at the deadline, but the node then goes on leaving until `stay` is called.
    */
   leave(deadline: CallDeadline): Promise<LeaveOutcome> {
@@ -177,7 +177,7 @@ export class OwnPresence {
         deadline,
       )
       if (!isUnknownCall(answer)) this.#accept(presence.sequence, decodeVerdict(answer))
-      else if (leader === node.leader.id) this.#acceptUnmanaged(presence.sequence, leader)
+      else if (leader === node.leader.id) this.#acceptLeaderWithoutAutopilot(presence.sequence, leader)
     } catch {
       // A later tick of the node's timer sends the presence again.
     }
@@ -190,7 +190,7 @@ export class OwnPresence {
     // later leader may have heard that this node stays, and may promote it.
     if (sequence !== this.#sequence || term !== status(this.#node.raft).term) return
     this.#answeredSequence = sequence
-    this.#unmanagedLeader = undefined
+    this.#leaderWithoutAutopilot = undefined
     this.chosen = chosen
     // `canVote` is not enough, because the leader knows only what this node has stored, not what it has applied. If the
     // node became ready while it was still applying a long log, its callers would time out.
@@ -201,13 +201,13 @@ export class OwnPresence {
   }
 
   /**
-   * Handles the answer of an unmanaged leader. No verdict will come, so this node decides by itself whether it is
+   * Handles the answer of a leader without autopilot. No verdict will come, so this node decides by itself whether it is
    * confirmed, and any waiting `leave` resolves.
    */
-  #acceptUnmanaged(sequence: number, leader: NodeId): void {
+  #acceptLeaderWithoutAutopilot(sequence: number, leader: NodeId): void {
     if (sequence !== this.#sequence) return
     this.#answeredSequence = sequence
-    this.#unmanagedLeader = leader
+    this.#leaderWithoutAutopilot = leader
     const { id, membership } = this.#node
     // A "spare" is a learner (a member without a vote) that an operator has not told to stay a learner. A spare must
     // not become ready: the deployment platform would then shut down a voter, and this leader would not move that

@@ -18,7 +18,7 @@ export interface WatchedNode {
   readonly leads: boolean
   readonly consensus: Pick<ConsensusView, 'membership' | 'isSettled'>
   readonly reader: Pick<RaftReader, 'routinePoint'>
-  readonly managed: { noteQuestion(id: NodeId): void } | undefined
+  readonly autopilot: { noteQuestion(id: NodeId): void } | undefined
   readPoint: ReplicatedLog['readPoint']
   status(): { readonly leader: NodeId | null }
   nowMs(): number
@@ -45,7 +45,7 @@ export async function answerStanding(
       // This node may be a former leader that was paused together with the other. Unlike a read, this does not wait for its disk.
       await node.reader.routinePoint('leader', deadline)
       if (isListed()) {
-        node.managed?.noteQuestion(from)
+        node.autopilot?.noteQuestion(from)
         return true
       }
       if (!node.consensus.isSettled) return 'removing'

@@ -29,7 +29,7 @@ import type { Machine } from '../../../core/machine/index.ts'
 import type { ForwardedCalls } from '../forwarded-calls.ts'
 import type { RaftReader } from '../read.ts'
 import type { ClusterChanges } from '../cluster/cluster-changes.ts'
-import type { ManagedMembers } from '../managed/managed-members.ts'
+import type { AutopilotMembers } from '../managed/autopilot-members.ts'
 import type { MemberQueries } from '../../node/member-checks/member-queries.ts'
 import type { Pacing } from '../../node/pacing.ts'
 import type { Divergence } from '../divergence.ts'
@@ -65,7 +65,7 @@ export interface ServingNode {
   readonly reader: Pick<RaftReader, 'pointForPeer' | 'expireHere'>
   readonly changes: Pick<ClusterChanges, 'operateHere'>
   /** Absent unless a plugin manages the members. */
-  readonly managed?: Pick<ManagedMembers, 'judge' | 'answerPresenceRequest'> | undefined
+  readonly autopilot?: Pick<AutopilotMembers, 'judge' | 'answerPresenceRequest'> | undefined
   /** Absent if no plugin reads the change log. */
   readonly changeLog?: Pick<NodeChangeLog, 'blockWith'> | undefined
   readonly memberQueries: Pick<MemberQueries, 'state' | 'objectionTo'>
@@ -94,7 +94,7 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
     return encodeObjection(memberQueries.objectionTo(call))
   if (call.kind === 'changes') return changes(node, call)
   if (call.kind === 'askPresence')
-    return encodePresenceAnswer(managedOf(node).answerPresenceRequest(call.chosen))
+    return encodePresenceAnswer(autopilotOf(node).answerPresenceRequest(call.chosen))
   if (!node.leads)
     throw new ConcordError('NOT_LEADER', 'the node that received the request is not the leader')
   if (node.isBelowFloor === true && (call.kind === 'place' || call.kind === 'read'))
@@ -120,7 +120,7 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
         await node.changes.operateHere(call.operation, { ...deadline, permissions: call.permissions }),
       )
     case 'presence':
-      return encodePresenceAnswer(managedOf(node).judge(call.presence))
+      return encodePresenceAnswer(autopilotOf(node).judge(call.presence))
     case 'hash':
       node.divergence.reported(call.member, call.index, call.hash)
       // This call has no result, so the answer is an empty text.
@@ -128,9 +128,9 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
   }
 }
 
-function managedOf({ managed }: ServingNode): NonNullable<ServingNode['managed']> {
-  if (managed === undefined) throw new ConcordError('UNSUPPORTED', 'no plugin manages the members here')
-  return managed
+function autopilotOf({ autopilot }: ServingNode): NonNullable<ServingNode['autopilot']> {
+  if (autopilot === undefined) throw new ConcordError('UNSUPPORTED', 'no plugin manages the members here')
+  return autopilot
 }
 
 /**

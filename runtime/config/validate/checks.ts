@@ -44,13 +44,13 @@ export function problemsOfPromises(
 /**
  * Checks that the options fit together. The defaults must already be filled in.
  *
- * @param isManaged whether a plugin, such as `autopilot`, adds and removes the members of the cluster.
+ * @param hasAutopilot whether a plugin, such as `autopilot`, adds and removes the members of the cluster.
  */
 export function checkTogether(
   config: CoreConfig,
   sources: ReadonlyMap<string, Layer>,
   plugins: Readonly<Record<string, Tree | false>>,
-  isManaged: boolean,
+  hasAutopilot: boolean,
 ): Problem[] {
   const problems: Problem[] = []
   const wrong = (path: string, message: string) =>
@@ -102,7 +102,7 @@ export function checkTogether(
   const isOfSeveral = Object.keys(cluster.members ?? {}).length > 1 || (cluster.expect ?? 1) > 1
   // This node is an "instance" if a plugin manages the members and the config does not list them. All instances run
   // with the same config. Each takes its name and address from its machine, so the config need not state them.
-  const isInstance = isManaged && cluster.members === undefined
+  const isInstance = hasAutopilot && cluster.members === undefined
   if (isOfSeveral && !isInstance && !sources.has('node.id')) {
     const names = Object.keys(cluster.members ?? {}).join(', ')
     const known = names === '' ? 'different on each node' : `cluster.members has ${names}`

@@ -16,8 +16,8 @@ import { waitAtMost } from '../../../core/base/time.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { Log } from '../../../engine/plugin-host/context-types.ts'
 import type { ManagedMember, MembershipView } from '../../../engine/api/membership-types.ts'
-import type { ManagedMembership } from '../../../engine/node/managed-membership.ts'
-import type { CallDeadline, ManagedLog } from '../../../engine/node/replicated-log.ts'
+import type { AutopilotMembership } from '../../../engine/node/autopilot-membership.ts'
+import type { CallDeadline, StartableLog } from '../../../engine/node/replicated-log.ts'
 import type { Clock } from '../../../engine/ports.ts'
 import { type ResolvedConfig, postgresIn } from '../../config/index.ts'
 
@@ -67,7 +67,7 @@ export interface DepartureParts {
   readonly clock: Clock
   /** The logger. */
   readonly log: Log
-  readonly replicatedLog: Pick<ManagedLog, 'managed' | 'contactMs' | 'status' | 'isStopped'>
+  readonly replicatedLog: Pick<StartableLog, 'autopilot' | 'contactMs' | 'status' | 'isStopped'>
 }
 
 export class Departure {
@@ -84,10 +84,10 @@ export class Departure {
   /** Implements `cluster.leave()`. Rejects with `CHANGE_REFUSED` if the node cannot give up its vote. */
   async leave(deadline: CallDeadline): Promise<void> {
     const { config, replicatedLog } = this.#parts
-    const { managed } = replicatedLog
+    const { autopilot } = replicatedLog
     // A process on PostgreSQL has neither a vote nor leadership.
     if (postgresIn(config) !== undefined) return
-    if (managed === undefined) {
+    if (autopilot === undefined) {
       const why =
         config.cluster === undefined
           ? 'it is a single node, and no other one has its data'
@@ -96,11 +96,11 @@ export class Departure {
     }
     this.#waiting++
     try {
-      const kept = await this.#handOver(managed, deadline)
+      const kept = await this.#handOver(autopilot, deadline)
       if (kept !== undefined) throw refused(kept, REASONS[kept])
       this.#isFinal = true
     } finally {
-      if (--this.#waiting === 0 && !this.#isFinal) managed.stay()
+      if (--this.#waiting === 0 && !this.#isFinal) autopilot.stay()
     }
   }
 
@@ -109,24 +109,24 @@ export class Departure {
    * never rejects. Returns no promise if no plugin manages the members, or if the node has already stopped.
    */
   beforeClose(): Promise<KeptVote | undefined> | undefined {
-    const { managed, isStopped } = this.#parts.replicatedLog
-    if (managed === undefined || isStopped) return undefined
+    const { autopilot, isStopped } = this.#parts.replicatedLog
+    if (autopilot === undefined || isStopped) return undefined
     this.#isFinal = true
-    return this.#beforeClose(managed)
+    return this.#beforeClose(autopilot)
   }
 
-  async #beforeClose(managed: ManagedMembership): Promise<KeptVote | undefined> {
+  async #beforeClose(autopilot: AutopilotMembership): Promise<KeptVote | undefined> {
     const { config, clock, log } = this.#parts
     const startedMs = clock.monotonicMs()
     const deadlineMs = startedMs + leaveMsOf(config)
     // `kept` is null if the node has failed meanwhile. That failure has already been logged.
-    const kept = await this.#handOver(managed, { deadlineMs }, true).catch(() => null)
-    const { members } = managed.view()
+    const kept = await this.#handOver(autopilot, { deadlineMs }, true).catch(() => null)
+    const { members } = autopilot.view()
     const waitedMs = Math.round(clock.monotonicMs() - startedMs)
     if (kept === undefined && members.length > 0) log.info({ waitedMs }, 'this node has left its cluster')
     if (kept === undefined || kept === null || !hasVote(members)) return undefined
     // The node closes with its vote. Admit no more members, because they would join a cluster that is ending.
-    managed.endAdmissions()
+    autopilot.endAdmissions()
     const voters = members.filter(({ role }) => role === 'voter').map(({ name }) => name)
     const text = `this node closes with its vote: ${REASONS[kept]}. ${voters.length === 1 ? LAST_COPY : VOTE_IS_MISSED}`
     // This is an error, unless the leader has no plugin that manages the members. Moving votes is then the operator's
@@ -143,7 +143,7 @@ export class Departure {
    * @throws `STOPPED`, `AbortError`
    */
   async #handOver(
-    managed: ManagedMembership,
+    autopilot: AutopilotMembership,
     { deadlineMs, signal }: CallDeadline,
     closes = false,
   ): Promise<KeptVote | undefined> {
@@ -155,22 +155,22 @@ export class Departure {
     const abort = (): void => giveUp.abort(signal?.reason)
     if (signal?.aborted === true) abort()
     addAbortListener(signal, abort)
-    const leaving = managed.leave({ deadlineMs, signal: giveUp.signal })
+    const leaving = autopilot.leave({ deadlineMs, signal: giveUp.signal })
     leaving.catch(() => undefined)
     // Since when this node has been the only voter without a successor. Undefined while that is not the case.
     let aloneSinceMs: number | undefined
     let hadLeaderAtMs = startedMs
     // If the only voter closes, the cluster stops. So `close()` waits its whole time for a silent member that may only
     // be cut off, and could still return to take the vote.
-    const mayReturn = (id: string): boolean => closes && managed.mayBeRunning(id)
+    const mayReturn = (id: string): boolean => closes && autopilot.mayBeRunning(id)
     try {
       // A node that has not joined yet may go at once. Should its join complete later, it is already marked as leaving,
       // and gets no vote.
-      if (managed.view().members.length === 0) return undefined
+      if (autopilot.view().members.length === 0) return undefined
       for (;;) {
         const outcome = await waitAtMost(clock, CHECK_MS, leaving)
         if (outcome !== undefined) return outcome === 'released' ? undefined : outcome
-        const view = managed.view()
+        const view = autopilot.view()
         const nowMs = clock.monotonicMs()
         if (this.#parts.replicatedLog.status().leader !== null) hadLeaderAtMs = nowMs
         if (nowMs - startedMs >= FIRST_CONTACT_MS && this.#isCutOff(view, nowMs - hadLeaderAtMs))
@@ -186,7 +186,7 @@ export class Departure {
     } catch (error) {
       if (!ConcordError.is(error) || error.code !== 'TIMEOUT') throw error
       if (this.#parts.replicatedLog.status().leader === null) return 'noQuorum'
-      return hasNoSuccessor(managed.view()) ? 'noSuccessor' : 'timedOut'
+      return hasNoSuccessor(autopilot.view()) ? 'noSuccessor' : 'timedOut'
     } finally {
       removeAbortListener(signal, abort)
       giveUp.abort()

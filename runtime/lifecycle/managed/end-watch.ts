@@ -1,7 +1,7 @@
 /**
  * Finds out whether this node's cluster has ended while the node was away. Without this, the node could wait for ever
  * for members that are gone, or elect a leader on outdated data. It runs only if a plugin such as `autopilot` manages
- * the cluster's members. managed-parts.ts creates it, and Raft obeys its `abstains` and `staysFollower`.
+ * the cluster's members. autopilot-parts.ts creates it, and Raft obeys its `abstains` and `staysFollower`.
  *
  * When all nodes of such a cluster stop in order, they give up their votes until only the "last voter" is left. That
  * node saves the state and records the "end" of the cluster. It does so through the "keeper" (`EndKeeper`), the part of
@@ -368,7 +368,7 @@ export class EndWatch {
   async #startEmpty({ clusterId, term }: DiskCall): Promise<void> {
     const { identity } = this.#parts
     const node = this.#node
-    if (node.consensus.durable.term !== term || node.managed?.isLeaving === true) return
+    if (node.consensus.durable.term !== term || node.autopilot?.isLeaving === true) return
     // A node that was about to rejoin has no cluster id, and has set its data aside already. So record here which ended
     // cluster that data belongs to.
     const endedClusterId = identity.endedClusterId ?? clusterId

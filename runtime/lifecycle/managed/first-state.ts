@@ -1,6 +1,6 @@
 /**
  * Makes a new cluster restore the newest backup before it serves reads and writes. This concerns clusters whose members
- * are "managed", that is, added and removed by a plugin such as `autopilot`. If such a cluster is lost with all its
+ * are added and removed by a plugin such as `autopilot`. If such a cluster is lost with all its
  * disks, new nodes "found" (create) another cluster by themselves. That cluster must not simply start empty.
  *
  * The "keeper" (`StateKeeper`) is the part of a plugin such as `backup` that stores the state outside the cluster. The
@@ -85,7 +85,7 @@ export interface FirstStatePorts {
   readonly clock: Clock
   readonly logger: Log
   /** The config has a plugin that manages the members. */
-  readonly isManaged: boolean
+  readonly hasAutopilot: boolean
   /** The longest time that the keeper can get to save the state when the node closes. See `WholeState.closeMs`. */
   readonly closeMs: number
   /** Returns the node's replicated log, once the node runs. Calls on this log do not wait for the first state. */
@@ -140,7 +140,7 @@ export class FirstState implements StateKeeping {
    * Registers a plugin's keeper, and returns whether it is used. A keeper with `startsEmpty` gives way to any other.
    */
   keepWith(plugin: KeepingPlugin): boolean {
-    if (!this.#ports.isManaged) return false
+    if (!this.#ports.hasAutopilot) return false
     if (this.hasKeepingPlugin && plugin.keeper.startsEmpty === true) return false
     if (this.keeper !== undefined)
       throw new ConcordError('PLUGIN_INVALID', 'ctx.state.keepWith: another plugin keeps the state already')
@@ -224,9 +224,9 @@ export class FirstState implements StateKeeping {
     return this.isAwaited ? this.#notReady() : undefined
   }
 
-  /** The warning for `status().unsafe` if the members are managed, but no backup would be restored after a loss. */
+  /** The warning for `status().unsafe` if the cluster has autopilot, but no backup would be restored after a loss. */
   get unsafe(): string[] {
-    if (!this.#ports.isManaged || this.keeper !== undefined) return []
+    if (!this.#ports.hasAutopilot || this.keeper !== undefined) return []
     return [`plugins.backup: no backup is restored at founding: ${AT_STAKE}. ${REMEDY}`]
   }
 

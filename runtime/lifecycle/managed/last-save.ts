@@ -16,7 +16,7 @@ import { within } from '../../../engine/helpers/deadline.ts'
 import { Backoff, sleep, withDeadline } from '../../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import type { Log } from '../../../engine/plugin-host/context-types.ts'
-import type { ManagedLog } from '../../../engine/node/replicated-log.ts'
+import type { StartableLog } from '../../../engine/node/replicated-log.ts'
 import type { Clock, IdentityStore } from '../../../engine/ports.ts'
 import type { FirstState } from './first-state.ts'
 
@@ -52,7 +52,7 @@ interface LastSaveParts {
   readonly logger: Log
   /** The node's durable record of its name and its cluster. */
   readonly identity: IdentityStore
-  readonly log: () => ManagedLog
+  readonly log: () => StartableLog
 }
 
 /**
@@ -74,7 +74,7 @@ export async function saveLast(
   if (keeper === undefined) return undefined
   const log = parts.log()
   // Admit no more members, because they would join a cluster that is ending.
-  log.managed?.endAdmissions()
+  log.autopilot?.endAdmissions()
   const isOnlyVoter = (): boolean =>
     log.status().members.every(({ role, name }) => (role === 'voter') === (name === identity.name))
   // The cluster ends here only if this node is the only voter throughout. Other voters could elect a leader and go on.

@@ -1,7 +1,7 @@
 /** `ctx.membership` of the plugin that manages the members. Its steps are reported like an operator's calls, for the audit log. */
 import { ConcordError } from '../../../core/errors.ts'
-import type { ManagedMembership } from '../../../engine/node/managed-membership.ts'
-import type { CallDeadline, ManagedLog } from '../../../engine/node/replicated-log.ts'
+import type { AutopilotMembership } from '../../../engine/node/autopilot-membership.ts'
+import type { CallDeadline, StartableLog } from '../../../engine/node/replicated-log.ts'
 import type { MembershipCallOptions, MembershipControl } from '../../../engine/plugin.ts'
 import { type CallRules, OPTIONS, checkCall } from '../../../engine/calls/call-options.ts'
 import { BEGIN_OTHER, CONTROL } from '../../../engine/calls/internal.ts'
@@ -16,8 +16,8 @@ interface Opening {
 type Move = readonly [operation: string, member: string]
 
 /** @param log throws `NOT_READY` before the node runs. */
-export function membershipPortOf(opening: Opening, log: () => ManagedLog): MembershipControl {
-  const managed = (): ManagedMembership => log().managed!
+export function membershipPortOf(opening: Opening, log: () => StartableLog): MembershipControl {
+  const autopilot = (): AutopilotMembership => log().autopilot!
   const deadlineOf = (options: MembershipCallOptions | undefined): CallDeadline =>
     checkCall(opening.rules, {}, options, OPTIONS.call)
 
@@ -39,16 +39,16 @@ export function membershipPortOf(opening: Opening, log: () => ManagedLog): Membe
   }
 
   return {
-    view: () => managed().view(),
+    view: () => autopilot().view(),
     change: async (step, options) =>
-      reported(managed().change(step, deadlineOf(options)), () => [
+      reported(autopilot().change(step, deadlineOf(options)), () => [
         ...movesOf('promote', step.promote),
         ...movesOf('demote', step.demote),
         ...movesOf('removeMember', step.remove),
       ]),
     transferLeadership: async (id, options) =>
-      reported(managed().transferLeadership(id, deadlineOf(options)), () => [['transferLeadership', id]]),
-    onChange: (fn) => managed().onChange(fn),
+      reported(autopilot().transferLeadership(id, deadlineOf(options)), () => [['transferLeadership', id]]),
+    onChange: (fn) => autopilot().onChange(fn),
   }
 }
 

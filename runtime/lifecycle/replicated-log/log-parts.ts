@@ -2,7 +2,7 @@
 import type { NodeChangeLog } from '../../../engine/change-log/change-log.ts'
 import type { Log } from '../../../engine/plugin-host/context-types.ts'
 import type { NodeLimits, NodeListener, NodeStart } from '../../../engine/node/node-state.ts'
-import type { ManagedLog } from '../../../engine/node/replicated-log.ts'
+import type { StartableLog } from '../../../engine/node/replicated-log.ts'
 import type { Clock, Entropy } from '../../../engine/ports.ts'
 import type { NodeId } from '../../../core/raft/index.ts'
 import type { Telemetry } from '../../../core/telemetry.ts'
@@ -38,7 +38,7 @@ export interface LogParts extends Pick<
 }
 
 export interface OpenedLog {
-  readonly log: ManagedLog
+  readonly log: StartableLog
   /** Before `log.start()`: accepts connections from peers. */
   listen?(): Promise<void>
   /** After `log.start()`: puts the configured settings into effect, or begins to search for the cluster. */
@@ -54,7 +54,7 @@ export function nodeLimits({ config, peers }: LogParts): NodeLimits {
     memory: memoryLimits(config, memoryOfProcess()),
     records: config.records,
     voters: peers?.voters ?? 1,
-    managed:
+    autopilot:
       config.membershipPlugin === undefined
         ? undefined
         : {

@@ -9,7 +9,7 @@ import { HeldCluster, type HeldMember } from '../../support/held/cluster.ts'
 
 const FOREVER = { deadlineMs: Infinity }
 const refusal = (reason: string) => ({ code: 'CHANGE_REFUSED', details: { reason } })
-const managedOf = ({ raftNode }: HeldMember) => raftNode.managed!
+const autopilotOf = ({ raftNode }: HeldMember) => raftNode.autopilot!
 
 /** Calls from these nodes fail, while the messages of Raft pass. Returns the function that ends this. */
 function loseCalls(t: TestContext, nodes: readonly HeldMember[]): () => void {
@@ -21,7 +21,7 @@ function loseCalls(t: TestContext, nodes: readonly HeldMember[]): () => void {
 /** Three voters. `prepare` runs before the election. */
 async function threeVoters(t: TestContext, prepare?: (cluster: HeldCluster) => void) {
   const cluster = new HeldCluster(3, {
-    limits: { managed: { zone: undefined, wantedVoters: undefined, hasFixedMembers: false } },
+    limits: { autopilot: { zone: undefined, wantedVoters: undefined, hasFixedMembers: false } },
   })
   t.after(() => cluster.stop())
   prepare?.(cluster)
@@ -35,9 +35,9 @@ async function threeVoters(t: TestContext, prepare?: (cluster: HeldCluster) => v
   }
   const soon = () => ({ deadlineMs: cluster.clock.monotonicMs() + 200 })
   const step = (by: HeldMember, move: 'promote' | 'demote') =>
-    finish(managedOf(by).change({ expected: managedOf(by).view().index, [move]: [member.id] }, soon()))
-  const leave = () => finish(managedOf(member).leave(soon()))
-  const handOver = () => finish(managedOf(leader).transferLeadership(heir.id, soon()))
+    finish(autopilotOf(by).change({ expected: autopilotOf(by).view().index, [move]: [member.id] }, soon()))
+  const leave = () => finish(autopilotOf(member).leave(soon()))
+  const handOver = () => finish(autopilotOf(leader).transferLeadership(heir.id, soon()))
   return { cluster, leader, heir, member, finish, soon, step, leave, handOver }
 }
 
@@ -54,7 +54,7 @@ test('a leaving voter may go once it has lost its vote, and nobody can promote i
     finish(leader.raftNode.operate({ kind: 'promote', member: member.id }, soon())),
     refusal('leaving'),
   )
-  await finish(Promise.resolve(managedOf(member).stay()))
+  await finish(Promise.resolve(autopilotOf(member).stay()))
   await step(leader, 'promote')
   assert.equal(member.raftNode.status().ready, true)
 })
@@ -84,7 +84,7 @@ test('H105: a member ignores the late verdict of a leader that has been replaced
   })
   await assert.rejects(leave(), { code: 'TIMEOUT', message: /no leader has answered/ })
   await handOver()
-  const leaving = managedOf(member).leave(soon())
+  const leaving = autopilotOf(member).leave(soon())
   arrival.resolve()
   await assert.rejects(finish(leaving), { code: 'TIMEOUT' })
 })
@@ -92,7 +92,7 @@ test('H105: a member ignores the late verdict of a leader that has been replaced
 test('H105: a leader ignores a presence that a later one has overtaken', async (t) => {
   const { leader, member, step, leave } = await threeVoters(t)
   await step(leader, 'demote')
-  const presence = managedOf(member).answerPresenceRequest([])
+  const presence = autopilotOf(member).answerPresenceRequest([])
   assert.equal(await leave(), 'released')
   await leader.raftNode.answer(encodeCall({ kind: 'presence', presence }))
   await assert.rejects(step(leader, 'promote'), refusal('leaving'))
@@ -134,10 +134,10 @@ test('H106: a learner whose disk is behind is not ready, although it has applied
 test('a leader that closes with its vote neither confirms nor promotes a learner', async (t) => {
   const { leader, member, step } = await threeVoters(t)
   await step(leader, 'demote')
-  const presence = managedOf(member).answerPresenceRequest([])
-  assert.equal(managedOf(leader).judge(presence).canVote, true)
-  managedOf(leader).endAdmissions()
-  assert.equal(managedOf(leader).judge(presence).canVote, false)
+  const presence = autopilotOf(member).answerPresenceRequest([])
+  assert.equal(autopilotOf(leader).judge(presence).canVote, true)
+  autopilotOf(leader).endAdmissions()
+  assert.equal(autopilotOf(leader).judge(presence).canVote, false)
   await assert.rejects(step(leader, 'promote'), refusal('leaving'))
 })
 
@@ -147,10 +147,10 @@ test('a learner that its leader cannot dial can take a vote once it has kept ans
   Object.defineProperty(leader.raftNode.ports.network, 'peerStats', {
     value: [{ id: member.id, connected: false }],
   })
-  const presence = managedOf(member).answerPresenceRequest([])
-  assert.equal(managedOf(leader).judge(presence).canVote, false)
+  const presence = autopilotOf(member).answerPresenceRequest([])
+  assert.equal(autopilotOf(leader).judge(presence).canVote, false)
   await cluster.clock.advance(1500)
-  assert.equal(managedOf(leader).judge(presence).canVote, true)
+  assert.equal(autopilotOf(leader).judge(presence).canVote, true)
 })
 
 test('a member does not wait for a leader of an earlier version, which cannot decode its presence', async (t) => {
@@ -162,9 +162,9 @@ test('a member does not wait for a leader of an earlier version, which cannot de
 
 test('a call of leave ends when the announcement is withdrawn, and when the node stops', async (t) => {
   const { member } = await threeVoters(t)
-  const withdrawn = managedOf(member).leave({ deadlineMs: member.raftNode.nowMs() + 5000 })
-  managedOf(member).stay()
+  const withdrawn = autopilotOf(member).leave({ deadlineMs: member.raftNode.nowMs() + 5000 })
+  autopilotOf(member).stay()
   await assert.rejects(withdrawn, refusal('withdrawn'))
-  const stopped = managedOf(member).leave({ deadlineMs: member.raftNode.nowMs() + 5000 })
+  const stopped = autopilotOf(member).leave({ deadlineMs: member.raftNode.nowMs() + 5000 })
   await Promise.all([assert.rejects(stopped, { code: 'STOPPED' }), member.raftNode.stop()])
 })

@@ -132,13 +132,13 @@ function leaderOf(members: readonly Member[]): Member | undefined {
 
 function columnsOf({ status, members, isStale, isDisconnected }: ClusterProps): Column<Member>[] {
   const leader = leaderOf(members)
-  const managed = new Map(leader?.state?.reports?.autopilot?.members.map((each) => [each.id, each]))
+  const autopilotMembers = new Map(leader?.state?.reports?.autopilot?.members.map((each) => [each.id, each]))
   const stateCell = (member: Member): VNode => {
     const { id, role, state } = member
     if (isStale ? isDisconnected && id === status.id : state === null)
       return <Badge tone="bad">unreachable</Badge>
     if (isStale || state === null) return <Badge>unknown</Badge>
-    if (managed.get(id)?.isLeaving === true) return <Badge tone="warn">leaving</Badge>
+    if (autopilotMembers.get(id)?.isLeaving === true) return <Badge tone="warn">leaving</Badge>
     if (role !== 'process' && member === leader) return <Badge tone="good">leader</Badge>
     if (/candidate/i.test(state.role)) return <Badge tone="warn">candidate</Badge>
     if (!state.ready) return <Badge tone="warn">not ready</Badge>
@@ -146,7 +146,7 @@ function columnsOf({ status, members, isStale, isDisconnected }: ClusterProps): 
   }
   const nameCell = (member: Member): VNode => {
     const url = member.id === status.id ? undefined : consoleUrlOf(member, members, location.href)
-    const zone = managed.get(member.id)?.zone
+    const zone = autopilotMembers.get(member.id)?.zone
     return (
       <>
         <strong>{url === undefined ? member.name : <a href={url}>{member.name}</a>}</strong>

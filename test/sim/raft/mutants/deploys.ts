@@ -124,7 +124,7 @@ export const deployMutants: readonly Mutant[] = [
   mutant(
     'A24',
     'chooses a successor that has just crashed',
-    [`${MANAGED}/managed-members.ts`, ' && !gone.includes(id)', ''],
+    [`${MANAGED}/autopilot-members.ts`, ' && !gone.includes(id)', ''],
     'releases',
   ),
   mutant(
@@ -142,7 +142,7 @@ export const deployMutants: readonly Mutant[] = [
   mutant(
     'A27',
     'gives the last backup only pluginTimeoutMs',
-    [`${OPEN}/managed-parts.ts`, 'closeMs - spentMs', '0'],
+    [`${OPEN}/autopilot-parts.ts`, 'closeMs - spentMs', '0'],
     'stops',
   ),
   mutant(
@@ -249,7 +249,7 @@ export const deployMutants: readonly Mutant[] = [
     'A44',
     'lets a learner become ready under a leader that closes with its vote',
     [
-      `${MANAGED}/managed-members.ts`,
+      `${MANAGED}/autopilot-members.ts`,
       'this.#admitsMembers && !this.#perhapsCrashed()',
       '!this.#perhapsCrashed()',
     ],

@@ -4,7 +4,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 
-import { ManagedMembers } from '../../../../engine/raft-driver/managed/managed-members.ts'
+import { AutopilotMembers } from '../../../../engine/raft-driver/managed/autopilot-members.ts'
 import type { Presence } from '../../../../engine/raft-driver/managed/presence-messages.ts'
 import { CONTROL } from '../../../../engine/calls/internal.ts'
 import type { Concord } from '../../../../runtime/index.ts'
@@ -29,11 +29,11 @@ test('/readyz fails while a new cluster awaits its backup', async (t) => {
 })
 
 test('/readyz fails on a node that has the data, until its leader confirms that it can take a vote', async (t) => {
-  const { judge } = ManagedMembers.prototype
+  const { judge } = AutopilotMembers.prototype
   const doubting = t.mock.method(
-    ManagedMembers.prototype,
+    AutopilotMembers.prototype,
     'judge',
-    function (this: ManagedMembers, presence: Presence) {
+    function (this: AutopilotMembers, presence: Presence) {
       return { ...judge.call(this, presence), canVote: false }
     },
   )

@@ -1,5 +1,5 @@
 /**
- * Builds the extra components of a node in a "managed" cluster, where a plugin such as `autopilot` adds and removes the
+ * Builds the extra components of a node in an autopilot cluster, where a plugin such as `autopilot` adds and removes the
  * members. Nodes of such a cluster come and go without an operator, and empty nodes can "found" (create) a new cluster
  * by themselves. Each component handles one consequence of that:
  * - `FirstState` makes a new cluster restore the newest backup before it serves calls, so that it does not start empty.
@@ -11,12 +11,12 @@
  * - `EndWatch` finds out whether the cluster has ended while this node was away. Otherwise the node could wait for ever
  *   for members that are gone.
  *
- * They are built in two steps. `managedPartsOf` creates `FirstState`, which is needed to set up the plugins. The
+ * They are built in two steps. `autopilotPartsOf` creates `FirstState`, which is needed to set up the plugins. The
  * watches need the network, which is set up later, so `watchesOf` creates them then.
  */
 import type { Log } from '../../../engine/plugin-host/context-types.ts'
 import { PluginState } from '../../../engine/plugin-host/state/space.ts'
-import type { ManagedLog } from '../../../engine/node/replicated-log.ts'
+import type { StartableLog } from '../../../engine/node/replicated-log.ts'
 import type { Clock, Discovery, IdentityStore } from '../../../engine/ports.ts'
 import type { Peering } from '../../../engine/raft-driver/peers/peering.ts'
 import type { CallRules } from '../../../engine/calls/call-options.ts'
@@ -40,7 +40,7 @@ interface OpeningNode {
   /** Deletes the old data that the node set aside when its previous cluster ended. */
   readonly deleteFormerData: () => Promise<void> | undefined
   /** Returns the replicated log. Throws `NOT_READY` while the log does not exist yet. */
-  readonly log: () => ManagedLog
+  readonly log: () => StartableLog
 }
 
 interface OpeningPeers {
@@ -61,7 +61,7 @@ export interface Watches {
   readonly otherClusters?: OtherClusterWatch | undefined
 }
 
-export interface ManagedParts {
+export interface AutopilotParts {
   /**
    * Defined in two cases:
    * - A plugin manages the members.
@@ -84,17 +84,17 @@ export interface ManagedParts {
   saveLast(spentMs: number): Promise<Error | undefined>
 }
 
-export function managedPartsOf(node: OpeningNode): ManagedParts {
+export function autopilotPartsOf(node: OpeningNode): AutopilotParts {
   const { config, identity, log, rules } = node
-  const isManaged = config.membershipPlugin !== undefined
+  const hasAutopilot = config.membershipPlugin !== undefined
   // The time limit for closing is the sum of three waits: for calls to finish, for another member to take over this
   // node's vote, and for a plugin to do its work.
   const closeMs = config.shutdownMs + leaveMsOf(config) + config.pluginTimeoutMs
   const firstState =
-    isManaged || awaitsState(identity.founding)
+    hasAutopilot || awaitsState(identity.founding)
       ? new FirstState({
           ...node,
-          isManaged,
+          hasAutopilot,
           closeMs,
           space: new PluginState(FOUNDING_SPACE, log, rules, undefined),
         })
@@ -106,7 +106,7 @@ export function managedPartsOf(node: OpeningNode): ManagedParts {
       return endWatch
     },
     watchesOf(peers) {
-      if (!isManaged) return {}
+      if (!hasAutopilot) return {}
       const watches = watchesOf(node, peers)
       endWatch = endWatchOf(node, peers, firstState!, watches)
       return watches

@@ -10,7 +10,7 @@ import type { CallDeadline } from './replicated-log.ts'
 export type LeaveOutcome = 'released' | 'unmanaged'
 
 /** From the config of a node. */
-export interface ManagedSettings {
+export interface AutopilotSettings {
   /** `node.zone`. */
   readonly zone: string | undefined
   /** `cluster.voters`. */
@@ -19,7 +19,7 @@ export interface ManagedSettings {
   readonly hasFixedMembers: boolean
 }
 
-export interface ManagedMembership {
+export interface AutopilotMembership {
   view(): MembershipView
   /**
    * Whether this node has been connected to the member, and has not seen its process end since. If such a member is silent, it may

@@ -1,7 +1,6 @@
 /**
- * Lets a plugin, such as `autopilot`, decide which members vote and which are removed. This is called "managed
- * members", and this file is the mechanism behind the plugin's `ctx.membership`. The node has a `ManagedMembers` only
- * if its config has such a plugin.
+ * Lets a plugin, such as `autopilot`, decide which members vote and which are removed. This file is the mechanism
+ * behind the plugin's `ctx.membership`. The node has an `AutopilotMembers` only if its config has such a plugin.
  *
  * The plugin reads a "view", which lists the members and their health. It then requests a "step", which promotes
  * learners (members without a vote), demotes voters or removes members. This file builds the view, checks each step,
@@ -20,7 +19,7 @@ import { within } from '../../helpers/deadline.ts'
 import { inMicrotask } from '../../helpers/deferred.ts'
 import { AbortError, ConcordError } from '../../../core/errors.ts'
 import type { ManagedMember, MembershipStep, MembershipView } from '../../api/membership-types.ts'
-import type { LeaveOutcome, ManagedMembership, ManagedSettings } from '../../node/managed-membership.ts'
+import type { LeaveOutcome, AutopilotMembership, AutopilotSettings } from '../../node/autopilot-membership.ts'
 import type { CallDeadline } from '../../node/replicated-log.ts'
 import { exchange, isMembershipSettled, membershipNow, status } from '../../../core/raft/index.ts'
 import type {
@@ -51,7 +50,7 @@ const DURATIONS: ReadonlySet<string> = new Set(['silentMs', 'askedMs', 'readyMs'
 const refused = (reason: string, message: string, retryable = true): ConcordError =>
   new ConcordError('CHANGE_REFUSED', message, { details: { reason }, retryable })
 
-export class ManagedMembers implements ManagedMembership {
+export class AutopilotMembers implements AutopilotMembership {
   readonly #node: RaftNode
   readonly #wantedVoters: number | undefined
   readonly #own: OwnPresence
@@ -75,7 +74,7 @@ export class ManagedMembers implements ManagedMembership {
     | { membership: Membership; isSettled: boolean; leader: NodeId | null; leads: boolean }
     | undefined
 
-  constructor(node: RaftNode, settings: ManagedSettings) {
+  constructor(node: RaftNode, settings: AutopilotSettings) {
     this.#node = node
     this.#wantedVoters = settings.wantedVoters
     this.#own = new OwnPresence(node, settings, (presence) => this.judge(presence))
