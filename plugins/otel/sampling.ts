@@ -28,8 +28,8 @@ const SAMPLERS = [
 export function samplingOf({ sampleRatio }: Pick<OtelConfig, 'sampleRatio'>, variables: Variables): Sampling {
   if (sampleRatio !== undefined) return { ratio: sampleRatio, isParentBased: true, isConfigured: true }
   const name = variables.oneOf('OTEL_TRACES_SAMPLER', SAMPLERS) ?? 'parentbased_always_on'
-  const given = name.endsWith('traceidratio') ? variables.ratio('OTEL_TRACES_SAMPLER_ARG') : undefined
-  const ratio = name.endsWith('always_off') ? 0 : (given ?? 1)
+  const envRatio = name.endsWith('traceidratio') ? variables.ratio('OTEL_TRACES_SAMPLER_ARG') : undefined
+  const ratio = name.endsWith('always_off') ? 0 : (envRatio ?? 1)
   return { ratio, isParentBased: name.startsWith('parentbased_'), isConfigured: false }
 }
 

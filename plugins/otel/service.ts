@@ -9,8 +9,8 @@ export function serviceOf(api: Api, tracer: SpanSource): OtelService {
   const { context, trace, SpanStatusCode } = api
   const active = (): Span | undefined => trace.getSpan(context.active())
   const ids = () => {
-    const found = trace.getSpanContext(context.active())
-    return found !== undefined && trace.isSpanContextValid(found) ? found : undefined
+    const spanContext = trace.getSpanContext(context.active())
+    return spanContext !== undefined && trace.isSpanContextValid(spanContext) ? spanContext : undefined
   }
   const failed = (span: Span | undefined, error: unknown): void => {
     span?.recordException(error instanceof Error ? error : String(error))

@@ -70,8 +70,8 @@ export class CallSpans {
   }
 
   #nameOf(operation: string): string {
-    const known = this.#names.get(operation)
-    if (known !== undefined) return known
+    const cachedName = this.#names.get(operation)
+    if (cachedName !== undefined) return cachedName
     const name = nameOf(operation)
     this.#names.set(operation, name)
     return name

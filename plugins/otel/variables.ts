@@ -71,21 +71,23 @@ export class Variables {
     return parse(text) ?? this.#ignore(name, `expected ${expected}`)
   }
 
-  oneOf<const T extends string>(name: string, known: readonly T[]): T | undefined {
-    return this.parsed(name, anyOf(known), (text) => known.find((each) => each === text.toLowerCase()))
+  oneOf<const T extends string>(name: string, choices: readonly T[]): T | undefined {
+    return this.parsed(name, anyOf(choices), (text) =>
+      choices.find((choice) => choice === text.toLowerCase()),
+    )
   }
 
   /**
-   * Reads a comma-separated list. Returns the items that are in `known`, in the order of `known` and without
+   * Reads a comma-separated list. Returns the items that are in `choices`, in the order of `choices` and without
    * duplicates, or undefined if there are none. Each unknown item causes a warning.
    */
-  listOf<const T extends string>(name: string, known: readonly T[]): T[] | undefined {
+  listOf<const T extends string>(name: string, choices: readonly T[]): T[] | undefined {
     const items = new Set((this.text(name) ?? '').split(',').map((item) => item.trim().toLowerCase()))
     items.delete('')
-    const found = known.filter((each) => items.delete(each))
+    const selection = choices.filter((choice) => items.delete(choice))
     for (const item of items)
-      this.warn(`${name}: ${JSON.stringify(item)} is ignored: expected ${anyOf(known)}`)
-    return found.length === 0 ? undefined : found
+      this.warn(`${name}: ${JSON.stringify(item)} is ignored: expected ${anyOf(choices)}`)
+    return selection.length === 0 ? undefined : selection
   }
 
   isTrue(name: string): boolean {
@@ -100,8 +102,8 @@ export class Variables {
 
   /** Reads a timeout in milliseconds, and caps it at one day. The value 0 means "no limit", and also gives one day. */
   timeout(name: string): number | undefined {
-    const found = this.integer(name)
-    return found === undefined ? undefined : Math.min(found || NO_LIMIT_MS, NO_LIMIT_MS)
+    const timeoutMs = this.integer(name)
+    return timeoutMs === undefined ? undefined : Math.min(timeoutMs || NO_LIMIT_MS, NO_LIMIT_MS)
   }
 
   ratio(name: string): number | undefined {
@@ -149,7 +151,8 @@ export class Variables {
   }
 }
 
-const anyOf = (known: readonly string[]): string => `${known.slice(0, -1).join(', ')} or ${known.at(-1)}`
+const anyOf = (choices: readonly string[]): string =>
+  `${choices.slice(0, -1).join(', ')} or ${choices.at(-1)}`
 
 /** Parses `key=value,other=value` with percent-encoded parts; undefined if the text has another form. */
 export function parsePairs(text: string): [key: string, value: string][] | undefined {

@@ -100,8 +100,8 @@ export class Calls {
   ) {
     this.#clock = clock
     this.#watchEnded = watchEnded
-    const known = operations.slice(0, MAX_OPERATIONS)
-    this.#byOperation = new Map(known.map((one) => [one.name, kindsOf(one)]))
+    const trackedOperations = operations.slice(0, MAX_OPERATIONS)
+    this.#byOperation = new Map(trackedOperations.map((operation) => [operation.name, kindsOf(operation)]))
     telemetry.on('call.opened', (event) => this.#open(event))
     this.catchUp = telemetry.onLater('call.finished', (event) => this.#finish(event))
     telemetry.on('request.refused', ({ code }) => this.#fail(code))

@@ -116,9 +116,9 @@ function durations(calls: Calls): ReadonlyMap<string, readonly Timings[]> {
         consistency === undefined
           ? labelled(['operation', 'outcome'], [operation, outcome])
           : labelled(['operation', 'outcome', 'consistency'], [operation, outcome, consistency])
-      const known = series.get(labels)
-      if (known === undefined) series.set(labels, [timings])
-      else known.push(timings)
+      const seriesTimings = series.get(labels)
+      if (seriesTimings === undefined) series.set(labels, [timings])
+      else seriesTimings.push(timings)
     }
   }
   return series
@@ -154,19 +154,19 @@ function writeRaft(page: Page, { figures, events, members: all }: Sources): void
   page.family(raft.leaseExpired).add(figures.raft.leaseLapses)
 }
 
-function writeMembers(page: Page, { members: found }: Sources): void {
-  const all = onePerName(found)
-  const each = (valueOf: (member: MemberMetrics) => number): void => {
+function writeMembers(page: Page, { members: memberMetrics }: Sources): void {
+  const all = onePerName(memberMetrics)
+  const addPerMember = (valueOf: (member: MemberMetrics) => number): void => {
     for (const member of all) page.add(valueOf(member), labelled(['member'], [member.name]))
   }
   page.family(members.reachable)
-  each(({ isReachable }) => flag(isReachable))
+  addPerMember(({ isReachable }) => flag(isReachable))
   page.family(members.lag)
-  each(({ lagEntries }) => lagEntries)
+  addPerMember(({ lagEntries }) => lagEntries)
   page.family(members.roundTrip)
-  each(({ roundTripMs }) => roundTripMs / 1000)
+  addPerMember(({ roundTripMs }) => roundTripMs / 1000)
   page.family(members.clockSkew)
-  each(({ clockSkewMs }) => clockSkewMs / 1000)
+  addPerMember(({ clockSkewMs }) => clockSkewMs / 1000)
 }
 
 function writeDisk(page: Page, { figures: { log, changes }, events }: Sources): void {
@@ -219,17 +219,19 @@ function writeNode(page: Page, { eventLoop, events, plugins, restarts, about }: 
   page.family(node.build).add(1, labelled(['version', 'node_id', 'cluster_id'], [version, nodeId, clusterId]))
 }
 
-function writeSafety(page: Page, { safety: found }: Sources): void {
+function writeSafety(page: Page, { safety: safetyMetrics }: Sources): void {
   page.family(safety.backupTime)
-  for (const [target, atMs] of found.backups) page.add(atMs / 1000, labelled(['target'], [target]))
+  for (const [target, atMs] of safetyMetrics.backups) page.add(atMs / 1000, labelled(['target'], [target]))
   page.family(safety.backupFirstDue)
-  for (const [target, atMs] of found.firstDue) page.add(atMs / 1000, labelled(['target'], [target]))
-  page.family(safety.backupFailures).add(found.backupFailures)
+  for (const [target, atMs] of safetyMetrics.firstDue) page.add(atMs / 1000, labelled(['target'], [target]))
+  page.family(safety.backupFailures).add(safetyMetrics.backupFailures)
   page.family(safety.backupVerified)
-  for (const [target, isValid] of found.verified) page.add(flag(isValid), labelled(['target'], [target]))
+  for (const [target, isValid] of safetyMetrics.verified)
+    page.add(flag(isValid), labelled(['target'], [target]))
   page.family(safety.certificateEnd)
-  for (const [use, endsAtMs] of found.certificates) page.add(endsAtMs / 1000, labelled(['cert'], [use]))
-  page.family(safety.auditDropped).add(found.auditDropped)
-  page.family(safety.isAuditSpaceLow).add(flag(found.isAuditSpaceLow))
-  page.family(safety.isAuditBlocked).add(flag(found.isAuditBlocked))
+  for (const [use, endsAtMs] of safetyMetrics.certificates)
+    page.add(endsAtMs / 1000, labelled(['cert'], [use]))
+  page.family(safety.auditDropped).add(safetyMetrics.auditDropped)
+  page.family(safety.isAuditSpaceLow).add(flag(safetyMetrics.isAuditSpaceLow))
+  page.family(safety.isAuditBlocked).add(flag(safetyMetrics.isAuditBlocked))
 }

@@ -121,9 +121,9 @@ export class Exemplars {
   /** The newest exemplar of this bucket in any of these timings. */
   of(timings: readonly Timings[], bucket: number): Exemplar | undefined {
     let newest: Exemplar | undefined
-    for (const each of timings) {
-      const found = this.#kept.get(each)?.[bucket]
-      if (found !== undefined && (newest === undefined || found.atMs > newest.atMs)) newest = found
+    for (const histogram of timings) {
+      const exemplar = this.#kept.get(histogram)?.[bucket]
+      if (exemplar !== undefined && (newest === undefined || exemplar.atMs > newest.atMs)) newest = exemplar
     }
     return newest
   }

@@ -96,10 +96,13 @@ export class PluginEvents {
     telemetry.on('backup.finished', ({ target, result, endedAtMs }) => {
       if (result === 'error') this.backupFailures++
       else if (this.backups.has(target) || this.backups.size < MAX_TARGETS) {
-        const known = this.backups.get(target) ?? 0
+        const lastBackupMs = this.backups.get(target) ?? 0
         // Keep the later of the two times, unless the stored time lies in the future. Then it came from a wall clock
         // that was wrong, and keeping it would hide the real age of the backups.
-        this.backups.set(target, known > clock.wallMs() ? endedAtMs : Math.max(endedAtMs, known))
+        this.backups.set(
+          target,
+          lastBackupMs > clock.wallMs() ? endedAtMs : Math.max(endedAtMs, lastBackupMs),
+        )
       }
     })
     telemetry.on('backup.scheduled', ({ target, dueAtMs }) => {

@@ -11,8 +11,8 @@ export type Names = 'both' | 'current' | 'seed'
 export const NAMES = ['both', 'current', 'seed'] as const satisfies readonly Names[]
 
 /** The error text for an unknown set of names. */
-export const wrongNames = (found: unknown): string =>
-  `names: found ${JSON.stringify(found)}, expected one of ${NAMES.join(', ')}`
+export const wrongNames = (input: unknown): string =>
+  `names: found ${JSON.stringify(input)}, expected one of ${NAMES.join(', ')}`
 
 export interface PrometheusOptions {
   /** The TCP port on which `/metrics` is served. With 0, any free port is chosen. Default 9568. */

@@ -86,9 +86,9 @@ export class Page {
     }
     let sumMs = 0
     let total = 0
-    for (const one of timings) {
-      sumMs += one.sumMs
-      total += one.total
+    for (const histogram of timings) {
+      sumMs += histogram.sumMs
+      total += histogram.total
     }
     this.#line('_bucket', `${lead}le="+Inf"`, total, exemplarAt(BOUNDS.length))
     this.#line('_sum', labels, sumMs / 1000)

@@ -8,8 +8,8 @@ const stemOf = (name: string): string => name.replace(/_(?:total|bucket|sum|coun
 
 /** Logs and omits metrics that collide with those of the node: Prometheus would refuse the whole page. */
 export function withoutCollisions(metrics: readonly DeclaredMetric[], log: Context['log']): DeclaredMetric[] {
-  const own = Object.values(families).flat()
-  const taken = new Map(own.map(({ name }) => [stemOf(name), name]))
+  const nodeFamilies = Object.values(families).flat()
+  const taken = new Map(nodeFamilies.map(({ name }) => [stemOf(name), name]))
   return metrics.filter((metric) => {
     const name = taken.get(stemOf(metric.fullName))
     if (name === undefined) return true

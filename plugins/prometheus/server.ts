@@ -77,10 +77,10 @@ async function answer(request: IncomingMessage, response: ServerResponse, write:
   if (method !== 'GET' && method !== 'HEAD') {
     return send(response, 405, PLAIN, 'expected GET\n', { allow: 'GET, HEAD' })
   }
-  const asked = new URLSearchParams(at < 0 ? '' : url.slice(at)).get('names') ?? undefined
-  const names = NAMES.find((known) => known === asked)
+  const rawNames = new URLSearchParams(at < 0 ? '' : url.slice(at)).get('names') ?? undefined
+  const names = NAMES.find((choice) => choice === rawNames)
   // The two differ only if the query has an unknown value. Without the query, both are undefined.
-  if (asked !== names) return send(response, 400, PLAIN, `${wrongNames(asked)}\n`)
+  if (rawNames !== names) return send(response, 400, PLAIN, `${wrongNames(rawNames)}\n`)
   const { type, body } = await write(names, headers.accept)
   return send(response, 200, type, body, { 'cache-control': 'no-store' })
 }
@@ -101,10 +101,10 @@ const FOR_WORKERS =
   '. Workers of node:cluster or pm2 cannot share this port, because each has its own metrics: add the index of the worker to it (in pm2, NODE_APP_INSTANCE), and scrape each port'
 
 function cannotListen(host: string, port: number, error: NodeJS.ErrnoException): ConcordError {
-  const why =
+  const reason =
     error.code === 'EADDRINUSE'
       ? `the port is in use by another process or server. Stop that one, or set another plugins.prometheus.port${cluster.isWorker ? FOR_WORKERS : ''}`
       : error.message
-  const text = `plugins.prometheus: cannot listen on ${host}:${port}: ${why}`
+  const text = `plugins.prometheus: cannot listen on ${host}:${port}: ${reason}`
   return new ConcordError('PLUGIN_FAILED', text, { cause: error })
 }

@@ -37,12 +37,12 @@ export async function queryPage(
   const entries: Entry[] = []
   let last: Entry | undefined
   let bytes = 0
-  const found = await query(call, { ...input, ...reads })
+  const matches = await query(call, { ...input, ...reads })
   const opened = (entry: Entry): Entry => ({ ...entry, value: call.memory.open(entry.value) })
-  for await (const entry of found) {
+  for await (const entry of matches) {
     if (entries.length === limit || bytes >= PAGE_BYTES) {
       const next = last !== undefined && { next: positionOf(opened(last), sorting) }
-      return { entries, more: true, ...next, revision: found.viewRevision! }
+      return { entries, more: true, ...next, revision: matches.viewRevision! }
     }
     last = entry
     entries.push(values ? entry : { ...entry, value: undefined })
@@ -50,5 +50,5 @@ export async function queryPage(
     bytes += entryBytes
     call.memory.hold(entryBytes)
   }
-  return { entries, more: false, revision: found.viewRevision! }
+  return { entries, more: false, revision: matches.viewRevision! }
 }

@@ -245,8 +245,8 @@ export async function count(call: Call, input: SelectionInput): Promise<number> 
 }
 
 /** Runs the query without returning its entries, and reports how it was executed. */
-export async function explain(call: Call, given: QueryInput): Promise<Explanation> {
-  const input = withSkipped(given)
+export async function explain(call: Call, rawInput: QueryInput): Promise<Explanation> {
+  const input = withSkipped(rawInput)
   const sorting = readOrder(input.order, input.after)
   const search = await searchFor(sorting ? withMemoryBudget(call) : call, input, {
     ...input,

@@ -145,9 +145,9 @@ function satisfies(where: Predicate, record: ScannedRecord): boolean {
   if (typeof result === 'boolean') return result
   if (isPromise(result)) result.catch(() => undefined)
   // `describe` would suggest `await`, which cannot help here.
-  const found = isPromise(result) ? 'a promise' : describe(result)
+  const description = isPromise(result) ? 'a promise' : describe(result)
   const at = `where, for the key ${JSON.stringify(entry.key)}`
-  throw invalidArgument(at, found, 'true or false, and not a promise', { described: true })
+  throw invalidArgument(at, description, 'true or false, and not a promise', { described: true })
 }
 
 function call(where: Predicate, entry: Entry): unknown {

@@ -72,14 +72,14 @@ export function serviceOf(store: Store): QueryService {
   ): Promise<R[]> => {
     const query = checked(selection)
     checkPart('offset', query.offset ?? 0)
-    const found: R[] = []
+    const results: R[] = []
     let bytes = 0
     for await (const entry of store.query<T>({ ...query, values })) {
       bytes += sizeOfEntry(entry)
       if (bytes > MAX_KEPT_BYTES) throw tooLarge()
-      found.push(make(entry))
+      results.push(make(entry))
     }
-    return found
+    return results
   }
   return Object.freeze<QueryService>({
     keys: (selection = {}) => list(selection, false, ({ key }) => key),
@@ -100,9 +100,9 @@ function checked<T extends object>(selection: T): T {
   throw invalidArgument('selection', selection, 'an object')
 }
 
-function checkPart(name: keyof Part, found: unknown): void {
-  if (!Number.isSafeInteger(found) || (found as number) < 0)
-    throw invalidArgument(name, found, 'a whole number from 0')
+function checkPart(name: keyof Part, input: unknown): void {
+  if (!Number.isSafeInteger(input) || (input as number) < 0)
+    throw invalidArgument(name, input, 'a whole number from 0')
 }
 
 const tooLarge = (): ConcordError =>

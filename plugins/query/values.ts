@@ -47,14 +47,14 @@ export const isSamePath = (a: readonly string[], b: readonly string[]): boolean 
  * in `['tags', '0']`. Binary data has no fields.
  */
 export function fieldAt(value: unknown, names: readonly string[]): unknown {
-  let found = value
+  let field = value
   for (const name of names) {
-    if (typeof found !== 'object' || found === null || ArrayBuffer.isView(found)) return undefined
+    if (typeof field !== 'object' || field === null || ArrayBuffer.isView(field)) return undefined
     // The property `length` of an array is not a field.
-    if (Array.isArray(found) ? !ARRAY_INDEX.test(name) : !Object.hasOwn(found, name)) return undefined
-    found = (found as Readonly<Record<string, unknown>>)[name]
+    if (Array.isArray(field) ? !ARRAY_INDEX.test(name) : !Object.hasOwn(field, name)) return undefined
+    field = (field as Readonly<Record<string, unknown>>)[name]
   }
-  return found
+  return field
 }
 
 const ARRAY_INDEX = /^(0|[1-9]\d{0,9})$/

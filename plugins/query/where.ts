@@ -113,7 +113,7 @@ function group(name: 'and' | 'or', list: unknown, at: string, budget: Budget): M
   // An empty `and` would match all values: a list that has lost its conditions by mistake would select everything.
   if (name === 'and' && list.length === 0)
     throw invalidArgument(`${at}.and`, 'an empty list', 'at least one condition', { described: true })
-  const inner = list.map((one, place) => read(one, `${at}.${name}[${place}]`, budget))
+  const inner = list.map((condition, place) => read(condition, `${at}.${name}[${place}]`, budget))
   return name === 'and'
     ? (value, observed) => inner.every((matches) => matches(value, observed))
     : (value, observed) => inner.some((matches) => matches(value, observed))
@@ -198,19 +198,19 @@ function ordered(holds: (order: number) => boolean): (operand: unknown, at: stri
 
 function oneOf(operand: unknown, at: string): Test {
   if (!Array.isArray(operand)) throw invalidArgument(at, operand, 'a list')
-  const types = new Set(operand.map((one, place) => typeIn(one, `${at}[${place}]`)))
+  const types = new Set(operand.map((choice, place) => typeIn(choice, `${at}[${place}]`)))
   // A set finds plain values quickly, and compares them like `eq`: NaN equals itself, -0 equals 0, 1 does not equal
   // 1n.
-  const plain = new Set<unknown>(operand.filter((one) => typeof one !== 'object' || one === null))
-  const others = operand.filter((one) => typeof one === 'object' && one !== null)
+  const plain = new Set<unknown>(operand.filter((choice) => typeof choice !== 'object' || choice === null))
+  const others = operand.filter((choice) => typeof choice === 'object' && choice !== null)
   if (others.length > MAX_CONDITIONS) throw invalidArgument(at, operand, `at most ${MAX_CONDITIONS} objects`)
   return (field, observed) => {
     if (plain.has(field)) return true
     const type = typeOf(field)!
     if (field !== null && types.size > 0 && !types.has(type)) observed.otherType = true
-    return others.some((one) => typeOf(one) === type && isEqual(field, one))
+    return others.some((choice) => typeOf(choice) === type && isEqual(field, choice))
   }
 }
 
-const isRecord = (found: unknown): found is Readonly<Record<string, unknown>> =>
-  typeof found === 'object' && found !== null && !Array.isArray(found) && typeOf(found) === 'object'
+const isRecord = (value: unknown): value is Readonly<Record<string, unknown>> =>
+  typeof value === 'object' && value !== null && !Array.isArray(value) && typeOf(value) === 'object'

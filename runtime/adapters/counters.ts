@@ -108,8 +108,8 @@ export class Counters {
 
   /** Reads a counter by adding 0 without a TTL, which creates none. Resolves with undefined if there is no counter. */
   async get(name: string): Promise<Count | undefined> {
-    const found = await this.#count(name, 'add', 0, undefined)
-    return found.isNew ? undefined : found
+    const counter = await this.#count(name, 'add', 0, undefined)
+    return counter.isNew ? undefined : counter
   }
 
   async delete(name: string): Promise<boolean> {

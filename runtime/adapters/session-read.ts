@@ -27,8 +27,10 @@ const DRIFT_MS = 500
 
 /** Whether the cookie has this `originalMaxAge`. */
 export function hasMaxAge({ cookie }: SessionLike, maxAge: number | null): boolean {
-  const found = cookie?.originalMaxAge ?? null
-  return found === null || maxAge === null ? found === maxAge : Math.abs(found - maxAge) < DRIFT_MS
+  const cookieMaxAge = cookie?.originalMaxAge ?? null
+  return cookieMaxAge === null || maxAge === null
+    ? cookieMaxAge === maxAge
+    : Math.abs(cookieMaxAge - maxAge) < DRIFT_MS
 }
 
 /** Whether two sessions in JSON form are equal apart from their cookies, also in the order of their fields. */

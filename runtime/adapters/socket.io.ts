@@ -135,9 +135,9 @@ function reporter(onError: SocketIoAdapterOptions['onError']): Report {
     last = now
     process.emitWarning(error instanceof Error ? error : now.text)
   }
-  return (what, cause) => {
+  return (problem, cause) => {
     const reason = cause instanceof Error ? cause.message : String(cause)
-    const error = new Error(`Socket.IO adapter: ${what}: ${reason}`, { cause })
+    const error = new Error(`Socket.IO adapter: ${problem}: ${reason}`, { cause })
     if (onError === undefined) warn(error)
     else notify(onError, error, warn)
   }

@@ -152,14 +152,17 @@ function checkMount(options: MountOptions): void {
     timeoutMs: { minimum: 1, maximum: 2 ** 31 - 1 },
   })
   const { connect: target, open: config, tokenEnv, ca } = options
-  const invalid = (option: string, found: unknown, expected: string): Error =>
-    invalidArgument(option, found, expected, { code: 'INVALID_OPTION' })
+  const invalid = (option: string, value: unknown, expected: string): Error =>
+    invalidArgument(option, value, expected, { code: 'INVALID_OPTION' })
   if ((target === undefined) === (config === undefined)) {
-    const found = target === undefined ? 'neither' : 'both'
+    const description = target === undefined ? 'neither' : 'both'
     const hint = 'For a store that is open already, use storageDriver(db)'
-    throw new ConcordError('INVALID_OPTION', `connect, open: found ${found}, expected one of them. ${hint}`)
+    throw new ConcordError(
+      'INVALID_OPTION',
+      `connect, open: found ${description}, expected one of them. ${hint}`,
+    )
   }
-  if (target !== undefined && ![target].flat().every((one) => typeof one === 'string'))
+  if (target !== undefined && ![target].flat().every((endpoint) => typeof endpoint === 'string'))
     throw invalid('connect', target, 'a data directory, a URL, or a list of them')
   if (config !== undefined && config !== true && (typeof config !== 'object' || config === null))
     throw invalid('open', config, 'a config, or true')

@@ -15,8 +15,12 @@ const answered = new WeakSet<Cli>()
 export async function confirmGuessedStore(cli: Cli, question: string): Promise<void> {
   if (answered.has(cli) || !(await isStoreGuessed(cli))) return
   if (cli.yes || !process.stdin.isTTY || !process.stderr.isTTY) {
-    const why = `this verb replaces or deletes in bulk, and without the config, ${await storeName(cli)} is only a guess. Nothing was changed`
-    throw new CliError('USAGE', why, 'correct the config or its variables, or name the store with --data DIR')
+    const message = `this verb replaces or deletes in bulk, and without the config, ${await storeName(cli)} is only a guess. Nothing was changed`
+    throw new CliError(
+      'USAGE',
+      message,
+      'correct the config or its variables, or name the store with --data DIR',
+    )
   }
   await confirmChange(cli, question)
   answered.add(cli)

@@ -24,7 +24,7 @@ export function missingPackages(...configs: readonly ResolvedConfig[]): MissingP
   return {
     isRequired: unmet.some(({ optional }) => optional !== true),
     reasons: reasonsOf(
-      unmet.map((each) => (each.optional ? { ...each, for: `(optional) ${each.for}` } : each)),
+      unmet.map((need) => (need.optional ? { ...need, for: `(optional) ${need.for}` } : need)),
     ),
     install: installBeside(fileURLToPath(import.meta.url), process.cwd(), specifiersOf(unmet)),
   }

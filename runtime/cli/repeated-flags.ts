@@ -19,8 +19,8 @@ const list: Combine = (texts, flag) => jsonText(texts.flatMap((text) => itemsIn(
 
 const map: Combine = (texts, flag) => {
   const fields = texts.flatMap((text) => {
-    const found = parseJsonOrText(text)
-    if (isNonArrayObject(found)) return Object.entries(found)
+    const value = parseJsonOrText(text)
+    if (isNonArrayObject(value)) return Object.entries(value)
     throw invalidValue(flag, text, 'a JSON object')
   })
   return jsonText(Object.fromEntries(fields))
@@ -29,8 +29,12 @@ const map: Combine = (texts, flag) => {
 /** Refuses different values. It is for conditions of `delete-where` that cannot be combined: dropping one would delete more. */
 const onlyOne: Combine = (texts, flag) => {
   if (new Set(texts).size === 1) return texts[0]!
-  const found = texts.map((text) => JSON.stringify(text)).join(' and ')
-  throw new CliError('USAGE', `${flag}: found ${found}, expected only one`, 'one --regex that covers both')
+  const quotedTexts = texts.map((text) => JSON.stringify(text)).join(' and ')
+  throw new CliError(
+    'USAGE',
+    `${flag}: found ${quotedTexts}, expected only one`,
+    'one --regex that covers both',
+  )
 }
 
 /**

@@ -27,7 +27,7 @@ interface Steps {
    */
   readonly guardStore: () => Promise<void>
   /** Calls the verb's `run` on the node. */
-  readonly runOn: (node: RemoteStore, given: Parsed) => Promise<unknown>
+  readonly runOn: (node: RemoteStore, input: Parsed) => Promise<unknown>
   /** Prints the verb's result, and returns the exit code. */
   readonly print: (result: unknown) => Promise<number>
 }
@@ -56,7 +56,7 @@ export async function runStandalone(
       .then(() => connectNode(cli, verb.plugin))
       .then((store) => {
         opened.push({ close: () => store[DISCONNECT]() })
-        return { store, run: (given) => runOn(store, given) }
+        return { store, run: (input) => runOn(store, input) }
       }))
   const call: StandaloneCommandCall = {
     ...parsed,
@@ -100,7 +100,7 @@ export async function runStandalone(
   } finally {
     await command?.close()
     ended.abort()
-    for (const one of opened) await one.close()
+    for (const resource of opened) await resource.close()
   }
 }
 

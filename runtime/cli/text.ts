@@ -75,7 +75,7 @@ export function table<Row>(
   )
   const flexible = columns.findIndex((column) => column.flexible === true)
   // By how many characters the table is too wide. Two spaces separate the columns, and none follow the last column.
-  const over = widths.reduce((sum, one) => sum + one + 2, -2) - width
+  const over = widths.reduce((sum, columnWidth) => sum + columnWidth + 2, -2) - width
   if (flexible >= 0 && over > 0) widths[flexible] = Math.max(NARROW, widths[flexible]! - over)
   const line = (row: readonly string[]): string =>
     row

@@ -16,7 +16,10 @@ export function checkHello(head: unknown): NodeHello {
     [callOptions, operations, methods, offPlugins].every(isRecord) &&
     [callOptions, methods].flatMap(Object.values).every((plugin) => typeof plugin === 'string') &&
     Object.values(operations).every(
-      (one) => isRecord(one) && isPositive(one.timeoutMs ?? 1) && Array.isArray(one.tolerated ?? []),
+      (operation) =>
+        isRecord(operation) &&
+        isPositive(operation.timeoutMs ?? 1) &&
+        Array.isArray(operation.tolerated ?? []),
     )
   if (!isSound) throw new MalformedError('expected the hello of a node', 0)
   return hello

@@ -16,10 +16,10 @@ export class ClusterBinding {
   }
 
   /** Binds the client to the cluster of a node, if that is its first one, or continues its own. */
-  follow(found: NodeCluster): void {
-    const { clusterId, restoredFrom } = found
+  follow(nodeCluster: NodeCluster): void {
+    const { clusterId, restoredFrom } = nodeCluster
     const isOwn = this.id === undefined || (this.id === clusterId && restoredFrom !== undefined)
-    if (isOwn || continues(found, this.#own)) this.#own = { clusterId, restoredFrom }
+    if (isOwn || continues(nodeCluster, this.#own)) this.#own = { clusterId, restoredFrom }
   }
 
   /**
@@ -29,30 +29,34 @@ export class ClusterBinding {
    * @param hasAlternatives other endpoints may belong to the right cluster.
    */
   refusal(
-    { clusterId: found, awaitsState }: NodeCluster,
+    { clusterId: nodeClusterId, awaitsState }: NodeCluster,
     hasAlternatives: boolean,
   ): ConcordError | undefined {
     const expected = this.id
-    if (expected === undefined || found === expected) return undefined
+    if (expected === undefined || nodeClusterId === expected) return undefined
     if (awaitsState === true) {
       const text = `the node waits for its cluster or for the restore of a backup; this client uses it once it has the data of cluster ${expected}`
-      const details = { ...(found !== undefined && { found }), expected, reason: 'restoring' }
+      const details = {
+        ...(nodeClusterId !== undefined && { found: nodeClusterId }),
+        expected,
+        reason: 'restoring',
+      }
       return new ConcordError('CANNOT_CONNECT', text, { retryable: true, details })
     }
-    if (found === undefined) return undefined
-    const text = `the node belongs to cluster ${found}, and this client to ${expected}: connect again to use that cluster`
+    if (nodeClusterId === undefined) return undefined
+    const text = `the node belongs to cluster ${nodeClusterId}, and this client to ${expected}: connect again to use that cluster`
     return new ConcordError('CANNOT_CONNECT', text, {
       retryable: hasAlternatives,
-      details: { found, expected },
+      details: { found: nodeClusterId, expected },
     })
   }
 }
 
 /** A cluster that is lost before its first backup is continued by the next one that restores a backup of its predecessors. */
-function continues({ clusterId, restoredFrom: next }: NodeCluster, own: NodeCluster): boolean {
+function continues({ clusterId, restoredFrom: next }: NodeCluster, ownCluster: NodeCluster): boolean {
   if (next === undefined || clusterId === undefined) return false
-  if (next.clusters.includes(own.clusterId!)) return true
-  const { clusters = [], atMs = Infinity } = own.restoredFrom ?? {}
+  if (next.clusters.includes(ownCluster.clusterId!)) return true
+  const { clusters = [], atMs = Infinity } = ownCluster.restoredFrom ?? {}
   return (
     next.atMs > atMs && !clusters.includes(clusterId) && clusters.some((id) => next.clusters.includes(id))
   )
@@ -65,8 +69,10 @@ export const isRestoring = (error: unknown): boolean =>
 /** The error for a stream or write that began over one link, if the next leads to a restored cluster; otherwise undefined. */
 export function restoredBetween(before: Link | undefined, next: Link): ConcordError | undefined {
   const expected = before?.hello?.clusterId
-  const found = next.hello?.clusterId
-  if (expected === undefined || found === undefined || found === expected) return undefined
-  const text = `cluster ${expected} has ended, and cluster ${found} continues it from a backup, which may lack its last writes`
-  return new ConcordError('STOPPED', text, { details: { reason: 'restored', found, expected } })
+  const nextClusterId = next.hello?.clusterId
+  if (expected === undefined || nextClusterId === undefined || nextClusterId === expected) return undefined
+  const text = `cluster ${expected} has ended, and cluster ${nextClusterId} continues it from a backup, which may lack its last writes`
+  return new ConcordError('STOPPED', text, {
+    details: { reason: 'restored', found: nextClusterId, expected },
+  })
 }

@@ -175,9 +175,9 @@ async function refusalOf(endpoint: URL, response: IncomingMessage): Promise<Conc
  */
 function problemIn(text: string): Record<string, unknown> | undefined {
   try {
-    const found = Object(JSON.parse(text)) as Record<string, unknown>
-    const { type } = found
-    return typeof type === 'string' && type.startsWith(PROBLEM_TYPE) ? found : undefined
+    const problem = Object(JSON.parse(text)) as Record<string, unknown>
+    const { type } = problem
+    return typeof type === 'string' && type.startsWith(PROBLEM_TYPE) ? problem : undefined
   } catch {
     return undefined
   }
@@ -191,8 +191,8 @@ function nodeIsAway(endpoint: URL, status: number): ConcordError {
 /** The error for an HTTP answer that is neither a node's upgrade nor a node's refusal of this client. */
 function noNode(endpoint: URL, status: number): ConcordError {
   if (status >= 500) return nodeIsAway(endpoint, status)
-  const why = status === 404 ? '; or there is one, and its server or a proxy does not pass Upgrade on' : ''
-  const text = `${endpoint.origin}: something listens there, but it is no node with plugins.http (it answered ${status})${why}`
+  const hint = status === 404 ? '; or there is one, and its server or a proxy does not pass Upgrade on' : ''
+  const text = `${endpoint.origin}: something listens there, but it is no node with plugins.http (it answered ${status})${hint}`
   return new ConcordError('CANNOT_CONNECT', text, { retryable: false, details: { status } })
 }
 
@@ -200,10 +200,13 @@ function noNode(endpoint: URL, status: number): ConcordError {
 function unreachable(endpoint: URL, cause: Error): ConcordError {
   // If the host name has several IP addresses, Node.js tries each of them, and reports one error for each.
   const causes = cause instanceof AggregateError ? (cause.errors as Error[]) : [cause]
-  const why = causes.map((each) => describeCause(endpoint, each)).join(', ')
+  const reasons = causes.map((error) => describeCause(endpoint, error)).join(', ')
   const isRefused = causes.every(({ code }: NodeJS.ErrnoException) => code === 'ECONNREFUSED')
   const advice = isRefused ? '. Is a node with plugins.http running there?' : ''
-  return new ConcordError('CANNOT_CONNECT', `${endpoint.origin}: ${why}${advice}`, { retryable: true, cause })
+  return new ConcordError('CANNOT_CONNECT', `${endpoint.origin}: ${reasons}${advice}`, {
+    retryable: true,
+    cause,
+  })
 }
 
 /** Returns advice for the common mistakes with TLS, and otherwise the message of Node.js. */

@@ -44,21 +44,23 @@ export function readDefinition({
   multi = false,
 }: Omit<NewIndex, 'name'>): IndexDefinition {
   if ((path === undefined) === (paths === undefined)) {
-    const found = path === undefined ? 'neither `path` nor `paths`' : 'both `path` and `paths`'
-    throw invalidArgument('path', found, 'the field to index, either as `path` or as `paths`', {
+    const description = path === undefined ? 'neither `path` nor `paths`' : 'both `path` and `paths`'
+    throw invalidArgument('path', description, 'the field to index, either as `path` or as `paths`', {
       described: true,
     })
   }
   const all: readonly unknown[] = paths ?? [path]
   if (!Array.isArray(all) || all.length === 0 || all.length > MAX_PATHS) {
-    const found = Array.isArray(all) ? `${all.length} paths` : describe(paths)
-    throw invalidArgument('paths', found, `1 to ${MAX_PATHS} paths`, { described: true })
+    const description = Array.isArray(all) ? `${all.length} paths` : describe(paths)
+    throw invalidArgument('paths', description, `1 to ${MAX_PATHS} paths`, { described: true })
   }
   if (multi && all.length > 1) throw invalidArgument('multi', multi, 'false with several paths')
   if (Buffer.byteLength(prefix) > MAX_PREFIX_BYTES)
     throw invalidArgument('prefix', prefix, `at most ${MAX_PREFIX_BYTES} bytes, as a key`)
-  const names = all.map((one, at) => namesIn(one, paths === undefined ? 'path' : `paths[${at}]`))
-  const same = names.findIndex((one, at) => names.findIndex((other) => isSamePath(one, other)) < at)
+  const names = all.map((rawPath, at) => namesIn(rawPath, paths === undefined ? 'path' : `paths[${at}]`))
+  const same = names.findIndex(
+    (fieldPath, at) => names.findIndex((otherPath) => isSamePath(fieldPath, otherPath)) < at,
+  )
   if (same >= 0) throw invalidArgument(`paths[${same}]`, all[same], 'a path that is not in the list yet')
   return { prefix, paths: names, unique, multi }
 }

@@ -90,7 +90,10 @@ export function inOrder(
     if (only === undefined || before.length > 1 || (only.equal?.length ?? 0) !== at) continue
     // `start` is the position at which the query's previous page ended. The look-up continues from there.
     const first = start && { member: start.by, key: start.key, isFromEnd: isDescending }
-    const members = (rangesFor(index, conditions) ?? [only]).map((one) => ({ ...one, start: first }))
+    const members = (rangesFor(index, conditions) ?? [only]).map((memberRange) => ({
+      ...memberRange,
+      start: first,
+    }))
     const range = { name: index.name, definition: index, members }
     // There is no count if this node has not built its copy of the index yet.
     if (indexes.count(range) !== undefined) return range
@@ -133,7 +136,9 @@ function rangesFor(
 ): readonly MemberRange[] | undefined {
   let ranges: MemberRange[] = [{}]
   for (const path of paths) {
-    const comparisons = conditions.filter(({ names }) => isSamePath(names, path)).map((one) => one.comparison)
+    const comparisons = conditions
+      .filter(({ names }) => isSamePath(names, path))
+      .map((condition) => condition.comparison)
     const values = valuesOf(comparisons, multi)
     if (values === undefined) {
       const bounds = boundsOf(comparisons)

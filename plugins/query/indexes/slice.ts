@@ -57,10 +57,10 @@ export const slice: Slice<IndexCommand, IndexAnswer> = {
     if (!isCommand(command)) return { state: 'unknown' }
     const { indexes } = space
     const { name } = command
-    const found = indexes.list().find((one) => one.name === name)
+    const existingIndex = indexes.list().find((index) => index.name === name)
     switch (command.do) {
       case 'create':
-        return create(space, command, found)
+        return create(space, command, existingIndex)
       case 'drop':
         space.delete(refusedKey(name))
         return { state: indexes.drop(name) ? 'dropped' : 'absent' }
@@ -77,12 +77,12 @@ export const slice: Slice<IndexCommand, IndexAnswer> = {
 function create(
   space: SliceSpace & { readonly indexes: SliceIndexes },
   { name, definition }: IndexCommand & { readonly do: 'create' },
-  found: IndexDefinition | undefined,
+  existingIndex: IndexDefinition | undefined,
 ): IndexAnswer {
   if (!isDefinition(definition)) return { state: 'unknown' }
-  if (found !== undefined) {
-    const { prefix, paths, unique, multi } = found
-    const isSame = shownDefinition(found) === shownDefinition(definition)
+  if (existingIndex !== undefined) {
+    const { prefix, paths, unique, multi } = existingIndex
+    const isSame = shownDefinition(existingIndex) === shownDefinition(definition)
     return isSame ? { state: 'there' } : { state: 'other', definition: { prefix, paths, unique, multi } }
   }
   if (space.indexes.list().length >= MAX_INDEXES) return { state: 'full', max: MAX_INDEXES }
@@ -107,8 +107,8 @@ function isCommand(command: unknown): command is IndexCommand {
   return typeof name === 'string' && name !== '' && Number.isSafeInteger(keys) && (keys as number) > 0
 }
 
-function isDefinition(found: unknown): found is IndexDefinition {
-  const { prefix, paths, unique, multi } = Object(found) as Partial<Record<keyof IndexDefinition, unknown>>
+function isDefinition(input: unknown): input is IndexDefinition {
+  const { prefix, paths, unique, multi } = Object(input) as Partial<Record<keyof IndexDefinition, unknown>>
   const isPath = (path: unknown): boolean =>
     Array.isArray(path) && path.every((name) => typeof name === 'string')
   return (

@@ -11,16 +11,17 @@ export async function getData(
   context: CallContext,
 ): Promise<Entry | null> {
   const [itemKey, tags] = [`data/${key}`, tagsOfRead(context)]
-  const found = await request.lookup(itemKey, tags)
+  const lookup = await request.lookup(itemKey, tags)
   const build = context.kind === 'FETCH' ? request.build : undefined
-  if (build === undefined || found.ticket === undefined) return request.entryFor(found, context)
-  if (found.freshness !== undefined) {
-    if (found.value === undefined || !mayPredate(found.value, build)) return request.entryFor(found, context)
+  if (build === undefined || lookup.ticket === undefined) return request.entryFor(lookup, context)
+  if (lookup.freshness !== undefined) {
+    if (lookup.value === undefined || !mayPredate(lookup.value, build))
+      return request.entryFor(lookup, context)
     // A value that was requested since the build began may be older or newer than the built value, so neither is used.
-    if (found.value.requestedAt >= build.startedAt) return null
+    if (lookup.value.requestedAt >= build.startedAt) return null
   }
   const built = await readBuilt(request, key)
-  return built && request.entryFor(await request.checkBuilt(itemKey, built, tags, found.ticket), context)
+  return built && request.entryFor(await request.checkBuilt(itemKey, built, tags, lookup.ticket), context)
 }
 
 export async function setData(

@@ -104,9 +104,10 @@ export class NextModules {
     if (!this.#loaded.has(name)) {
       const { file, path, type } = SOURCES[name]
       try {
-        const found = path.reduce((owner, key): unknown => Object(owner)[key], this.#require(file))
-        if (found?.constructor !== type) throw new TypeError(`${path.join('.')} is missing or has changed`)
-        this.#loaded.set(name, found)
+        const moduleExport = path.reduce((owner, key): unknown => Object(owner)[key], this.#require(file))
+        if (moduleExport?.constructor !== type)
+          throw new TypeError(`${path.join('.')} is missing or has changed`)
+        this.#loaded.set(name, moduleExport)
       } catch (error) {
         this.#loaded.set(name, undefined)
         const cause = String(error).split('\n')[0]

@@ -61,27 +61,27 @@ export class PageCache {
   }
 
   async get(key: string, context: CallContext): Promise<Entry | null> {
-    let found = await this.#find(key, context)
-    const isExpiredShell = context.isFallback && found.freshness === 'expired'
+    let lookup = await this.#find(key, context)
+    const isExpiredShell = context.isFallback && lookup.freshness === 'expired'
     const shell = isExpiredShell
-      ? (found.value ?? (await readBuiltPage(this.#request.server, this.#build, key, context)))
+      ? (lookup.value ?? (await readBuiltPage(this.#request.server, this.#build, key, context)))
       : null
     if (shell?.value?.html === '' && shell.value.postponed) {
       // If an empty shell has expired and its render fails, Next.js answers 500. So keep serving the old shell. Report
       // it as stale once, which makes Next.js try one render in the background, and as fresh after that.
       const { ticket, shared } = this.#request
-      found = {
+      lookup = {
         value: withoutData(shell),
         freshness: ticket && !shared.triedShells.has(key) ? 'stale' : 'fresh',
       }
       if (ticket) shared.triedShells.add(key)
     }
-    const page = this.#request.entryFor(found, context)
+    const page = this.#request.entryFor(lookup, context)
     if (page === null) {
       // For `res.revalidate()`, expire the page now instead of waiting for `set`. After a miss Next.js may render
       // nothing. Also, Next.js tells the caller about an outage only if the error comes from `get`.
       if (this.#isOnDemand) await this.#expire(key)
-      return this.#miss(key, context, found.value)
+      return this.#miss(key, context, lookup.value)
     }
     // Report a miss: Next.js then answers with the 404 of the build and stores it, which begins the lifetime of that
     // 404.
@@ -91,7 +91,7 @@ export class PageCache {
     const { modules } = this.#build
     if (page.cacheControl !== undefined && modules.isBefore(16, 4))
       modules.get('lifetimes')?.set(key === '/index' ? '/' : key, page.cacheControl)
-    if (page.value !== null) this.#returned.set(page.value, found.value!.lastModified)
+    if (page.value !== null) this.#returned.set(page.value, lookup.value!.lastModified)
     return page
   }
 
@@ -119,12 +119,12 @@ export class PageCache {
   async #find(key: string, context: CallContext): Promise<Found<Entry>> {
     const [request, itemKey] = [this.#request, this.#itemKey(key)]
     const isNotFound = this.#build.notFound.has(pathOf(key))
-    const found = await request.lookup(itemKey)
-    if (isNotFound && found.value?.value === null) this.#replacesBuilt.add(key)
+    const lookup = await request.lookup(itemKey)
+    if (isNotFound && lookup.value?.value === null) this.#replacesBuilt.add(key)
     const { outagePages } = request.shared.revalidations
-    if (found.freshness !== undefined) {
+    if (lookup.freshness !== undefined) {
       outagePages.delete(itemKey)
-      return found
+      return lookup
     }
     const built = isNotFound ? NOT_FOUND : await readBuiltPage(request.server, this.#build, key, context)
     if (built === null) return {}
@@ -134,9 +134,9 @@ export class PageCache {
     const page = outagePages.get(itemKey) ?? { tags: [pageTag(key), ...tagsOf(built.value)], untilMs: 0 }
     outagePages.set(itemKey, page)
     const nowMs = systemPorts.clock.monotonicMs()
-    const { freshness } = found.ticket
-      ? await request.checkBuilt(itemKey, built, page.tags, found.ticket)
-      : found
+    const { freshness } = lookup.ticket
+      ? await request.checkBuilt(itemKey, built, page.tags, lookup.ticket)
+      : lookup
     if (freshness === 'fresh') page.untilMs = nowMs + OUTAGE_GRACE_MS
     else if (freshness !== undefined) outagePages.delete(itemKey)
     const wasFresh = outagePages.get(itemKey) === page && nowMs < page.untilMs && !this.#isOnDemand

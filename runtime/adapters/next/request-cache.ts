@@ -66,9 +66,9 @@ export class RequestCache {
 
   /** Looks up an item. `tags` are checked for revalidations in addition to the item's own tags. */
   async lookup(itemKey: string, tags: readonly string[] = []): Promise<Found<StoredEntry>> {
-    const found = await this.shared.lookup<StoredEntry>(itemKey, tags)
-    this.#firstRead ??= { ticket: found.ticket }
-    return { ...found, value: found.value && { ...found.value, value: unpacked(found.value.value) } }
+    const lookup = await this.shared.lookup<StoredEntry>(itemKey, tags)
+    this.#firstRead ??= { ticket: lookup.ticket }
+    return { ...lookup, value: lookup.value && { ...lookup.value, value: unpacked(lookup.value.value) } }
   }
 
   /**

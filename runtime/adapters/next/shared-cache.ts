@@ -114,7 +114,7 @@ export class SharedCache {
    */
   async lookup<Value>(key: string, readTags: readonly string[]): Promise<Found<Value>> {
     const connection = this.#connection
-    const found = await connection.attempt(async (store): Promise<Found<Value>> => {
+    const lookup = await connection.attempt(async (store): Promise<Found<Value>> => {
       await this.#writes.get(key)
       if (!(await this.revalidations.areApplied())) return {}
       const { value: bytes, ticket } = await store.cache<Uint8Array>(connection.name).lookup(storedKey(key))
@@ -131,7 +131,7 @@ export class SharedCache {
       const freshness = await freshnessOf(store, connection.name, [...item.tags, ...readTags], item)
       return freshness === undefined ? {} : { ticket, freshness, value: item.value }
     })
-    return found ?? {}
+    return lookup ?? {}
   }
 
   /**

@@ -161,10 +161,10 @@ export function adapterClass(
         if (answer.type === Type.CLIENT_COUNT) clients += answer.data.clientCount
         if (answer.type === Type.CLIENT_ANSWER) acknowledge(answer.data.packet)
       }
-      const asked = opts.flags?.local
+      const allAnswered = opts.flags?.local
         ? Promise.resolve()
         : this.#link.requests.ask(request, opts.flags?.timeout, onAnswer)
-      asked.then(
+      allAnswered.then(
         () => countClients(clients),
         // There is no way to pass the failure to Socket.IO. Its own timeout ends the broadcast.
         () => undefined,
@@ -189,14 +189,14 @@ export function adapterClass(
     }
 
     override async fetchSockets(opts: BroadcastOptions): Promise<unknown[]> {
-      const own: Promise<unknown[]> = local.fetchSockets.call(this, opts)
-      if (opts.flags?.local) return own
+      const localSockets: Promise<unknown[]> = local.fetchSockets.call(this, opts)
+      if (opts.flags?.local) return localSockets
       const lists: (readonly unknown[])[] = []
       const request = this.#message(Type.FETCH_SOCKETS, { opts: audienceOf(opts) })
       await this.#link.requests.ask(request, opts.flags?.timeout, (answer) => {
         if (answer.type === Type.SOCKETS) lists.push(answer.data.sockets)
       })
-      return (await own).concat(...lists)
+      return (await localSockets).concat(...lists)
     }
 
     override async serverSideEmit(packet: unknown[]): Promise<unknown> {
@@ -204,10 +204,10 @@ export function adapterClass(
       if (typeof acknowledge !== 'function') return super.serverSideEmit(packet)
       const answers: unknown[] = []
       const request = this.#message(Type.SERVER_SIDE_EMIT, { packet: packet.slice(0, -1) })
-      const asked = this.#link.requests.ask(request, undefined, (answer) => {
+      const allAnswered = this.#link.requests.ask(request, undefined, (answer) => {
         if (answer.type === Type.SERVER_SIDE_ANSWER) answers.push(answer.data.packet)
       })
-      return asked.then(
+      return allAnswered.then(
         () => acknowledge(null, answers),
         (error: unknown) => acknowledge(error, answers),
       )
@@ -301,6 +301,6 @@ async function flush({ engine }: Namespace['server']): Promise<void> {
   const { clock } = systemPorts
   const endMs = clock.monotonicMs() + FLUSH.limitMs
   const isQueued = (): boolean =>
-    Object.values(engine?.clients ?? {}).some((each) => each.writeBuffer?.length)
+    Object.values(engine?.clients ?? {}).some((client) => client.writeBuffer?.length)
   while (isQueued() && clock.monotonicMs() < endMs) await sleep(clock, FLUSH.everyMs, { keepAlive: true })
 }

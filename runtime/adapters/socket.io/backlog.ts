@@ -177,11 +177,11 @@ export class Backlog {
    * namespaces. They are in the order of delivery.
    */
   select(namespace: string, rooms: Iterable<string>, test: (item: Item) => boolean): Item[] {
-    const found = new Set<Item>()
+    const matches = new Set<Item>()
     const keys = [undefined, ...rooms].map((room) => indexKey(namespace, room))
     for (const key of [indexKey(ALL_NAMESPACES), ...keys])
-      for (const item of this.#index.get(key) ?? []) if (test(item)) found.add(item)
-    return [...found].toSorted((a, b) => a.order - b.order)
+      for (const item of this.#index.get(key) ?? []) if (test(item)) matches.add(item)
+    return [...matches].toSorted((a, b) => a.order - b.order)
   }
 
   /** Reads the history from `#wantedStart` to `#start` with a temporary subscription, and prepends the items. */
@@ -241,10 +241,10 @@ export class Backlog {
   #prepend(read: readonly Item[], start: number): void {
     // Avoid duplicates. Items are dropped in the order of delivery, which can differ from the order of revisions. So
     // some items at or below `#start` may still be here.
-    const kept = new Set(
+    const keptRevisions = new Set(
       this.#items.filter((item) => item.revision <= this.#start).map((item) => item.revision),
     )
-    const items = read.filter(({ revision }) => !kept.has(revision))
+    const items = read.filter(({ revision }) => !keptRevisions.has(revision))
     for (const item of items) this.#addToIndex(item)
     this.#items = items.concat(this.#items)
     this.#start = start

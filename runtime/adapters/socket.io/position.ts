@@ -23,13 +23,13 @@ export const covers = (
 
 /** Adds to a list that has one position for each server. The first of the list has the highest revision. */
 export function withPosition(list: readonly Position[], { revision, server, number }: Position): Position[] {
-  const earlier = list.find((each) => each.server === server)
+  const earlier = list.find((position) => position.server === server)
   const first = {
     revision: Math.max(revision, list[0]?.revision ?? 0),
     server,
     number: Math.max(number, earlier?.number ?? 0),
   }
-  return [first, ...list.filter((each) => each !== earlier)].slice(0, MAX_SERVERS)
+  return [first, ...list.filter((position) => position !== earlier)].slice(0, MAX_SERVERS)
 }
 
 /** The text of a position. A client takes the last string of any event as its offset, so `@` tells it from a number in the data. */

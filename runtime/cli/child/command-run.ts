@@ -100,7 +100,7 @@ export function checkCommand([file = '']: readonly string[]): void {
 }
 
 function cannotRun(file: string, { code, message }: NodeJS.ErrnoException): CliError {
-  const why = code === 'ENOENT' ? 'program not found' : message
+  const reason = code === 'ENOENT' ? 'program not found' : message
   const exitCode = code === 'ENOENT' ? NOT_FOUND : NOT_EXECUTABLE
-  return new CliError('COMMAND_FAILED', `${file}: ${why}`, undefined, exitCode)
+  return new CliError('COMMAND_FAILED', `${file}: ${reason}`, undefined, exitCode)
 }

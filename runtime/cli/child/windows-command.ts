@@ -40,7 +40,7 @@ function findProgram(name: string, env: NodeJS.ProcessEnv): string | undefined {
     : [...here, ...path.replaceAll('"', '').split(';').filter(Boolean)]
   // Beside `npm.cmd` is `npm`, a script for POSIX shells.
   const names = [...(extname(name) === '' ? [] : [name]), ...EXTENSIONS.map((extension) => name + extension)]
-  return folders.flatMap((folder) => names.map((one) => resolve(folder, one))).find(isFile)
+  return folders.flatMap((folder) => names.map((fileName) => resolve(folder, fileName))).find(isFile)
 }
 
 function isFile(path: string): boolean {

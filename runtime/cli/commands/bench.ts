@@ -45,8 +45,8 @@ interface Plan {
   readonly ttl: number
 }
 
-export async function bench(cli: Cli, given: string | undefined, flags: BenchFlags): Promise<void> {
-  const plan = planOf(given, flags)
+export async function bench(cli: Cli, rawKind: string | undefined, flags: BenchFlags): Promise<void> {
+  const plan = planOf(rawKind, flags)
   const { build } = await import('hdr-histogram-js')
   await withNode(cli, async (node) => {
     const histogram = build({ numberOfSignificantValueDigits: 3 })
@@ -85,8 +85,8 @@ export async function bench(cli: Cli, given: string | undefined, flags: BenchFla
   })
 }
 
-function planOf(given: string | undefined, flags: BenchFlags): Plan {
-  const kind = given ?? 'mixed'
+function planOf(rawKind: string | undefined, flags: BenchFlags): Plan {
+  const kind = rawKind ?? 'mixed'
   if (!(KINDS as readonly string[]).includes(kind)) {
     throw new CliError('USAGE', `found ${JSON.stringify(kind)}, expected ${KINDS.join(', ')}`)
   }
@@ -174,8 +174,8 @@ class Load {
       if (!(revision > 0)) throw new ConcordError('INTERNAL', `put ${key}: revision ${revision}`)
       return
     }
-    const found = await this.#node.get(key)
-    if (!isUint8Array(found) || found.length !== value.length) {
+    const storedValue = await this.#node.get(key)
+    if (!isUint8Array(storedValue) || storedValue.length !== value.length) {
       throw new ConcordError('INTERNAL', `get ${key}: the value differs from the one that was put`)
     }
   }

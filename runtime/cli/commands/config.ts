@@ -59,7 +59,7 @@ export async function validate(cli: Cli): Promise<void> {
   const { file, mode: active, modes: sections } = config!
   const warnings = [...config!.warnings, ...warningsOfUsualModes(active, sections), ...unchecked.values()]
   for (const warning of warnings) cli.hint(`warning: ${warning}`)
-  const missing = missingPackages(...[config, ...others].filter((each) => each !== undefined))
+  const missing = missingPackages(...[config, ...others].filter((modeConfig) => modeConfig !== undefined))
   if (missing !== undefined) cli.hint(`warning: ${textOf(missing)}`)
   const checked = [active ?? '', ...modes].filter((mode) => mode !== '' && !unchecked.has(mode))
   cli.show(
@@ -98,8 +98,8 @@ interface Problem {
  */
 function failed(cli: Cli, problems: readonly Problem[], config: ResolvedConfig | undefined): CliError {
   const [{ error: first }] = problems as [Problem]
-  const known = config === undefined ? [] : optionPaths(config)
-  const key = problems.flatMap(({ error }) => pathsOf(error)).find((path) => known.includes(path))
+  const knownPaths = config === undefined ? [] : optionPaths(config)
+  const key = problems.flatMap(({ error }) => pathsOf(error)).find((path) => knownPaths.includes(path))
   return new CliError(
     problems.every(({ error }) => error.code === first.code) ? first.code : 'CHECK_FAILED',
     problems.map(({ text }) => text).join('\n'),
@@ -124,16 +124,19 @@ export async function print(cli: Cli): Promise<void> {
 }
 
 export async function explainOption(cli: Cli, path: string): Promise<void> {
-  const found = plain(explain(await loadNodeConfig(cli), path))
+  const explanation = plain(explain(await loadNodeConfig(cli), path))
   const shown = (value: unknown): string => (value === undefined ? 'not set' : inCell(value))
-  cli.show(found, () =>
+  cli.show(explanation, () =>
     facts([
-      ['option', `${found.path}  (${found.type}${found.unit === undefined ? '' : `, ${found.unit}`})`],
-      ['in force', `${shown(found.value)}  from ${found.source}`],
-      ['default', shown(found.default)],
-      ...found.layers.map(({ layer, value }) => [`  ${layer}`, shown(value)] as const),
-      ['variable', found.variable ?? 'none'],
-      ['meaning', found.description ?? ''],
+      [
+        'option',
+        `${explanation.path}  (${explanation.type}${explanation.unit === undefined ? '' : `, ${explanation.unit}`})`,
+      ],
+      ['in force', `${shown(explanation.value)}  from ${explanation.source}`],
+      ['default', shown(explanation.default)],
+      ...explanation.layers.map(({ layer, value }) => [`  ${layer}`, shown(value)] as const),
+      ['variable', explanation.variable ?? 'none'],
+      ['meaning', explanation.description ?? ''],
     ]),
   )
 }

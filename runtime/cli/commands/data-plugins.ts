@@ -89,7 +89,7 @@ export async function checkDataPlugins(
     if (unmet.length === 0) return [{ ...about, result: 'ok', found: `needs ${names.join(', ')}`, next: '' }]
     const off = unmet.filter((name) => !Object.hasOwn(versions, name))
     const old = unmet.filter((name) => !off.includes(name))
-    const found = [
+    const finding = [
       ...off.map((name) => `needs ${name}, which is off`),
       ...old.map(
         (name) => `needs version ${needed[name]} of the slice of ${name}, which has ${versions[name]}`,
@@ -100,9 +100,11 @@ export async function checkDataPlugins(
       ...old.map((name) => `upgrade ${name}`),
     ]
     const next = hasFile ? steps.join('; ') : `${COMMAND} init, unless only your application opens the store`
-    return [{ ...about, result: hasFile && !isRunning ? 'failed' : 'warning', found, next }]
+    return [{ ...about, result: hasFile && !isRunning ? 'failed' : 'warning', found: finding, next }]
   } catch (error) {
-    const found = messageOf(error)
-    return [{ ...about, result: 'warning', found, expected: 'readable files', next: fsckAdvice(dir) }]
+    const finding = messageOf(error)
+    return [
+      { ...about, result: 'warning', found: finding, expected: 'readable files', next: fsckAdvice(dir) },
+    ]
   }
 }

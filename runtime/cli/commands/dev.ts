@@ -212,10 +212,10 @@ class DevSession {
     const { dir, isNew, count } = this.#directory
     if (this.#isJson) return
     this.#line(`Concord ${VERSION}: ${count} ${count === 1 ? 'node' : 'nodes'} on this machine`)
-    const kept = isNew ? 'new; kept for the next run' : 'from the last run; --fresh starts empty'
+    const dataNote = isNew ? 'new; kept for the next run' : 'from the last run; --fresh starts empty'
     this.#line(
       facts([
-        ['  data', `${this.#short(dir)}/n1 and so on  (${kept})`],
+        ['  data', `${this.#short(dir)}/n1 and so on  (${dataNote})`],
         ['  logs', `${this.#short(dir)}/n1.log and so on`],
         ['  config', file === undefined ? 'none: all defaults' : this.#short(file)],
       ]),
@@ -259,7 +259,8 @@ class DevSession {
       else this.#line(words)
     }
     if (this.#wasReady || leader === undefined) return
-    if (!nodes.every(({ facts: known }) => known?.ready === true && known.leader === leader.name)) return
+    if (!nodes.every(({ facts: nodeFacts }) => nodeFacts?.ready === true && nodeFacts.leader === leader.name))
+      return
     this.#wasReady = true
     this.#announce()
   }
@@ -278,8 +279,10 @@ class DevSession {
       return this.#cli.json({ event: 'ready', nodes: all })
     }
     const last = this.#names.at(-1)!
-    const ports = nodes.flatMap(({ name, ports: own }) =>
-      Object.entries(own).map(([plugin, port]) => [`  ${name}`, `${plugin} on port ${port}`] as const),
+    const ports = nodes.flatMap(({ name, ports: pluginPorts }) =>
+      Object.entries(pluginPorts).map(
+        ([plugin, port]) => [`  ${name}`, `${plugin} on port ${port}`] as const,
+      ),
     )
     const at = (name: string): string => inShell(this.#short(this.#cluster.dataOf(name)))
     this.#line('ready')

@@ -91,9 +91,9 @@ const FILE_SYSTEMS: ReadonlyMap<number, readonly [name: string, kind: keyof type
 
 const adviceUnless = (isOk: boolean): Advice['result'] => (isOk ? 'ok' : 'advice')
 
-export async function adviceFor(known: Known): Promise<Advice[]> {
-  const { running, config, dir } = known
-  const volume = await checkVolume(known)
+export async function adviceFor(facts: Known): Promise<Advice[]> {
+  const { running, config, dir } = facts
+  const volume = await checkVolume(facts)
   if (running === undefined) return [...volume, ...(config === undefined ? [] : checkSettings(config))]
   return [
     ...volume,
@@ -149,10 +149,12 @@ async function checkVolume({ running, config, dir }: Known): Promise<Advice[]> {
  * reports such settings itself, and doctor.ts shows them in rows named `safety`.
  */
 function checkSettings(config: ResolvedConfig): Advice[] {
-  const found = unsafeSettings(config).join('; ')
-  if (found === '') return []
+  const finding = unsafeSettings(config).join('; ')
+  if (finding === '') return []
   const expected = 'nothing that may lose data or secrets'
-  return [{ check: 'settings', result: 'advice', found, expected, next: `change the config: ${found}` }]
+  return [
+    { check: 'settings', result: 'advice', found: finding, expected, next: `change the config: ${finding}` },
+  ]
 }
 
 /** Checks that each member's quota, the limit on the memory for its data, leaves memory for other uses. */
@@ -209,8 +211,8 @@ function checkBackups(running: Running): Advice[] {
   // A store in PostgreSQL needs no backups of its own, because the backups of the database contain it.
   if (status.storage.kind === 'postgres') return []
   if (report === undefined) {
-    const found = `${status.node.name} runs without the plugin backup`
-    return [{ ...about, result: 'advice', found, next: 'turn plugins.backup on, with a schedule' }]
+    const finding = `${status.node.name} runs without the plugin backup`
+    return [{ ...about, result: 'advice', found: finding, next: 'turn plugins.backup on, with a schedule' }]
   }
   // Do not judge the age of the last backup in these cases:
   // - The node is not ready. It has not looked for existing backups yet, so `lastGood` says nothing.

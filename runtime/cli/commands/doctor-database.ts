@@ -67,10 +67,10 @@ export async function checkDatabase(postgres: PostgresConfig): Promise<CheckResu
       await checkStore(database, postgres, server),
       await checkConnections(database),
       await checkRoundTrip(database),
-      ...(await unsafeSettings(database)).map((found) => ({
+      ...(await unsafeSettings(database)).map((finding) => ({
         check: 'safety',
         result: 'warning' as const,
-        found,
+        found: finding,
         expected: 'nothing that may lose data or secrets',
         next: 'change the setting that it names',
       })),
@@ -135,8 +135,8 @@ async function checkConnections(database: Database): Promise<CheckResult> {
       next: 'raise max_connections, or connect through a pooler',
     }
   } catch (error) {
-    const found = `cannot count them: ${messageOf(error)}`
-    return { ...about, result: 'warning', found, next: 'let the role read pg_stat_database' }
+    const finding = `cannot count them: ${messageOf(error)}`
+    return { ...about, result: 'warning', found: finding, next: 'let the role read pg_stat_database' }
   }
 }
 

@@ -157,11 +157,11 @@ async function configToCheck(cli: Cli): Promise<ResolvedConfig> {
 function checkResult(
   check: string,
   result: Check['result'],
-  found: string,
+  finding: string,
   expected: string,
   next: string | null = null,
 ): Check {
-  return { check, result, found, expected, next: result === 'ok' ? null : next }
+  return { check, result, found: finding, expected, next: result === 'ok' ? null : next }
 }
 
 const asCheck = ({ check, result, found, expected, next }: CheckResult | Advice): Check =>
@@ -177,9 +177,9 @@ async function checkConfig(cli: Cli, { file, warnings: all }: ResolvedConfig): P
   const needsNoFile = file === undefined && (await runsWithoutConfigFile(cli))
   const warnings = needsNoFile ? all.filter((text) => !text.startsWith(NO_FILE)) : all
   const none = needsNoFile ? 'none, and the running node has read none' : 'none, and defaults'
-  const found = warnings.length === 0 ? (file ?? none) : warnings.join('; ')
+  const finding = warnings.length === 0 ? (file ?? none) : warnings.join('; ')
   const next = `${COMMAND} config validate${cli.targetFlags}`
-  return checkResult('config', okOr(warnings.length === 0, 'warning'), found, 'no warnings', next)
+  return checkResult('config', okOr(warnings.length === 0, 'warning'), finding, 'no warnings', next)
 }
 
 /**
@@ -202,9 +202,9 @@ async function checkCertificates(cli: Cli, { cluster, node }: ResolvedConfig): P
     const dates = await readCertificates(cluster.tls, node.id)
     return [asCheck(checkCertificateDates(cluster.tls.cert, dates, systemPorts.clock.wallMs()))]
   } catch (error) {
-    const why = `${COMMAND} config validate${cli.targetFlags}`
+    const next = `${COMMAND} config validate${cli.targetFlags}`
     return [
-      checkResult('certificate', 'failed', messageOf(error), 'files of cluster.tls that peers accept', why),
+      checkResult('certificate', 'failed', messageOf(error), 'files of cluster.tls that peers accept', next),
     ]
   }
 }
@@ -239,8 +239,8 @@ function checkNode(cli: Cli, { file }: ResolvedConfig, running: Running | Concor
     if (isAbsent(running)) {
       const start = `${COMMAND} start${cli.targetFlags}`
       const next = file === undefined ? `${start}; or start your application, if that opens the store` : start
-      const found = `the checks of a running node were skipped: ${running.message}`
-      return [checkResult('node', 'warning', found, expected, next)]
+      const finding = `the checks of a running node were skipped: ${running.message}`
+      return [checkResult('node', 'warning', finding, expected, next)]
     }
     const next = running.code === 'UNAUTHORIZED' ? WITH_TOKEN : `${COMMAND} status${cli.targetFlags}`
     return [checkResult('node', 'failed', running.message, expected, next)]
@@ -259,20 +259,22 @@ function checkNode(cli: Cli, { file }: ResolvedConfig, running: Running | Concor
       `${COMMAND} status --cluster${cli.targetFlags}`,
     ),
   ]
-  for (const found of unsafe) {
+  for (const finding of unsafe) {
     checks.push(
       checkResult(
         'safety',
         'warning',
-        found,
+        finding,
         'nothing that may lose data or secrets',
         'change the option that it names',
       ),
     )
   }
   if (lastError !== null) {
-    const found = `${new Date(lastError.at).toISOString()} ${lastError.code}: ${lastError.message}`
-    checks.push(checkResult('last failure', 'warning', found, 'none', `${COMMAND} status${cli.targetFlags}`))
+    const finding = `${new Date(lastError.at).toISOString()} ${lastError.code}: ${lastError.message}`
+    checks.push(
+      checkResult('last failure', 'warning', finding, 'none', `${COMMAND} status${cli.targetFlags}`),
+    )
   }
   return checks
 }
@@ -288,7 +290,7 @@ function checkMembers({ members, tookMs }: Running, { membershipPlugin }: Resolv
   const silent = members.filter(({ reachable }) => !reachable).map(({ name }) => name)
   const answering = voters.filter(({ reachable }) => reachable).length
   const spare = answering - (Math.floor(voters.length / 2) + 1)
-  const found = `${answering} of ${voters.length} voters answer${silent.length === 0 ? '' : `; silent: ${silent.join(', ')}`}`
+  const finding = `${answering} of ${voters.length} voters answer${silent.length === 0 ? '' : `; silent: ${silent.join(', ')}`}`
   const quorum = spare < 0 ? 'failed' : okOr(silent.length === 0, 'warning')
   const states = members.flatMap(({ state }) => state ?? [])
   const clocks = states.map(({ wallMs }) => wallMs)
@@ -299,7 +301,7 @@ function checkMembers({ members, tookMs }: Running, { membershipPlugin }: Resolv
     checkResult(
       'quorum',
       quorum,
-      found,
+      finding,
       'all members',
       spare < 0 && membershipPlugin !== undefined ? `${next}. ${LOST_MAJORITY}` : next,
     ),
@@ -321,10 +323,10 @@ function checkMembers({ members, tookMs }: Running, { membershipPlugin }: Resolv
  */
 function checkProcesses(members: readonly MemberStatus[]): Check[] {
   const silent = members.filter(({ reachable }) => !reachable).map(({ name }) => name)
-  const found = `${members.length - silent.length} of ${members.length} report${silent.length === 0 ? '' : `; silent: ${silent.join(', ')}`}`
+  const finding = `${members.length - silent.length} of ${members.length} report${silent.length === 0 ? '' : `; silent: ${silent.join(', ')}`}`
   const next = 'check their logs; a process that has ended leaves the list by itself'
   return [
-    checkResult('processes', okOr(silent.length === 0, 'warning'), found, 'all', next),
+    checkResult('processes', okOr(silent.length === 0, 'warning'), finding, 'all', next),
     checkVersions(members),
     ...checkValuePlugins(members).map(asCheck),
   ]
@@ -354,20 +356,20 @@ async function checkPostgres(
   const postgres = postgresIn(config)
   if (postgres === undefined) return []
   const { checkDatabase } = await import('./doctor-database.ts')
-  const known = running === undefined || running instanceof Error ? [] : running.status.unsafe
-  return (await checkDatabase(postgres)).filter(({ found }) => !known.includes(found))
+  const nodeFindings = running === undefined || running instanceof Error ? [] : running.status.unsafe
+  return (await checkDatabase(postgres)).filter(({ found }) => !nodeFindings.includes(found))
 }
 
 async function checkPort({ cluster, sources }: ResolvedConfig): Promise<Check[]> {
   if (cluster === undefined) return []
   const { listen, warning } = await listenAddress(cluster, sources)
   const problem = await portProblem(listen)
-  const found = problem ?? warning ?? `${listen} is free`
+  const finding = problem ?? warning ?? `${listen} is free`
   return [
     checkResult(
       'port',
       problem === undefined ? okOr(warning === undefined, 'warning') : 'failed',
-      found,
+      finding,
       'an address to listen on',
       'cluster.listen',
     ),
@@ -405,13 +407,13 @@ async function checkDisk(
     if (place !== dir) return checks
     const times = await fsyncTimes(dir)
     const worst = times.at(-1)!
-    const found = `median ${times[times.length >> 1]!.toFixed(1)} ms, slowest ${worst.toFixed(1)} ms of ${times.length}`
+    const finding = `median ${times[times.length >> 1]!.toFixed(1)} ms, slowest ${worst.toFixed(1)} ms of ${times.length}`
     const expected = `each within raft.heartbeatMs, ${raft.heartbeatMs} ms`
     checks.push(
       checkResult(
         'fsync',
         okOr(worst <= raft.heartbeatMs, 'warning'),
-        found,
+        finding,
         expected,
         'use a faster disk, or a dedicated one',
       ),

@@ -37,13 +37,13 @@ export async function health(cli: Cli, { live }: { readonly live?: boolean }): P
     const status = await node.status()
     const lag = lagOf(status)
     const problem = lag ?? (await problemOf(node))
-    const found = healthOf(status, problem === undefined)
-    cli.show(found, () => describe(found, status))
+    const report = healthOf(status, problem === undefined)
+    cli.show(report, () => describe(report, status))
     if (problem === undefined) return
-    const why = `node ${found.node} answers, and ${lag === undefined ? 'the cluster does not serve' : 'lags'}: ${problem.message}`
+    const message = `node ${report.node} answers, and ${lag === undefined ? 'the cluster does not serve' : 'lags'}: ${problem.message}`
     throw new CliError(
       problem.code,
-      why,
+      message,
       `${COMMAND} status --cluster${cli.targetFlags}`,
       exitCodeOf(problem),
     )
@@ -55,17 +55,17 @@ export async function health(cli: Cli, { live }: { readonly live?: boolean }): P
  * is alive, so a supervisor must not kill it.
  */
 async function liveness(cli: Cli): Promise<void> {
-  let found: Health
+  let report: Health
   let status: Status | undefined
   try {
     status = await withNode(cli, (node) => node.status())
-    found = healthOf(status, null)
+    report = healthOf(status, null)
   } catch (error) {
     if (!ConcordError.is(error) || !REFUSALS.has(error.code)) throw error
     cli.hint(`the node answers: ${error.message}`)
-    found = { live: true, serving: null, node: null, role: null, term: null, leader: null, unsafe: [] }
+    report = { live: true, serving: null, node: null, role: null, term: null, leader: null, unsafe: [] }
   }
-  cli.show(found, () => describe(found, status))
+  cli.show(report, () => describe(report, status))
 }
 
 /** The errors with which a running node refuses the caller, or says that it cannot authorize or serve the call now. */

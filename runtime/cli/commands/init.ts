@@ -61,8 +61,9 @@ interface InitFlags {
 export async function init(cli: Cli, { template, plugins: names }: InitFlags): Promise<void> {
   if (template !== undefined) return writeTemplate(cli, template)
   const cwd = process.cwd()
-  const found = await locateConfig(cwd)
-  if (found !== undefined) throw new CliError('ALREADY_THERE', `${found} exists already; it was not changed`)
+  const configFile = await locateConfig(cwd)
+  if (configFile !== undefined)
+    throw new CliError('ALREADY_THERE', `${configFile} exists already; it was not changed`)
   const chosen = pluginsIn(names)
   const data = await pluginsForData(resolve(cwd, process.env['CONCORD_DATA_DIR'] || 'data'))
   const plugins = [...new Set([...chosen, ...data.plugins])]
@@ -109,13 +110,14 @@ export async function init(cli: Cli, { template, plugins: names }: InitFlags): P
  */
 function pluginsIn(text: string | undefined): string[] {
   if (text === undefined) return []
-  const known = Object.keys(builtins)
-  const given = text.split(/[\s,]+/).filter((name) => name !== '')
+  const builtinNames = Object.keys(builtins)
+  const names = text.split(/[\s,]+/).filter((name) => name !== '')
   // An empty list is refused too, and is reported as the unknown name "".
-  const unknown = given.length === 0 ? '' : given.find((name) => name !== 'all' && !known.includes(name))
-  if (unknown === undefined) return given.includes('all') ? known : [...new Set(given)]
-  const message = `--plugins: found ${JSON.stringify(unknown)}, expected all, or some of ${known.join(', ')}.`
-  throw new CliError('USAGE', message + didYouMean(unknown, known))
+  const unknown =
+    names.length === 0 ? '' : names.find((name) => name !== 'all' && !builtinNames.includes(name))
+  if (unknown === undefined) return names.includes('all') ? builtinNames : [...new Set(names)]
+  const message = `--plugins: found ${JSON.stringify(unknown)}, expected all, or some of ${builtinNames.join(', ')}.`
+  throw new CliError('USAGE', message + didYouMean(unknown, builtinNames))
 }
 
 /** Whether the nearest package.json declares ES modules. */
@@ -151,8 +153,9 @@ async function writeTemplate(cli: Cli, template: Template): Promise<void> {
   const from = join(packageRoot(), 'docs/deploy')
   const to = join(process.cwd(), 'deploy')
   const created = FILES[template].map((name) => join(to, name))
-  const found = created.find((path) => existsSync(path))
-  if (found !== undefined) throw new CliError('ALREADY_THERE', `${found} exists already; nothing was written`)
+  const existingPath = created.find((path) => existsSync(path))
+  if (existingPath !== undefined)
+    throw new CliError('ALREADY_THERE', `${existingPath} exists already; nothing was written`)
   for (const name of FILES[template]) {
     await mkdir(dirname(join(to, name)), { recursive: true })
     await copyFile(join(from, name), join(to, name), constants.COPYFILE_EXCL)

@@ -79,15 +79,15 @@ export async function issue(cli: Cli, name: string, flags: Flags): Promise<void>
 function signedBy(
   authority: Issued,
   names: readonly [string, ...string[]],
-  asked: Validity,
+  validity: Validity,
   dir: string,
 ): { readonly issued: Issued; readonly untilMs: number } {
   try {
     const ca = new X509Certificate(authority.cert)
     // End the certificate no later than the authority, because peers refuse it once the authority has expired.
-    const untilMs = Math.min(asked.untilMs, Date.parse(ca.validTo))
+    const untilMs = Math.min(validity.untilMs, Date.parse(ca.validTo))
     if (untilMs <= systemPorts.clock.wallMs()) throw new Error('it has expired')
-    const issued = sign(authority, names, { fromMs: asked.fromMs, untilMs })
+    const issued = sign(authority, names, { fromMs: validity.fromMs, untilMs })
     const cert = new X509Certificate(issued.cert)
     if (cert.checkIssued(ca) && cert.verify(ca.publicKey)) return { issued, untilMs }
     throw new Error('the certificate would not verify')
@@ -120,10 +120,10 @@ async function authorityIn(dir: string): Promise<Issued> {
   try {
     return { cert: await readFile(files.cert, 'utf8'), key: await readFile(files.key, 'utf8') }
   } catch (error) {
-    const why = (error as NodeJS.ErrnoException).code
+    const code = (error as NodeJS.ErrnoException).code
     throw new CliError(
       'NOT_FOUND',
-      `no authority in ${dir} (${why})`,
+      `no authority in ${dir} (${code})`,
       `${COMMAND} tls init --dir ${inShell(dir)}`,
     )
   }

@@ -65,8 +65,8 @@ export class JsonItems {
       const end = STRUCTURE.exec(text)?.index ?? text.length
       this.#append(text.slice(at, end))
       at = end + 1
-      const found = end < text.length ? this.#addMark(text[end]!) : undefined
-      if (found !== undefined) yield found
+      const part = end < text.length ? this.#addMark(text[end]!) : undefined
+      if (part !== undefined) yield part
     }
   }
 
@@ -79,10 +79,10 @@ export class JsonItems {
   /** Reads inside a string, through the next backslash or the closing quote. Returns where to continue in `text`. */
   #addString(text: string, from: number): number {
     STRING_END.lastIndex = this.#isEscaped ? from + 1 : from
-    const found = STRING_END.exec(text)
-    const to = found === null ? text.length : found.index + 1
-    this.#isEscaped = found?.[0] === '\\'
-    this.#isInString = found?.[0] !== '"'
+    const match = STRING_END.exec(text)
+    const to = match === null ? text.length : match.index + 1
+    this.#isEscaped = match?.[0] === '\\'
+    this.#isInString = match?.[0] !== '"'
     this.#append(text.slice(from, to))
     return to
   }

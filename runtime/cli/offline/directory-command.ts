@@ -11,15 +11,15 @@ import { CliError, COMMAND, EXIT, nodeExitCodeOf, sentenceOf } from '../failure.
  * Runs `work` while no node can start on the directory. Returns its exit code, or reports the error and returns that of the
  * error.
  *
- * @param given the directory; undefined: that of the selected node.
+ * @param dirArgument the directory; undefined: that of the selected node.
  */
 export async function onDirectory(
   cli: Cli,
   verb: string,
-  given: string | undefined,
+  dirArgument: string | undefined,
   work: (dir: string) => Promise<number>,
 ): Promise<number> {
-  let dir = given
+  let dir = dirArgument
   try {
     dir ??= await dataDirectory(cli)
     await requireDirectory(dir, verb)
@@ -37,8 +37,8 @@ export async function onDirectory(
 }
 
 async function requireDirectory(dir: string, verb: string): Promise<void> {
-  const found = await stat(dir).catch(() => undefined)
-  if (found?.isDirectory() !== true) {
+  const stats = await stat(dir).catch(() => undefined)
+  if (stats?.isDirectory() !== true) {
     throw new CliError(
       'USAGE',
       `${dir} is not a directory`,

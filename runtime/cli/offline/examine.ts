@@ -107,6 +107,6 @@ async function loadWith(
   const snapshot = newest && { path: newest.path, ...newest.meta }
   const loaded = await loadState(snapshot, log, [], identity)
   if (loaded.needs === null) return loaded
-  const known = await slices()
-  return known.length === 0 ? loaded : loadState(snapshot, log, known, identity)
+  const pluginSlices = await slices()
+  return pluginSlices.length === 0 ? loaded : loadState(snapshot, log, pluginSlices, identity)
 }

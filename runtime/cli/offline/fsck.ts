@@ -56,15 +56,15 @@ interface LogReport {
 }
 
 /**
- * Checks the directory `given`, or else that of the selected node, and returns the exit code. `onDirectory` locks the
- * directory meanwhile, so that no node can start on it. If `load` is false, the state is not built.
+ * Checks the directory `dirArgument`, or else that of the selected node, and returns the exit code. `onDirectory`
+ * locks the directory meanwhile, so that no node can start on it. If `load` is false, the state is not built.
  */
 export const fsck = (
   cli: Cli,
-  given: string | undefined,
+  dirArgument: string | undefined,
   { load }: { readonly load: boolean },
 ): Promise<number> =>
-  onDirectory(cli, 'fsck', given, async (dir) => {
+  onDirectory(cli, 'fsck', dirArgument, async (dir) => {
     const report = await check(dir, load ? () => slicesAt(cli, dir) : undefined)
     cli.show(report, () => describe(report))
     return report.ok ? EXIT.ok : exitCodeFor(report)

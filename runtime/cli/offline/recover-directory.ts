@@ -197,7 +197,7 @@ async function swap(dir: string, slices: readonly Slice[]): Promise<Recovered> {
     // Skip a rename that an interrupted run has already done, or for which there is no file.
     if ((await exists(to)) || !(await exists(from))) continue
     await nodeDisk.rename(from, to)
-    for (const each of [dir, before, building]) await nodeDisk.syncDir(each)
+    for (const folder of [dir, before, building]) await nodeDisk.syncDir(folder)
   }
   await retryWhileBusy(() => rm(building, { recursive: true, force: true }))
   const [old, examined] = await Promise.all([

@@ -25,15 +25,15 @@ import { facts } from '../text.ts'
  * Runs the command, and returns its exit code. If a previous recovery was interrupted while it replaced the files, the
  * command only finishes that recovery, and asks nothing.
  *
- * @param given the data directory, if the user has named one.
+ * @param dirArgument the data directory, if the user has named one.
  * @param unasked continue even if it is not possible to check that the other members are down.
  */
 export const recover = (
   cli: Cli,
-  given: string | undefined,
+  dirArgument: string | undefined,
   { unasked = false }: { readonly unasked?: boolean } = {},
 ): Promise<number> =>
-  onDirectory(cli, 'recover', given, async (dir) => {
+  onDirectory(cli, 'recover', dirArgument, async (dir) => {
     const recovered =
       (await resumeRecovery(dir, () => slicesAt(cli, dir))) ?? (await recoverLocked(cli, dir, unasked))
     cli.show(recovered, () => describe(recovered))
@@ -63,8 +63,8 @@ async function recoverLocked(cli: Cli, dir: string, unasked: boolean): Promise<R
   // state.
   if (loaded?.needs) {
     const { plugin, found } = loaded.needs
-    const why = `its state needs plugin ${plugin} ${found}, which no config here has`
-    throw new ConcordError('SLICE_MISSING', why)
+    const message = `its state needs plugin ${plugin} ${found}, which no config here has`
+    throw new ConcordError('SLICE_MISSING', message)
   }
   const last = endOfLog(examined)
   checkRecoverable(dir, examined, last)
@@ -100,7 +100,7 @@ function othersOf({ content }: Examined, { membership }: SnapshotMeta) {
   const { name, incarnation } = content!.identity
   return Object.entries(membership.members)
     .filter(([id]) => id !== `${name}/${incarnation}`)
-    .map(([id, { name: other, address }]) => ({ id, name: other, address }))
+    .map(([id, { name: memberName, address }]) => ({ id, name: memberName, address }))
 }
 
 /**

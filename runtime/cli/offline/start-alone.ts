@@ -57,8 +57,9 @@ export async function startAlone(cli: Cli, plugin: string, isDryRun: boolean): P
   // The check above refuses only the flag `--data`. Unlike `concord start`, also refuse CONCORD_DATA_DIR. The user has
   // confirmed a change to the directory in that variable, but we would change the database instead.
   if (cli.data !== undefined && postgresIn(config) !== undefined) {
-    const why = 'CONCORD_DATA_DIR names a directory, but the config has storage.postgres. Nothing was changed'
-    throw new CliError('USAGE', why, 'unset the variable to change the database, or name another config')
+    const message =
+      'CONCORD_DATA_DIR names a directory, but the config has storage.postgres. Nothing was changed'
+    throw new CliError('USAGE', message, 'unset the variable to change the database, or name another config')
   }
   const storage = filesIn(config)
   if (storage === undefined) return run(config, plugin, async () => undefined)
@@ -165,10 +166,10 @@ async function readLocked(dir: string): Promise<DirectoryContents> {
   }
 }
 
-const ofCluster = (cli: Cli, why: string): CliError =>
+const ofCluster = (cli: Cli, reason: string): CliError =>
   new CliError(
     'USAGE',
-    `no node runs here, and ${why}: a change of one stopped member would contradict the others. Nothing was changed`,
+    `no node runs here, and ${reason}: a change of one stopped member would contradict the others. Nothing was changed`,
     `start the members (${COMMAND} start${cli.targetFlags}), on empty directories if the cluster is lost, and run the same command again`,
   )
 
@@ -177,8 +178,8 @@ const ofCluster = (cli: Cli, why: string): CliError =>
  * to root, and would later keep that user's node from starting.
  */
 async function checkOwner(dir: string): Promise<void> {
-  const own = process.geteuid?.()
+  const processUid = process.geteuid?.()
   const owner = (await stat(identityPath(dir)).catch(() => stat(dir).catch(() => undefined)))?.uid
-  if (own !== 0 || owner === undefined || owner === own) return
+  if (processUid !== 0 || owner === undefined || owner === processUid) return
   throw new CliError('USAGE', `${dir} belongs to uid ${owner}`, `run the same command as that user`)
 }

@@ -27,8 +27,8 @@ export async function readPosition(file: string): Promise<Position | undefined> 
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
     throw new CliError('USAGE', `--state: ${(error as Error).message}`)
   }
-  const found = text.length > MAX_BYTES ? undefined : parsed(text)
-  const { format, clusterId, revision, mark } = found ?? {}
+  const fields = text.length > MAX_BYTES ? undefined : parsed(text)
+  const { format, clusterId, revision, mark } = fields ?? {}
   if (format === FORMAT && Number.isSafeInteger(revision) && revision! >= 0) {
     return { clusterId, revision: revision!, ...(typeof mark === 'string' && { mark }) }
   }

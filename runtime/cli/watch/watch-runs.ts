@@ -125,12 +125,12 @@ export class WatchRuns {
    */
   async #position(wantsSnapshot: boolean): Promise<Position | undefined> {
     const { state, clusterId } = this.#options
-    const found = state === undefined ? undefined : await readPosition(state)
-    if (found === undefined || found.clusterId === clusterId) return found
+    const position = state === undefined ? undefined : await readPosition(state)
+    if (position === undefined || position.clusterId === clusterId) return position
     if (wantsSnapshot) return undefined
     throw new CliError(
       'USAGE',
-      `--state: ${state} holds a position in cluster ${found.clusterId}, and this is cluster ${clusterId}`,
+      `--state: ${state} holds a position in cluster ${position.clusterId}, and this is cluster ${clusterId}`,
       '--snapshot, to start over with the current keys; or another file',
     )
   }
