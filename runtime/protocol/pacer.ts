@@ -61,19 +61,19 @@ export class Pacer {
   }
 
   hold(frame: Uint8Array, id: number | undefined): void {
-    const held: HeldFrame = { frame, id, releasedBytes: 0 }
+    const heldFrame: HeldFrame = { frame, id, releasedBytes: 0 }
     // A faulty client may use an id again while the answer is still held.
-    this.#waiting.push(id === undefined || this.#waiting.has(id) ? held : id, held)
+    this.#waiting.push(id === undefined || this.#waiting.has(id) ? heldFrame : id, heldFrame)
     this.heldBytes += frame.length
   }
 
   /** Drops a held frame, so that the other side never handles it. Returns false if no frame with this id is held. */
   withdraw(id: number): boolean {
-    const held = this.#next?.id === id ? this.#next : this.#waiting.remove(id)
-    if (held === undefined) return false
-    this.heldBytes -= held.frame.length - held.releasedBytes
-    if (held === this.#next) this.#next = undefined
-    if (held.releasedBytes > 0) this.#owesWithdrawal = true
+    const heldFrame = this.#next?.id === id ? this.#next : this.#waiting.remove(id)
+    if (heldFrame === undefined) return false
+    this.heldBytes -= heldFrame.frame.length - heldFrame.releasedBytes
+    if (heldFrame === this.#next) this.#next = undefined
+    if (heldFrame.releasedBytes > 0) this.#owesWithdrawal = true
     return true
   }
 
@@ -89,22 +89,22 @@ export class Pacer {
 
   /** Releases the next frame, or a part of it. Returns false if there is too little room for either. */
   #releaseNext(roomBytes: number): boolean {
-    const held = (this.#next ??= this.#waiting.shift()!)
-    const { frame, releasedBytes } = held
+    const heldFrame = (this.#next ??= this.#waiting.shift()!)
+    const { frame, releasedBytes } = heldFrame
     const leastPartBytes = Math.max(MIN_PART_BYTES, this.window.limitBytes * MIN_PART_SHARE)
     if (roomBytes < Math.min(frame.length - releasedBytes, leastPartBytes)) return false
     if (releasedBytes === 0 && frame.length <= roomBytes) {
-      held.releasedBytes = frame.length
+      heldFrame.releasedBytes = frame.length
       this.#append(frame)
     } else {
       const start = Math.max(releasedBytes, LENGTH_BYTES)
       const part = frame.subarray(start, start + Math.min(roomBytes, MAX_PART_BYTES))
-      held.releasedBytes = start + part.length
-      writePartHeader(this.#writer, part.length, held.releasedBytes === frame.length)
+      heldFrame.releasedBytes = start + part.length
+      writePartHeader(this.#writer, part.length, heldFrame.releasedBytes === frame.length)
       this.#append(part)
     }
-    this.heldBytes -= held.releasedBytes - releasedBytes
-    if (held.releasedBytes === frame.length) this.#next = undefined
+    this.heldBytes -= heldFrame.releasedBytes - releasedBytes
+    if (heldFrame.releasedBytes === frame.length) this.#next = undefined
     return true
   }
 }

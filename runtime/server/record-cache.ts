@@ -30,8 +30,8 @@ export class RecordCache {
    * @throws like `MessageEncoder.record`.
    */
   encode(record: unknown, contentId: object): EncodedValue {
-    const known = this.#byContentId.get(contentId)
-    if (known !== undefined) return known
+    const cachedEncoding = this.#byContentId.get(contentId)
+    if (cachedEncoding !== undefined) return cachedEncoding
     const encoded = this.#encoder.record(record)
     if (this.#bytes > MAX_BYTES) {
       this.#byContentId = new WeakMap()

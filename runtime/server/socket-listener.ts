@@ -100,6 +100,6 @@ export class SocketListener {
 
 /** Identifies the file at `path` by its device and inode. Undefined if the file cannot be found. */
 async function idAt(path: string): Promise<string | undefined> {
-  const found = await lstat(path, { bigint: true }).catch(() => undefined)
-  return found && `${found.dev}:${found.ino}`
+  const stats = await lstat(path, { bigint: true }).catch(() => undefined)
+  return stats && `${stats.dev}:${stats.ino}`
 }

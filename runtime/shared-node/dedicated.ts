@@ -64,15 +64,17 @@ function acrossRestarts(participant: Participant, first: OpenNode, config: Resol
   /** One function for each event listener, which adds that listener to a new node. */
   const listeners = new Set<(node: OpenNode) => void>()
   let current = first
-  const end = async (why: Closed): Promise<void> => {
+  const end = async (closure: Closed): Promise<void> => {
     await participant.close()
-    closed.resolve(why)
+    closed.resolve(closure)
   }
   /** Makes `node` the current node. If it fails for a restart reason, the participant opens the next one. */
   const follow = (node: OpenNode): void => {
     current = node
     for (const listenTo of listeners) listenTo(node)
-    void node.closed.then((why) => (restartReasonOf(config, why.error) === undefined ? end(why) : undefined))
+    void node.closed.then((closure) =>
+      restartReasonOf(config, closure.error) === undefined ? end(closure) : undefined,
+    )
   }
   follow(first)
   participant.onOwner(follow)
@@ -82,9 +84,9 @@ function acrossRestarts(participant: Participant, first: OpenNode, config: Resol
       // First stop the participant from taking over, or it would open another node when this one closes.
       participant.withdraw()
       await current.close()
-      const why = await current.closed
+      const closure = await current.closed
       // The node may have failed already, and been waiting for its restart. Report that as a normal close.
-      await end(restartReasonOf(config, why.error) === undefined ? why : { reason: 'closed' })
+      await end(restartReasonOf(config, closure.error) === undefined ? closure : { reason: 'closed' })
     },
     plugin: (ref) => current.plugin(ref),
     on(event, fn) {

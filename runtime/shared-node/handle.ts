@@ -300,7 +300,7 @@ class SharedStore extends StoreMethods {
       knowsTimeout: true,
       check: (options, allowed) =>
         checkCall(rulesOf(client, this.#access.hello), defaults, options as object | undefined, allowed),
-      wait: (deadline, held, run) => parts.methods.order.inTurn(deadline, held, run),
+      wait: (deadline, args, run) => parts.methods.order.inTurn(deadline, args, run),
       store: () => this,
     })
   }
@@ -349,15 +349,15 @@ class SharedStore extends StoreMethods {
     return this.#common.trackCall(direct ? this.#counted(call) : call, isWrite && direct === undefined)
   }
 
-  override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
+  override [INVOKE_PLUGIN](name: string, method: PluginMethod, rawInput: unknown): unknown {
     const offered = this.#access.hello.operations?.[name]
-    if (this.#mustWait && isOrdered(offered)) return this.#afterMethods().invokePlugin(name, method, given)
+    if (this.#mustWait && isOrdered(offered)) return this.#afterMethods().invokePlugin(name, method, rawInput)
     // A read operation with its own `timeoutMs` may wait for long. So it is not tracked, because it would delay
     // `close`. And it uses the client, which repeats it at the next node.
     const isLongRead = offered?.effect === 'read' && offered.timeoutMs !== undefined
     const direct =
-      offered?.isStream === false && !isLongRead && !hasCode(given) ? this.#directStore() : undefined
-    const input = offered?.isResumable === true ? this.#fromCurrentRevision(given) : given
+      offered?.isStream === false && !isLongRead && !hasCode(rawInput) ? this.#directStore() : undefined
+    const input = offered?.isResumable === true ? this.#fromCurrentRevision(rawInput) : rawInput
     const result = (direct ?? this.#remoteStore())[INVOKE_PLUGIN](name, method, input)
     if (result instanceof OperationStream) return this.#common.trackStream(result)
     if (isLongRead) return result
@@ -374,8 +374,8 @@ class SharedStore extends StoreMethods {
     return this.#common.parts.methods.isBuiltin(name)
   }
 
-  override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
-    return this.#common.parts.methods.call(name, this, given)
+  override [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined {
+    return this.#common.parts.methods.call(name, this, args)
   }
 
   /**
@@ -384,10 +384,10 @@ class SharedStore extends StoreMethods {
    * first. Without `after`, the stream would miss that write. If the node does not know that revision yet, the input
    * stays as it is, and the node fixes the beginning when it knows.
    */
-  #fromCurrentRevision(given: unknown = {}): unknown {
+  #fromCurrentRevision(input: unknown = {}): unknown {
     const after = this.#access.node?.[CONTROL].streamRevision
-    const isInput = typeof given === 'object' && given !== null && !Array.isArray(given)
-    return after !== undefined && isInput && beginsAtCall(given) ? { ...given, after } : given
+    const isInput = typeof input === 'object' && input !== null && !Array.isArray(input)
+    return after !== undefined && isInput && beginsAtCall(input) ? { ...input, after } : input
   }
 }
 
@@ -484,7 +484,7 @@ export class SharedHandle extends SharedStore implements Shared {
     const { access, release } = this.#common.parts
     // If the node of this process closes with the handle, `closed` passes on what that node could not finish.
     let ofNode: Closed | undefined
-    const follow = ({ closed }: OwnedNode): void => void closed.then((why) => (ofNode = why))
+    const follow = ({ closed }: OwnedNode): void => void closed.then((closure) => (ofNode = closure))
     if (access.owned !== undefined) follow(access.owned)
     const stopFollowing = access.onOwner(follow)
     await release(this.#common.finish())
@@ -536,8 +536,8 @@ export function refusedPlugin(option: Elsewhere): ConcordError {
   return outOfReach('db.plugin()', option, advice)
 }
 
-function outOfReach(what: string, option: Elsewhere, advice: string): ConcordError {
+function outOfReach(feature: string, option: Elsewhere, advice: string): ConcordError {
   const where = option === 'shared' ? 'may run in another process' : 'runs on another thread'
-  const text = `${what} is not available with ${option}: true, because the node ${where}: ${advice}`
+  const text = `${feature} is not available with ${option}: true, because the node ${where}: ${advice}`
   return new ConcordError('UNSUPPORTED', text)
 }

@@ -26,7 +26,7 @@ import { MemoryNetwork } from '../transport/memory.ts'
 import type { Clocks } from './clocks.ts'
 import { Computer, DIRECTORY, hostOf } from './computer.ts'
 import { DNS_NAME, type DnsFaults, SimulatedDns } from './dns.ts'
-import { held, Waiting } from './wait.ts'
+import { Waiting, wrapForTest } from './wait.ts'
 import { type MetricValue, metricValueIn } from './metric-value.ts'
 import { Simulation } from './simulation.ts'
 import { ProcessEnd } from './process-end.ts'
@@ -157,11 +157,11 @@ export async function foundCluster(
   return cluster
 }
 
-function discoveryOf(given: TestClusterOptions['discovery'], nodes: number): Layout['discovery'] {
-  if (given === undefined || given === false) return undefined
-  if (given !== true && (typeof given !== 'object' || given === null))
-    throw invalidOption('discovery', given, 'a boolean or an object')
-  const options = given === true ? {} : given
+function discoveryOf(discovery: TestClusterOptions['discovery'], nodes: number): Layout['discovery'] {
+  if (discovery === undefined || discovery === false) return undefined
+  if (discovery !== true && (typeof discovery !== 'object' || discovery === null))
+    throw invalidOption('discovery', discovery, 'a boolean or an object')
+  const options = discovery === true ? {} : discovery
   checkNames('discovery of testCluster', options, ['lagMs', 'cacheMs', 'maxRecords', 'expect'])
   const { lagMs = 0, cacheMs = 0, maxRecords, expect = Math.min(nodes || EXPECT, EXPECT) } = options
   if (!isMs(lagMs)) throw invalidOption('discovery.lagMs', lagMs, 'a number of milliseconds from 0')
@@ -171,15 +171,15 @@ function discoveryOf(given: TestClusterOptions['discovery'], nodes: number): Lay
   return { lagMs, cacheMs, maxRecords, expect }
 }
 
-function checkNames(subject: string, options: object, known: readonly string[]): void {
-  const unknown = Object.keys(options).find((name) => !known.includes(name))
+function checkNames(subject: string, options: object, validNames: readonly string[]): void {
+  const unknown = Object.keys(options).find((name) => !validNames.includes(name))
   if (unknown === undefined) return
-  const message = `${subject} has no option ${JSON.stringify(unknown)}.${didYouMean(unknown, known)}`
+  const message = `${subject} has no option ${JSON.stringify(unknown)}.${didYouMean(unknown, validNames)}`
   throw new ConcordError('INVALID_OPTION', message)
 }
 
-const invalidOption = (name: string, found: unknown, expected: string): Error =>
-  invalidArgument(name, found, expected, { code: 'INVALID_OPTION', details: null })
+const invalidOption = (name: string, value: unknown, expected: string): Error =>
+  invalidArgument(name, value, expected, { code: 'INVALID_OPTION', details: null })
 
 interface Running {
   readonly node: NodeHandle
@@ -357,7 +357,7 @@ export class TestCluster implements AsyncDisposable {
       computer.kill()
       throw error
     })
-    const db = held<Concord>(node, { waiting: this.#waiting, end })
+    const db = wrapForTest<Concord>(node, { waiting: this.#waiting, end })
     this.#running.set(name, { node, db })
     void node.closed.then(() => this.#ended(name, node))
     return this.node(name)
@@ -538,7 +538,7 @@ export class TestCluster implements AsyncDisposable {
     const { discovery, voters } = this.#layout
     const founding =
       discovery === undefined
-        ? { members: Object.fromEntries([...names].map((each) => [each, addressOf(each)])) }
+        ? { members: Object.fromEntries([...names].map((member) => [member, addressOf(member)])) }
         : { expect: discovery.expect, discovery: { dns: [addressOf(DNS_NAME)] } }
     const zone = this.#zones.get(name)
     const files = { ...(storage === 'memory' ? {} : storage), dir: DIRECTORY, postgres: undefined }
@@ -586,10 +586,10 @@ const addressOf = (name: string): string => `${name}:4100`
 /** Clocks that neither drift nor differ from the clocks of the other computers. */
 const evenClocks = (): Clocks => ({ rate: 1, origin: 0, wallOffset: FOUNDED_AT, suspendedMs: 0 })
 
-const isMs = (found: unknown): boolean => typeof found === 'number' && found >= 0 && found < Infinity
+const isMs = (input: unknown): boolean => typeof input === 'number' && input >= 0 && input < Infinity
 
-/** Throws unless `found` is a finite number from 0. A test would wait forever for a duration such as NaN to pass. */
-function checkMs(name: string, found: unknown): void {
-  if (isMs(found)) return
-  throw invalidArgument(name, found, 'a number of milliseconds from 0', { details: null })
+/** Throws unless `input` is a finite number from 0. A test would wait forever for a duration such as NaN to pass. */
+function checkMs(name: string, input: unknown): void {
+  if (isMs(input)) return
+  throw invalidArgument(name, input, 'a number of milliseconds from 0', { details: null })
 }

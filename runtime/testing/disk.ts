@@ -103,10 +103,10 @@ export class CrashDisk implements Disk {
   }
 
   /** Counts an operation. Returns true if the disk has crashed, or crashes at this operation. */
-  #step(what: string): boolean {
+  #step(operation: string): boolean {
     if (this.isCrashed) return true
     this.operations++
-    this.journal?.push(what)
+    this.journal?.push(operation)
     if (this.operations < this.crashAt) return false
     this.#announce()
     return true
@@ -176,10 +176,10 @@ export class CrashDisk implements Disk {
     const next = new CrashDisk(this.scheduler)
     const names = new Map(this.durableNames)
     for (const { apply } of this.#dirChanges) if (chance() < 0.5) apply(names)
-    const kept = new Map<Inode, Inode>()
+    const survivors = new Map<Inode, Inode>()
     for (const [path, inode] of names) {
-      if (!kept.has(inode)) kept.set(inode, inode.afterPowerLoss(chance))
-      next.names.set(path, kept.get(inode)!)
+      if (!survivors.has(inode)) survivors.set(inode, inode.afterPowerLoss(chance))
+      next.names.set(path, survivors.get(inode)!)
     }
     next.durableNames = new Map(next.names)
     for (const dir of this.dirs) next.dirs.add(dir)
@@ -200,8 +200,8 @@ export class CrashDisk implements Disk {
       let inode = this.names.get(path)
       if (mode === 'create') {
         inode = new Inode()
-        const made = inode
-        this.#changeDir(path, (names) => names.set(path, made))
+        const newInode = inode
+        this.#changeDir(path, (names) => names.set(path, newInode))
       }
       if (inode === undefined) throw errorWith('ENOENT', path)
       return this.#file(path, inode, durable)
@@ -246,8 +246,8 @@ export class CrashDisk implements Disk {
       return
     }
     const put = (): number => {
-      const asked = Math.min(bytes.length, this.faults.write?.(path, bytes.length) ?? bytes.length)
-      const written = this.#allocate(inode, position, asked)
+      const allowedBytes = Math.min(bytes.length, this.faults.write?.(path, bytes.length) ?? bytes.length)
+      const written = this.#allocate(inode, position, allowedBytes)
       inode.put(bytes.subarray(0, written), position)
       return written
     }
@@ -334,9 +334,9 @@ export class CrashDisk implements Disk {
   makeDir(dir: string): Promise<boolean> {
     dir = nameOf(dir)
     return this.#run('makeDir', dir, () => {
-      const made = !this.dirs.has(dir)
+      const isNew = !this.dirs.has(dir)
       this.dirs.add(dir)
-      return made
+      return isNew
     })
   }
 

@@ -97,8 +97,8 @@ export class SimulatedDns {
     const { now } = this.#simulation
     const { cacheMs = 0 } = this.#faults
     const cache = cacheMs === 0 ? 0 : Math.floor(CACHES * this.#chance.float())
-    const kept = this.#caches.get(cache)
-    if (kept !== undefined && now < kept.untilMs) return kept
+    const cachedList = this.#caches.get(cache)
+    if (cachedList !== undefined && now < cachedList.untilMs) return cachedList
     const atMs = now - this.#lagMs * this.#chance.float()
     const hosts = this.#listings.flatMap(({ host, fromMs, untilMs }) =>
       fromMs <= atMs && atMs < untilMs ? [host] : [],
@@ -111,8 +111,9 @@ export class SimulatedDns {
   /** Leaves out random hosts until at most `maxRecords` remain. */
   #cut(hosts: readonly string[]): readonly string[] {
     const { maxRecords = Infinity } = this.#faults
-    const kept = [...hosts]
-    while (kept.length > maxRecords) kept.splice(Math.floor(kept.length * this.#chance.float()), 1)
-    return kept
+    const remainingHosts = [...hosts]
+    while (remainingHosts.length > maxRecords)
+      remainingHosts.splice(Math.floor(remainingHosts.length * this.#chance.float()), 1)
+    return remainingHosts
   }
 }

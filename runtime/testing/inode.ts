@@ -34,10 +34,10 @@ export class Inode {
    * Creates a file whose contents are already durable. The bytes are not copied, so the caller must not change them.
    */
   static of(bytes: Buffer): Inode {
-    const made = new Inode()
-    made.#live.share(bytes)
-    made.#durable.share(bytes)
-    return made
+    const inode = new Inode()
+    inode.#live.share(bytes)
+    inode.#durable.share(bytes)
+    return inode
   }
 
   /** The contents as the process sees them. */
@@ -92,9 +92,9 @@ export class Inode {
       const version = versions[Math.floor(chance() * versions.length)]!
       if (chance() < share) lay(version, bytes, sector)
     }
-    const kept = Inode.of(bytes)
-    for (const block of this.blocks) kept.blocks.add(block)
-    return kept
+    const survivor = Inode.of(bytes)
+    for (const block of this.blocks) survivor.blocks.add(block)
+    return survivor
   }
 }
 

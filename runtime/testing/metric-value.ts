@@ -17,17 +17,17 @@ export const metricValueIn =
   (name, labels = {}) => {
     const metric = metrics.find(({ fullName }) => fullName === name)
     if (metric === undefined) {
-      const known = metrics.map(({ fullName }) => fullName)
-      const expected = `a metric of a plugin (${known.length === 0 ? 'there is none' : known.join(', ')})`
-      throw invalidArgument('name', name, expected, { hint: didYouMean(name, known) })
+      const metricNames = metrics.map(({ fullName }) => fullName)
+      const expected = `a metric of a plugin (${metricNames.length === 0 ? 'there is none' : metricNames.join(', ')})`
+      throw invalidArgument('name', name, expected, { hint: didYouMean(name, metricNames) })
     }
     const wanted = Object.entries(labels)
     const series = metric
       .read()
       .find(
-        (found) =>
-          Object.keys(found.labels).length === wanted.length &&
-          wanted.every(([label, value]) => found.labels[label] === String(value)),
+        (candidate) =>
+          Object.keys(candidate.labels).length === wanted.length &&
+          wanted.every(([label, value]) => candidate.labels[label] === String(value)),
       )
     return metric.type === 'histogram' ? series?.counts.reduce((sum, count) => sum + count) : series?.value
   }

@@ -42,13 +42,13 @@ export class ProcessEnd {
   }
 
   /** An argument of a call, in which the option `signal` is replaced by a view of it that notes the listeners of the process. */
-  argument(given: unknown): unknown {
-    if (typeof given !== 'object' || given === null) return given
-    const signal = Object.getOwnPropertyDescriptor(given, 'signal')?.value as AbortSignal | undefined
-    if (typeof signal?.dispatchEvent !== 'function' || Object.getPrototypeOf(given) !== Object.prototype)
-      return given
+  argument(value: unknown): unknown {
+    if (typeof value !== 'object' || value === null) return value
+    const signal = Object.getOwnPropertyDescriptor(value, 'signal')?.value as AbortSignal | undefined
+    if (typeof signal?.dispatchEvent !== 'function' || Object.getPrototypeOf(value) !== Object.prototype)
+      return value
     if (!this.#views.has(signal)) this.#views.set(signal, this.#viewOf(signal))
-    return { ...given, signal: this.#views.get(signal) }
+    return { ...value, signal: this.#views.get(signal) }
   }
 
   #viewOf(signal: AbortSignal): AbortSignal {

@@ -5,7 +5,8 @@
  * timer or a message. Without that, `await db.put(…)` would hang. `Waiting` therefore processes events while the test
  * waits for a call or for a time, and stops when nobody waits. So the cluster stands still between the test's calls.
  *
- * `held` wraps a node's `db` in a proxy that passes the promise of each call to `Waiting`, so the test need not do so.
+ * `wrapForTest` wraps a node's `db` in a proxy that passes the promise of each call to `Waiting`, so the test need
+ * not do so.
  */
 import { sleep } from '../../core/base/time.ts'
 import { handleMethodOf } from '../../engine/calls/handle-methods.ts'
@@ -112,7 +113,7 @@ interface Holding {
  * is pending. If the process is killed, the call rejects with `STOPPED` and an unknown outcome. Objects that offer
  * further calls, such as `db.cluster` or a lock, are wrapped too.
  */
-export function held<T extends object>(target: T, holding: Holding): T {
+export function wrapForTest<T extends object>(target: T, holding: Holding): T {
   // Proxy an empty object with the same prototype, instead of `target` itself. `target` may be frozen, and JavaScript
   // does not allow the proxy of a frozen object to return wrappers in place of its methods.
   const shape = Object.create(Object.getPrototypeOf(target) as object | null) as T
@@ -123,27 +124,27 @@ export function held<T extends object>(target: T, holding: Holding): T {
     deleteProperty: (_, property) => Reflect.deleteProperty(target, property),
     ownKeys: () => Reflect.ownKeys(target),
     getOwnPropertyDescriptor: (_, property) => {
-      const own = Reflect.getOwnPropertyDescriptor(target, property)
+      const descriptor = Reflect.getOwnPropertyDescriptor(target, property)
       // A proxy may report a property as non-configurable only if `shape` has it too.
-      return own && { ...own, configurable: true }
+      return descriptor && { ...descriptor, configurable: true }
     },
     get: (_, property) => {
       const value: unknown = Reflect.get(target, property, target)
       if (typeof value === 'function') {
         const call = (...args: unknown[]): unknown => {
-          const given = args.map((one) => holding.end.argument(one))
-          return answer(property, Reflect.apply(value, target, given), holding)
+          const processArgs = args.map((arg) => holding.end.argument(arg))
+          return answer(property, Reflect.apply(value, target, processArgs), holding)
         }
         // A function can have methods of its own: one plugin may add `db.cache()` and another `db.cache.get()`. Put
         // wrapped versions of those methods on the wrapper.
         for (const name of Object.keys(value))
           Object.defineProperty(call, name, {
-            value: Reflect.get(held(value, holding), name),
+            value: Reflect.get(wrapForTest(value, holding), name),
             enumerable: true,
           })
         return call
       }
-      return isGroup(value) ? held(value, holding) : value
+      return isGroup(value) ? wrapForTest(value, holding) : value
     },
   })
 }
@@ -159,11 +160,15 @@ function answer(method: string | symbol, value: unknown, holding: Holding): unkn
   if (typeof value !== 'object' || value === null) return value
   if (isPromise(value)) {
     const result = holding.end.race(value)
-    return holding.waiting.for(result.then((found) => (isHandle(found) ? held(found, holding) : found)))
+    return holding.waiting.for(
+      result.then((resolvedValue) =>
+        isHandle(resolvedValue) ? wrapForTest(resolvedValue, holding) : resolvedValue,
+      ),
+    )
   }
   // Some methods of built-in plugins also return an object with methods synchronously. `handleMethodOf` knows which.
   const hasMethods = RETURNS_METHODS.has(method) || handleMethodOf(String(method)) !== undefined
-  return hasMethods || Symbol.asyncIterator in value ? held(value, holding) : value
+  return hasMethods || Symbol.asyncIterator in value ? wrapForTest(value, holding) : value
 }
 
 /** Whether a result is an object that stays in use until it is disposed of, such as a lock. */

@@ -64,14 +64,14 @@ export const passwordFunctionOf = (source: ConfigSource): PasswordFunction | und
 /**
  * Runs on the application's thread, and builds what it sends to the node's thread.
  *
- * @param given the argument of `open`, from which `config` was resolved. Undefined if `open` has loaded the config.
+ * @param rawConfig the argument of `open`, from which `config` was resolved. Undefined if `open` has loaded the config.
  * @throws `CONFIG_INVALID` - with every field that cannot be copied to a thread.
  */
-export function sourceOf(config: ResolvedConfig, given: Config | undefined): ConfigSource {
+export function sourceOf(config: ResolvedConfig, rawConfig: Config | undefined): ConfigSource {
   const { file, mode, baseDir } = config
-  if (given === undefined)
+  if (rawConfig === undefined)
     return { file, mode, cwd: process.cwd(), env: { ...process.env }, expected: comparable(config) }
-  const data = withoutPasswordFunction(given)
+  const data = withoutPasswordFunction(rawConfig)
   const problems = problemsIn(data, '')
   if (problems.length > 0) throw invalid('config', problems)
   const password = passwordFunctionIn(config)
@@ -94,9 +94,9 @@ export async function configFrom(source: ConfigSource, builtins: BuiltinPlugins)
   if ('object' in source) {
     const { object, baseDir, passwordLimitMs } = source
     const data = deserialize(object) as Config
-    const given =
+    const rawConfig =
       passwordLimitMs === undefined ? data : withPassword(data, () => requestPassword(passwordLimitMs))
-    return resolveConfig(given, { baseDir, builtins })
+    return resolveConfig(rawConfig, { baseDir, builtins })
   }
   const { expected, ...options } = source
   const config = await loadConfig({ ...options, builtins })
@@ -127,10 +127,10 @@ const IN_FILE = 'move the config to concord.config.ts, which that thread loads i
  * `path` says where `value` is in the config, for example `log.logger` or `use[0]`.
  */
 function problemsIn(value: unknown, path: string): Problem[] {
-  const refuse = (found: string, advice: string): Problem[] => [
+  const refuse = (description: string, advice: string): Problem[] => [
     {
       path,
-      message: `found ${found}, which cannot be passed to the node's thread (thread: true): ${advice}`,
+      message: `found ${description}, which cannot be passed to the node's thread (thread: true): ${advice}`,
     },
   ]
   if (/^use\[\d+\]$/.test(path) && typeof value === 'object' && value !== null)

@@ -8,15 +8,18 @@ import { Handles, openRegistered } from '../shared-node/open-shared.ts'
 import { ThreadAccess } from './thread-access.ts'
 import { ThreadParticipant } from './thread-participant.ts'
 
-/** @param given the argument of `open`, from which `config` was resolved. */
+/** @param rawConfig the argument of `open`, from which `config` was resolved. */
 export function openOnThread(
   config: ResolvedConfig,
-  given: Config | undefined,
+  rawConfig: Config | undefined,
   act: StartAct,
   builtins: BuiltinPlugins,
 ): Promise<Shared> {
   checkAct(act)
   if (config.shared)
-    return openRegistered(config, given, builtins, () => new ThreadParticipant(config, given, act))
-  return outside(() => new Handles(new ThreadAccess(config, given, act), builtins)).open(config, given)
+    return openRegistered(config, rawConfig, builtins, () => new ThreadParticipant(config, rawConfig, act))
+  return outside(() => new Handles(new ThreadAccess(config, rawConfig, act), builtins)).open(
+    config,
+    rawConfig,
+  )
 }

@@ -68,12 +68,12 @@ export class ThreadAccess implements JoinableAccess {
   readonly #thread: NodeThread
 
   /**
-   * @param given the config as the application passed it to `open`.
+   * @param rawConfig the config as the application passed it to `open`.
    * @param act the second argument of `open`: options that apply only to this start of the node.
    * @throws `CONFIG_INVALID`, `UNSUPPORTED` - the config cannot be passed to a thread, or none can be started.
    */
-  constructor(config: ResolvedConfig, given: Config | undefined, act: StartAct) {
-    const start = { source: sourceOf(config, given), act, hasSeenNode: false }
+  constructor(config: ResolvedConfig, rawConfig: Config | undefined, act: StartAct) {
+    const start = { source: sourceOf(config, rawConfig), act, hasSeenNode: false }
     this.#nodeLog = createLog({ node: config.node.id, ...config.log, logger: config.logger })
     this.#thread = new NodeThread(start, this.log, () => undefined)
     const standby: Standby = {

@@ -42,12 +42,12 @@ export class ThreadParticipant implements JoinableAccess {
   #isClosed = false
 
   /**
-   * @param given the config as the application passed it to `open`.
+   * @param rawConfig the config as the application passed it to `open`.
    * @param act the second argument of `open`: options for one start of the node. Only the first worker gets them.
    * @throws `CONFIG_INVALID`, `UNSUPPORTED` - the config cannot be passed to a thread, or none can be started.
    */
-  constructor(config: ResolvedConfig, given: Config | undefined, act: StartAct) {
-    this.#source = sourceOf(config, given)
+  constructor(config: ResolvedConfig, rawConfig: Config | undefined, act: StartAct) {
+    this.#source = sourceOf(config, rawConfig)
     this.#participant = new Participant(config, { ...systemPorts, act, isClientOnly: true })
     this.#thread = this.#startThread(act, false)
   }
@@ -84,8 +84,8 @@ export class ThreadParticipant implements JoinableAccess {
   }
 
   /** Passes a new config to both participants. Called when this process opens the same directory again. */
-  async reconfigure(config: ResolvedConfig, given: Config | undefined): Promise<void> {
-    const source = sourceOf(config, given)
+  async reconfigure(config: ResolvedConfig, rawConfig: Config | undefined): Promise<void> {
+    const source = sourceOf(config, rawConfig)
     await this.#thread.reconfigure(source)
     this.#source = source
     await this.#participant.catchUp(config)

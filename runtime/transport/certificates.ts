@@ -52,22 +52,23 @@ export async function readCertificates(files: CertificateFiles, node?: string): 
     }
   }
   const texts = { ca: await read('ca'), cert: await read('cert'), key: await read('key') }
-  const own = checkedCertificate('cluster.tls', files, texts)
-  const names = namesOf(own)
+  const certificate = checkedCertificate('cluster.tls', files, texts)
+  const names = namesOf(certificate)
   if (node !== undefined && !isForNode(names, node)) {
     throw wrongFile('cluster.tls.cert', `${files.cert}: ${notForNode(names, node)}`)
   }
   const refusal = await refusalOf(texts)
   if (refusal !== undefined && !TIMES.has(refusal)) {
-    const why =
+    const reason =
       refusal === 'INVALID_PURPOSE'
         ? 'it and its authority must allow both server and client authentication (serverAuth and clientAuth)'
         : `${files.ca} has not signed it (${refusal})`
-    throw wrongFile('cluster.tls.cert', `peers would refuse ${files.cert}: ${why}`)
+    throw wrongFile('cluster.tls.cert', `peers would refuse ${files.cert}: ${reason}`)
   }
   const notNow =
-    refusal && `${files.cert} is valid from ${own.validFrom} to ${own.validTo}, and not now (${refusal})`
-  return { ...texts, endsAtMs: Date.parse(own.validTo), notNow }
+    refusal &&
+    `${files.cert} is valid from ${certificate.validFrom} to ${certificate.validTo}, and not now (${refusal})`
+  return { ...texts, endsAtMs: Date.parse(certificate.validTo), notNow }
 }
 
 /**
@@ -79,9 +80,9 @@ export async function readCertificates(files: CertificateFiles, node?: string): 
  */
 async function refusalOf({ ca, cert, key }: CertificateFiles): Promise<string | undefined> {
   // Let the handshake finish even with a bad certificate. Each side then has its verdict in `authorizationError`.
-  const own = { ...ONLY_13, ca, cert, key, rejectUnauthorized: false }
+  const tlsOptions = { ...ONLY_13, ca, cert, key, rejectUnauthorized: false }
   const [near, far] = duplexPair()
-  const server = tls.createServer({ ...own, requestCert: true })
+  const server = tls.createServer({ ...tlsOptions, requestCert: true })
   try {
     return await new Promise((resolve) => {
       const refuse = (error: NodeJS.ErrnoException): void => resolve(error.code ?? error.message)
@@ -91,7 +92,7 @@ async function refusalOf({ ca, cert, key }: CertificateFiles): Promise<string | 
         const reason = client.authorizationError ?? socket.authorizationError
         resolve(reason === null || reason === undefined ? undefined : codeOf(reason))
       })
-      const client = tls.connect({ ...own, socket: near, checkServerIdentity: () => undefined })
+      const client = tls.connect({ ...tlsOptions, socket: near, checkServerIdentity: () => undefined })
       client.on('error', refuse)
       server.emit('connection', far)
     })

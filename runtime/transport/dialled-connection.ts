@@ -285,9 +285,9 @@ export class DialledConnection {
     this.#settle(attempt)
     if (destroy) attempt.socket?.destroy()
     if (this.#suspectDials > 0) this.#suspectDials--
-    const what = this.#goal.expected ?? this.#goal.address
+    const peer = this.#goal.expected ?? this.#goal.address
     for (const { reject } of this.#waiting.splice(0))
-      reject(cannotReach(what, failure.message, failure.detail))
+      reject(cannotReach(peer, failure.message, failure.detail))
     const { kind, message } = failure
     this.#owner.failed(
       kind === 'failed' ? { ...failure, message: `cannot connect to the peer: ${message}` } : failure,
@@ -308,8 +308,8 @@ export class DialledConnection {
     this.#pause = clock.after(delayMs, () => this.dial())
   }
 
-  /** Closes the connection for good. `why` is the error for callers of `reach`, and for calls that were not sent. */
-  stop(why: ConcordError): void {
+  /** Closes the connection for good. Callers of `reach`, and calls that were not sent, are rejected with `error`. */
+  stop(error: ConcordError): void {
     if (this.#stopped) return
     this.#stopped = true
     this.#context.clock.cancel(this.#pause)
@@ -318,17 +318,17 @@ export class DialledConnection {
       this.#settle(attempt)
       attempt.socket?.destroy()
     }
-    for (const { reject } of this.#waiting.splice(0)) reject(why)
-    this.session?.close('local', why)
+    for (const { reject } of this.#waiting.splice(0)) reject(error)
+    this.session?.close('local', error)
   }
 }
 
 /** Collects the codes of an error and its inner errors. A host with several addresses fails with an error for each. */
 function codesOf(error: Error): readonly string[] {
   const { code, errors, cause } = error as NodeJS.ErrnoException & { errors?: readonly Error[] }
-  const own = code === undefined ? [] : [code]
+  const ownCodes = code === undefined ? [] : [code]
   const inner = errors ?? (cause instanceof Error ? [cause] : [])
-  return [...own, ...inner.flatMap(codesOf)]
+  return [...ownCodes, ...inner.flatMap(codesOf)]
 }
 
 const isReset = (error: Error): boolean =>

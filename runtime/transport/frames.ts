@@ -149,19 +149,20 @@ export class PeerFrameReader {
    */
   #readMagic(): boolean {
     if (this.#held.length === 0) return false
-    const found = this.#held.peek(Math.min(this.#held.length, MAGIC.length)).subarray(0, MAGIC.length)
-    if (!found.equals(MAGIC.subarray(0, found.length))) throw new MalformedError(unknownProtocol(found), 0)
-    if (found.length < MAGIC.length) return false
+    const firstBytes = this.#held.peek(Math.min(this.#held.length, MAGIC.length)).subarray(0, MAGIC.length)
+    if (!firstBytes.equals(MAGIC.subarray(0, firstBytes.length)))
+      throw new MalformedError(unknownProtocol(firstBytes), 0)
+    if (firstBytes.length < MAGIC.length) return false
     this.#held.take(MAGIC.length)
     this.#hasMagic = true
     return true
   }
 }
 
-function unknownProtocol(found: Buffer): string {
-  const text = found.toString('latin1')
+function unknownProtocol(firstBytes: Buffer): string {
+  const text = firstBytes.toString('latin1')
   // These bytes begin a TLS handshake and a TLS alert.
-  if (found[0] === 0x16 || found[0] === 0x15) {
+  if (firstBytes[0] === 0x16 || firstBytes[0] === 0x15) {
     return 'the other side speaks TLS: give this node the same cluster.secret or cluster.tls'
   }
   if (/^(?:GET|POST|PUT|HEAD|HTTP|OPTIONS|PRI) ?/.test(text)) {

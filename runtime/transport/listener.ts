@@ -85,10 +85,10 @@ export class Listener {
       const server = this.#server
       server.once('error', (cause: NodeJS.ErrnoException) => {
         const isInUse = cause.code === 'EADDRINUSE'
-        const why = isInUse
+        const reason = isInUse
           ? `the port is in use (EADDRINUSE). Stop the process that uses it, or set another port in cluster.listen${cluster.isWorker ? FOR_WORKERS : ''}`
           : cause.message
-        const message = `cannot listen for peers at ${formatAddress(host, port)}: ${why}`
+        const message = `cannot listen for peers at ${formatAddress(host, port)}: ${reason}`
         const code = isInUse ? 'ADDRESS_IN_USE' : 'CANNOT_CONNECT'
         reject(new ConcordError(code, message, { cause, details: { field: 'cluster.listen', host, port } }))
       })
@@ -127,8 +127,8 @@ export class Listener {
         // A connection that is reset during the handshake is not worth a line in the log.
         const { code, message } = error as NodeJS.ErrnoException
         if (code === 'ECONNRESET') return
-        const what = `a peer could not connect: ${message}`
-        this.#owner.failed(connection.address, { kind: 'failed', message: what })
+        const description = `a peer could not connect: ${message}`
+        this.#owner.failed(connection.address, { kind: 'failed', message: description })
       },
     )
   }

@@ -35,8 +35,8 @@ export function dial(
   // link to the machine is cut.
   const to = network.at(address)?.id ?? expected ?? address
   return new Promise((resolve) => {
-    const back = (found: HandshakeOutcome | undefined): void =>
-      network.deliver(to, dialler.id, 'control', () => resolve(found), 'news')
+    const back = (outcome: HandshakeOutcome | undefined): void =>
+      network.deliver(to, dialler.id, 'control', () => resolve(outcome), 'news')
     const arrive = (): void => {
       if (network.hasLeft(dialler)) return
       const listener = network.at(address)
@@ -58,10 +58,10 @@ function handshake(
   )
   const members = new Map<MemoryEndpoint, boolean>()
   for (const endpoint of [listener, dialler]) {
-    const other = endpoint === dialler ? listener : dialler
-    const hello = hellos.get(other)!
+    const peerEndpoint = endpoint === dialler ? listener : dialler
+    const hello = hellos.get(peerEndpoint)!
     const peer: HandshakeInfo = {
-      id: other.id,
+      id: peerEndpoint.id,
       hello,
       dialled: endpoint === dialler,
       expected: endpoint === dialler ? expected : undefined,
@@ -70,17 +70,23 @@ function handshake(
       // peer has acknowledged. Over TCP, a hello can be out of date when it arrives, so it needs an older value of
       // `acknowledged`. Here both hellos were made just now, so the current value is right.
       acknowledged: endpoint.handlers.acknowledged(),
-      otherRuns: otherRunsAt(endpoint, other.id, hello.runId),
+      otherRuns: otherRunsAt(endpoint, peerEndpoint.id, hello.runId),
     }
     // Tell the listener which node the dialler wants, so that it can refuse if it is another node.
     const expectedId = endpoint === listener ? (expected ?? '') : ''
     const result = checkPeer(hellos.get(endpoint)!, peer, expectedId, endpoint.handlers)
     if ('refuse' in result) {
-      const { refuse: reason, ...why } = result
-      endpoint.report({ kind: 'refused', peer: other.id, address: hello.address, reason, ...why })
+      const { refuse: reason, ...explanation } = result
+      endpoint.report({
+        kind: 'refused',
+        peer: peerEndpoint.id,
+        address: hello.address,
+        reason,
+        ...explanation,
+      })
       const { address } = hellos.get(endpoint)!
-      other.report({ kind: 'refusedBy', peer: endpoint.id, address, reason, ...why })
-      return { refusal: { reason, ...why } }
+      peerEndpoint.report({ kind: 'refusedBy', peer: endpoint.id, address, reason, ...explanation })
+      return { refusal: { reason, ...explanation } }
     }
     members.set(endpoint, result.accept === 'member')
   }
@@ -113,5 +119,5 @@ function otherRunsAt(endpoint: MemoryEndpoint, id: NodeId, runId: string): Hands
     .map((session) => session.hellos.get(otherEnd(session, endpoint))!)
     .filter((hello) => idOf(hello) === id && hello.runId !== runId)
     .map((hello) => hello.runId)
-  return [...new Set(runs)].map((other) => ({ runId: other, heardAgoMs: 0 }))
+  return [...new Set(runs)].map((otherRunId) => ({ runId: otherRunId, heardAgoMs: 0 }))
 }

@@ -94,7 +94,7 @@ export class MemoryNetwork {
   partition(...groups: readonly (readonly string[])[]): void {
     this.cuts.clear()
     for (const group of groups) {
-      const others = groups.filter((other) => other !== group).flat()
+      const others = groups.filter((otherGroup) => otherGroup !== group).flat()
       for (const from of group) for (const to of others) this.cuts.add(linkOf(from, to))
     }
     this.#reportPending()
@@ -105,11 +105,11 @@ export class MemoryNetwork {
   }
 
   /** Ends all connections between the two nodes, as a TCP reset does. */
-  reset(one: string, other: string): void {
+  reset(node: string, otherNode: string): void {
     const { nodeOf = itself } = this.hooks
     for (const session of this.#sessions()) {
       const ids = [session.dialler.id, session.listener.id].map(nodeOf)
-      if (ids.includes(one) && ids.includes(other)) this.end(session)
+      if (ids.includes(node) && ids.includes(otherNode)) this.end(session)
     }
   }
 
@@ -153,8 +153,8 @@ export class MemoryNetwork {
   end(session: MemorySession): void {
     session.isOpen = false
     for (const endpoint of [session.dialler, session.listener]) {
-      const other = otherEnd(session, endpoint)
-      this.deliver(other.id, endpoint.id, 'control', () => this.#endAt(session, endpoint), 'news')
+      const peer = otherEnd(session, endpoint)
+      this.deliver(peer.id, endpoint.id, 'control', () => this.#endAt(session, endpoint), 'news')
     }
   }
 

@@ -182,20 +182,21 @@ class MemoryTransport implements Transport, MemoryEndpoint {
 
   #attempt(dialled: Dialled): Promise<MemorySession> {
     const { address, expected } = dialled
-    const what = expected ?? address
+    const peer = expected ?? address
     const deadline = { deadlineMs: this.#clock.monotonicMs() + HANDSHAKE_MS }
     const { isSuspect } = dialled
     dialled.isSuspect = false
-    const attempt = dial(this, address, expected, this.#network).then((found) => {
-      if (found === undefined && isSuspect && this.#keeps(dialled)) this.handlers.peerLost(expected as NodeId)
-      if (found === undefined) throw cannotReach(what, 'nothing listens there')
-      if ('refusal' in found) throw cannotReach(what, found.refusal.message, found.refusal.detail)
-      return found.session
+    const attempt = dial(this, address, expected, this.#network).then((outcome) => {
+      if (outcome === undefined && isSuspect && this.#keeps(dialled))
+        this.handlers.peerLost(expected as NodeId)
+      if (outcome === undefined) throw cannotReach(peer, 'nothing listens there')
+      if ('refusal' in outcome) throw cannotReach(peer, outcome.refusal.message, outcome.refusal.detail)
+      return outcome.session
     })
-    return awaitConnection(this.#clock, what, deadline, attempt).then((session) => {
+    return awaitConnection(this.#clock, peer, deadline, attempt).then((session) => {
       if (!session.isOpen || (expected !== undefined && !this.#keeps(dialled))) {
         this.#network.end(session)
-        throw cannotReach(what, 'the connection is gone')
+        throw cannotReach(peer, 'the connection is gone')
       }
       dialled.session = session
       dialled.sessions++
@@ -213,7 +214,7 @@ class MemoryTransport implements Transport, MemoryEndpoint {
     this.#calls.get(session)?.closed(cannotReach(otherEnd(session, this).id))
     this.#calls.delete(session)
     const dialled = [...this.#peers.values(), ...this.#unidentified.values()].find(
-      (each) => each.session === session,
+      (candidate) => candidate.session === session,
     )
     if (dialled === undefined) return
     dialled.session = undefined
@@ -256,11 +257,11 @@ class MemoryTransport implements Transport, MemoryEndpoint {
     const message = inFlight?.unsentPartOf(wholeMessage) ?? wholeMessage
     writeMessage(this.#writer, message)
     const bytes = this.#writer.take()
-    const other = otherEnd(session, this)
+    const receiver = otherEnd(session, this)
     const arrive = () => {
       // The receiver passes a message on to Raft only if it has admitted the sender as a member of its cluster.
-      if (!session.isOpen || session.members.get(other) !== true) return
-      other.handlers.message(this.id, readMessage(new Reader(bytes)))
+      if (!session.isOpen || session.members.get(receiver) !== true) return
+      receiver.handlers.message(this.id, readMessage(new Reader(bytes)))
     }
     this.#network.deliver(this.id, to, laneOf(message), arrive, 'message', { bytes: bytes.length, message })
   }
@@ -276,10 +277,10 @@ class MemoryTransport implements Transport, MemoryEndpoint {
   ): Promise<Uint8Array> {
     if (this.#stopped || this.#address === '') throw stoppedError()
     if (options.signal?.aborted === true) throw new AbortError(options.signal.reason, 'not-applied')
-    const what = typeof to === 'string' ? to : to.address
+    const peer = typeof to === 'string' ? to : to.address
     const session = typeof to === 'string' ? this.#sessionTo(to) : undefined
     return this.#ask(
-      session ?? (await awaitConnection(this.#clock, what, options, this.#reach(to))),
+      session ?? (await awaitConnection(this.#clock, peer, options, this.#reach(to))),
       request,
       options,
     )
@@ -305,13 +306,13 @@ class MemoryTransport implements Transport, MemoryEndpoint {
    * when the request arrives, and sends the answer back.
    */
   #ask(session: MemorySession, request: Uint8Array, options: PeerCallOptions): Promise<Uint8Array> {
-    const other = otherEnd(session, this)
+    const receiver = otherEnd(session, this)
     const calls = this.#calls.get(session) ?? new Calls(this.#clock)
     this.#calls.set(session, calls)
     const hello = session.hellos.get(this)!
-    const caller = { id: this.id, hello, isMember: session.members.get(other) === true }
+    const caller = { id: this.id, hello, isMember: session.members.get(receiver) === true }
     session.calls++
-    const pending = calls.ask(other.id, options, (id) => {
+    const pending = calls.ask(receiver.id, options, (id) => {
       const reply = (status: number, answer: Uint8Array) => {
         this.#writer.varint(id)
         this.#writer.u8(status)
@@ -319,20 +320,20 @@ class MemoryTransport implements Transport, MemoryEndpoint {
         const bytes = this.#writer.take()
         // If the other node has closed in an orderly way, an answer that it has sent still arrives.
         const arrive = () =>
-          (session.isOpen || session.closedBy?.endpoint === other) && calls.answered(new Reader(bytes))
-        this.#network.deliver(other.id, this.id, 'control', arrive, 'answer', { bytes: bytes.length })
+          (session.isOpen || session.closedBy?.endpoint === receiver) && calls.answered(new Reader(bytes))
+        this.#network.deliver(receiver.id, this.id, 'control', arrive, 'answer', { bytes: bytes.length })
       }
       const copy = Uint8Array.from(request)
       const arrive = () => {
         if (!session.isOpen) return
-        other.received(session, id)
-        void other.handlers.answer(caller, copy).then(
+        receiver.received(session, id)
+        void receiver.handlers.answer(caller, copy).then(
           (answer) => reply(0, answer),
           () => reply(1, new Uint8Array(0)),
         )
       }
       const payload = { bytes: copy.length, followsLargeCalls: options.followsLargeCalls }
-      this.#network.deliver(this.id, other.id, 'control', arrive, 'request', payload)
+      this.#network.deliver(this.id, receiver.id, 'control', arrive, 'request', payload)
       // `ask` expects a function that withdraws an unsent request. Here a request is sent at once, so that fails.
       return () => false
     })

@@ -190,10 +190,10 @@ function writeInstallSnapshot(writer: Writer, message: InstallSnapshot): void {
  * Decodes one message, which must take up the rest of the input. The data of entries and of snapshot chunks is not
  * copied, but returned as views of the input. Throws `MalformedError`.
  *
- * @param known the last list of term starts that this sender has sent. If a leader's message omits its list, `known` is
- *   filled in, provided that it ends with the message's term.
+ * @param lastTermStarts the last list of term starts that this sender has sent. If a leader's message omits its
+ *   list, this one is filled in, provided that it ends with the message's term.
  */
-export function readMessage(reader: Reader, known?: readonly TermStart[]): Message {
+export function readMessage(reader: Reader, lastTermStarts?: readonly TermStart[]): Message {
   const at = reader.offset
   const format = reader.u8()
   if (format !== FORMAT) throw new MalformedError(`expected message format ${FORMAT}, found ${format}`, at)
@@ -202,21 +202,21 @@ export function readMessage(reader: Reader, known?: readonly TermStart[]): Messa
   if (type === undefined) throw new MalformedError(`unknown type of message ${number}`, at + 1)
   const message = readFields(reader, type, reader.varint())
   const leads = message.type === 'appendEntries' || message.type === 'installSnapshot'
-  const termStarts = leads ? readStartsOf(reader, message.term, known) : undefined
+  const termStarts = leads ? readStartsOf(reader, message.term, lastTermStarts) : undefined
   reader.finish()
   return termStarts === undefined ? message : Object.assign(message, { termStarts })
 }
 
 /**
  * Reads the term starts at the end of a leader's message. The last of them must be for the message's own term. If the
- * message omits them, returns `known`, provided that it ends with that term.
+ * message omits them, returns `lastTermStarts`, provided that it ends with that term.
  */
 function readStartsOf(
   reader: Reader,
   term: Term,
-  known?: readonly TermStart[],
+  lastTermStarts?: readonly TermStart[],
 ): readonly TermStart[] | undefined {
-  if (reader.remaining === 0) return known?.at(-1)?.term === term ? known : undefined
+  if (reader.remaining === 0) return lastTermStarts?.at(-1)?.term === term ? lastTermStarts : undefined
   const at = reader.offset
   const starts = readTermStarts(reader)
   const last = starts.at(-1)?.term

@@ -62,8 +62,8 @@ const DEFAULTS: Settings = {
 }
 
 export function settingsOf(options: TcpOptions): Settings {
-  const given = Object.entries(options).filter(([name, value]) => name in DEFAULTS && value !== undefined)
-  return { ...DEFAULTS, ...(Object.fromEntries(given) as Partial<Settings>) }
+  const overrides = Object.entries(options).filter(([name, value]) => name in DEFAULTS && value !== undefined)
+  return { ...DEFAULTS, ...(Object.fromEntries(overrides) as Partial<Settings>) }
 }
 
 /** What every part of one transport shares. */

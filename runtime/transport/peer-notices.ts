@@ -24,10 +24,10 @@ export class Notices {
   /** `subject`: the peer or address that it is about, the same at each retry. */
   report(subject: string, notice: TransportNotice): void {
     const reported = this.#reported.get(subject) ?? new Set()
-    const what = `${notice.kind} ${notice.reason ?? ''} ${notice.message}`
-    if (reported.has(what)) return
+    const noticeKey = `${notice.kind} ${notice.reason ?? ''} ${notice.message}`
+    if (reported.has(noticeKey)) return
     if (reported.size >= MAX_REPORTED) reported.clear()
-    reported.add(what)
+    reported.add(noticeKey)
     this.#reported.delete(subject)
     this.#reported.set(subject, reported)
     if (this.#reported.size > MAX_SUBJECTS)

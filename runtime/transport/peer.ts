@@ -143,9 +143,9 @@ export class Peer {
     }
   }
 
-  /** Closes both connections for good. Calls that have not been sent yet are rejected with `why`. */
-  stop(why: ConcordError): void {
-    this.#control.stop(why)
-    this.#bulk.stop(why)
+  /** Closes both connections for good. Calls that have not been sent yet are rejected with `error`. */
+  stop(error: ConcordError): void {
+    this.#control.stop(error)
+    this.#bulk.stop(error)
   }
 }

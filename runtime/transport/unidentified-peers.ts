@@ -68,9 +68,9 @@ export class UnidentifiedPeers {
         new ConcordError('OVERLOADED', `requests to ${MAX_PEERS} other addresses are in progress`),
       )
     }
-    const known = this.#peers.get(address)
-    if (known !== undefined && this.#isOutdated(known))
-      this.#end(address, known, 'the address is being resolved again')
+    const existingPeer = this.#peers.get(address)
+    if (existingPeer !== undefined && this.#isOutdated(existingPeer))
+      this.#end(address, existingPeer, 'the address is being resolved again')
     const peer = this.#peers.get(address) ?? this.#dial(address)
     this.#keep(address, peer)
     return peer.connection.reach()
@@ -119,17 +119,17 @@ export class UnidentifiedPeers {
     })
   }
 
-  #end(address: string, { connection, timer }: UnidentifiedPeer, why: string): void {
+  #end(address: string, { connection, timer }: UnidentifiedPeer, reason: string): void {
     this.#context.clock.cancel(timer)
     this.#peers.delete(address)
-    connection.stop(cannotReach(address, why))
+    connection.stop(cannotReach(address, reason))
   }
 
-  /** Closes all connections. Requests that have not been sent yet are rejected with `why`. */
-  close(why: ConcordError): void {
+  /** Closes all connections. Requests that have not been sent yet are rejected with `error`. */
+  close(error: ConcordError): void {
     for (const { connection, timer } of this.#peers.values()) {
       this.#context.clock.cancel(timer)
-      connection.stop(why)
+      connection.stop(error)
     }
     this.#peers.clear()
   }

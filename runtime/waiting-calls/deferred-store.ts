@@ -35,9 +35,9 @@ export interface Deferral {
   readonly check: (options: unknown, allowed: ReadonlySet<string>) => Call
   /**
    * Calls `run` when the wait is over, and settles as `run` does. Rejects if the deadline passes or its signal aborts
-   * first. `held` is the arguments that stay in memory meanwhile, so that their size can be limited.
+   * first. `args` is the arguments that stay in memory meanwhile, so that their size can be limited.
    */
-  readonly wait: <R>(deadline: Deadline, held: unknown, run: () => R) => Promise<Awaited<R>>
+  readonly wait: <R>(deadline: Deadline, args: unknown, run: () => R) => Promise<Awaited<R>>
   /** The store that takes a call after its wait. */
   readonly store: () => InstanceType<typeof StoreMethods>
 }
@@ -49,11 +49,11 @@ export class DeferredStore {
     this.#deferral = deferral
   }
 
-  /** Defers a built-in call, such as `put`. `given` holds `operation.arity` arguments, followed by the options. */
-  async invoke(operation: StoreOperation, given: readonly unknown[]): Promise<unknown> {
+  /** Defers a built-in call, such as `put`. `args` holds `operation.arity` arguments, followed by the options. */
+  async invoke(operation: StoreOperation, args: readonly unknown[]): Promise<unknown> {
     const { check, wait, store, knowsTimeout } = this.#deferral
-    const params = given.slice(0, operation.arity).map(copyArgument)
-    const options = copyOptions(given[operation.arity])
+    const params = args.slice(0, operation.arity).map(copyArgument)
+    const options = copyOptions(args[operation.arity])
     const call = check(options, operation.options)
     const isTimed = knowsTimeout || this.#hasTimeout(call)
     return await wait(call, params, () =>
@@ -69,9 +69,9 @@ export class DeferredStore {
   }
 
   /** Defers an operation that a plugin adds to the store. Its one argument holds both its input and its options. */
-  invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
+  invokePlugin(name: string, method: PluginMethod, rawInput: unknown): unknown {
     const invoke = (input: unknown): unknown => this.#deferral.store()[INVOKE_PLUGIN](name, method, input)
-    const input = copyOptions(given)
+    const input = copyOptions(rawInput)
     return method.isStream ? this.#stream(name, input, invoke) : this.#result(input, invoke)
   }
 

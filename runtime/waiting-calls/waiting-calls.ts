@@ -54,14 +54,14 @@ export class WaitingCalls<T = void> {
    * Adds a call. `release` will call `run`, and the returned promise then settles as `run` does. While the call waits,
    * its timer keeps the process alive.
    *
-   * @param held the call's arguments, whose size counts towards `maxBytes` while it waits.
+   * @param args the call's arguments, whose size counts towards `maxBytes` while it waits.
    * @throws the error of `overloaded` or `tooLate`, the error that is passed to `reject`, or `AbortError`.
    */
-  add<R>({ deadlineMs, signal }: Deadline, held: unknown, run: (awaited: T) => R): Promise<Awaited<R>> {
+  add<R>({ deadlineMs, signal }: Deadline, args: unknown, run: (awaited: T) => R): Promise<Awaited<R>> {
     const { clock, maxCalls, maxBytes = Infinity, overloaded, tooLate } = this.#rules
     return new Promise((resolve, reject) => {
       if (this.size >= maxCalls || this.#bytes > maxBytes) return reject(overloaded(this.size, this.#bytes))
-      const bytes = heldBytes(held)
+      const bytes = heldBytes(args)
       // Takes the call out of the queue, and settles it with what `outcome` returns or throws. Only the first `end`
       // counts.
       const end = (outcome: () => R): void => {

@@ -21,14 +21,14 @@ const OF_PROJECTS: ReadonlySet<string> = new Set(['dist', 'build', 'out'])
 /**
  * The warning for a directory inside the output of a build; undefined for any other.
  *
- * @param what names the directory in the message, such as `storage.dir`.
+ * @param label names the directory in the message, such as `storage.dir`.
  * @param dir its real path: a link from the output to another place is safe.
  */
-export async function buildOutputWarning(what: string, dir: string): Promise<string | undefined> {
+export async function buildOutputWarning(label: string, dir: string): Promise<string | undefined> {
   for (let at = dir; dirname(at) !== at; at = dirname(at)) {
     const event = OF_TOOLS.get(basename(at)) ?? ((await isOutputOfProject(at)) ? 'a build' : undefined)
     if (event !== undefined)
-      return `${what} ${dir} is inside ${at}, which ${event} can delete with all data. Use an absolute path outside of it`
+      return `${label} ${dir} is inside ${at}, which ${event} can delete with all data. Use an absolute path outside of it`
   }
   return undefined
 }

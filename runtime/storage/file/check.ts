@@ -97,9 +97,9 @@ async function identityOf(disk: Disk, dir: string): Promise<IdentityFile> {
 }
 
 async function validSnapshots(disk: Disk, dir: string, attempt: Attempt): Promise<ValidSnapshot[]> {
-  const found: ValidSnapshot[] = []
+  const snapshots: ValidSnapshot[] = []
   const names = (await attempt(() => disk.list(snapshotDir(dir)))) ?? []
-  for (const name of names.filter((one) => parseSnapshotName(one) !== undefined)) {
+  for (const name of names.filter((fileName) => parseSnapshotName(fileName) !== undefined)) {
     const path = join(snapshotDir(dir), name)
     const whole = await attempt(async () => {
       const snapshot = await openSnapshotFile(disk, path)
@@ -110,9 +110,9 @@ async function validSnapshots(disk: Disk, dir: string, attempt: Attempt): Promis
         await snapshot.file.close()
       }
     })
-    if (whole !== undefined) found.push(whole)
+    if (whole !== undefined) snapshots.push(whole)
   }
-  return found
+  return snapshots
 }
 
 /** Reads the log that belongs to this identity. Rejects like `readLog`. */
@@ -131,13 +131,13 @@ export function logOf(
 
 /** Reads each segment by itself. This is needed because reading the whole log stops at the first damage. */
 async function readSegmentsSeparately(disk: Disk, dir: string, attempt: Attempt): Promise<ReadableSegment[]> {
-  const found: ReadableSegment[] = []
+  const segments: ReadableSegment[] = []
   for (const name of (await attempt(() => disk.list(logDir(dir)))) ?? []) {
     if (parseSegmentName(name) === undefined) continue
-    const one = await attempt(() => readOne(disk, logDir(dir), name))
-    if (one !== undefined) found.push(one)
+    const segment = await attempt(() => readOne(disk, logDir(dir), name))
+    if (segment !== undefined) segments.push(segment)
   }
-  return found
+  return segments
 }
 
 async function readOne(disk: Disk, dir: string, name: string): Promise<ReadableSegment> {
@@ -154,10 +154,10 @@ async function readOne(disk: Disk, dir: string, name: string): Promise<ReadableS
 }
 
 async function temporaries(disk: Disk, dir: string): Promise<string[]> {
-  const found: string[] = []
+  const paths: string[] = []
   for (const part of [dir, logDir(dir), snapshotDir(dir)]) {
     const names = (await disk.list(part)) ?? []
-    found.push(...names.filter(isTemporary).map((name) => join(part, name)))
+    paths.push(...names.filter(isTemporary).map((name) => join(part, name)))
   }
-  return found
+  return paths
 }

@@ -45,12 +45,12 @@ export async function prepareDirectory(disk: Disk, dir: string): Promise<void> {
   if (process.platform === 'win32') return
   const { mode } = await fs.promises.stat(dir)
   if ((mode & OTHERS_MAY_WRITE) === 0 || !(await hasModes(dir))) return
-  const found = octal(mode)
+  const octalMode = octal(mode)
   throw new ConcordError(
     'INVALID_OPTION',
-    `storage.dir ${dir} has mode ${found}, others may write to it; expected 700`,
+    `storage.dir ${dir} has mode ${octalMode}, others may write to it; expected 700`,
     {
-      details: { field: 'storage.dir', found, expected: '700' },
+      details: { field: 'storage.dir', found: octalMode, expected: '700' },
     },
   )
 }
@@ -124,12 +124,13 @@ export async function identify(
     founding: null,
     createdAt: system.clock.wallMs(),
   })
-  const found = await readIdentity(disk, dir)
-  if (found !== undefined) {
-    if (found.identity.quarantine !== undefined) throw quarantined(dir, found.identity.quarantine)
-    if (found.identity.name === name) {
-      const { mustRejoin, hasEnded, clusterId, endedClusterId, clusterName } = found.identity
-      if (mustRejoin !== true) return found
+  const identityFile = await readIdentity(disk, dir)
+  if (identityFile !== undefined) {
+    if (identityFile.identity.quarantine !== undefined)
+      throw quarantined(dir, identityFile.identity.quarantine)
+    if (identityFile.identity.name === name) {
+      const { mustRejoin, hasEnded, clusterId, endedClusterId, clusterName } = identityFile.identity
+      if (mustRejoin !== true) return identityFile
       // Decide which cluster the new incarnation may join:
       // - If the old cluster has stopped for good (`hasEnded`), the node may create or join another one.
       // - Otherwise the node was removed, and may join only its old cluster, which `formerClusterId` names.
@@ -137,12 +138,16 @@ export async function identify(
         hasEnded === true
           ? { endedClusterId: endedClusterId ?? clusterId }
           : { formerClusterId: clusterId, endedClusterId }
-      return setAside(disk, dir, found, { ...newIdentity(), ...past, clusterName })
+      return setAside(disk, dir, identityFile, { ...newIdentity(), ...past, clusterName })
     }
-    const theirs = found.identity.name
-    throw new ConcordError('IDENTITY_MISMATCH', `${dir} belongs to node ${theirs}, but node.id is ${name}`, {
-      details: { field: 'node.id', found: name, expected: theirs },
-    })
+    const ownerName = identityFile.identity.name
+    throw new ConcordError(
+      'IDENTITY_MISMATCH',
+      `${dir} belongs to node ${ownerName}, but node.id is ${name}`,
+      {
+        details: { field: 'node.id', found: name, expected: ownerName },
+      },
+    )
   }
   await checkNoOrphanedData(disk, dir)
   await checkNoForeignFiles(disk, dir)
@@ -152,8 +157,8 @@ export async function identify(
 }
 
 /** The error for a quarantined directory. A node quarantines its data when its state differs from the cluster's. */
-export function quarantined(dir: string, why: string): ConcordError {
-  return new ConcordError('DIVERGED', `${dir} is quarantined: ${why}`, { details: { dir } })
+export function quarantined(dir: string, reason: string): ConcordError {
+  return new ConcordError('DIVERGED', `${dir} is quarantined: ${reason}`, { details: { dir } })
 }
 
 /**
@@ -162,15 +167,15 @@ export function quarantined(dir: string, why: string): ConcordError {
  */
 async function checkNoForeignFiles(disk: Disk, dir: string): Promise<void> {
   const allowed = ['lost+found', ...Object.values(PLUGIN_DIRECTORIES).flat()]
-  const found = (await disk.list(dir))?.find(
+  const foreignFile = (await disk.list(dir))?.find(
     (name) => !isOwn(name) && !name.startsWith('.') && !allowed.includes(name),
   )
-  if (found === undefined) return
-  if (isBackup(found)) throw noData(dir, found)
+  if (foreignFile === undefined) return
+  if (isBackup(foreignFile)) throw noData(dir, foreignFile)
   throw new ConcordError(
     'INVALID_OPTION',
-    `storage.dir ${dir} holds ${found} and no identity.json: found files of another program, expected an empty directory or a node's own`,
-    { details: { field: 'storage.dir', found } },
+    `storage.dir ${dir} holds ${foreignFile} and no identity.json: found files of another program, expected an empty directory or a node's own`,
+    { details: { field: 'storage.dir', found: foreignFile } },
   )
 }
 
@@ -181,11 +186,11 @@ const isBackup = (name: string): boolean => name.endsWith('.backup')
  * The error for a backup file that lies where the data belongs. Without this error, the node would start empty and
  * ignore the backup.
  */
-function noData(dir: string, found: string): ConcordError {
-  const name = basename(found)
+function noData(dir: string, backupPath: string): ConcordError {
+  const name = basename(backupPath)
   const place = join(dir, 'backups')
-  const text = `storage.dir ${dir} holds the backup ${found}, which a node cannot start from. Move it to ${place}, start the node with plugins: { backup: true }, and run "npx concord-kv backup restore ${inShell(name)} --data ${inShell(dir)}"`
-  return new ConcordError('INVALID_OPTION', text, { details: { field: 'storage.dir', found } })
+  const text = `storage.dir ${dir} holds the backup ${backupPath}, which a node cannot start from. Move it to ${place}, start the node with plugins: { backup: true }, and run "npx concord-kv backup restore ${inShell(name)} --data ${inShell(dir)}"`
+  return new ConcordError('INVALID_OPTION', text, { details: { field: 'storage.dir', found: backupPath } })
 }
 
 /**

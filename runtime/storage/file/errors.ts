@@ -57,11 +57,11 @@ export const newerFormat = (file: string, problem: string): ConcordError =>
  */
 export function storageFailed(action: string, place: string, cause: unknown): ConcordError {
   if (ConcordError.is(cause)) return cause
-  const why = cause instanceof Error ? cause.message : String(cause)
+  const reason = cause instanceof Error ? cause.message : String(cause)
   const { path } = (cause ?? {}) as NodeJS.ErrnoException
   // Name the error's own path, which is more exact than `place`, unless the system's message already contains it.
-  const file = path === undefined || why.includes(path) ? place : path
-  return new ConcordError('STORAGE_FAILED', `cannot ${action} ${file}: ${withAdvice(why, cause)}`, {
+  const file = path === undefined || reason.includes(path) ? place : path
+  return new ConcordError('STORAGE_FAILED', `cannot ${action} ${file}: ${withAdvice(reason, cause)}`, {
     cause,
     details: { file: path ?? place, action },
   })
@@ -86,12 +86,12 @@ const ADVICE: Readonly<Record<string, string>> = {
   EIO: 'The disk has failed: check the system log before you start the node again',
 }
 
-function withAdvice(why: string, cause: unknown): string {
+function withAdvice(reason: string, cause: unknown): string {
   // Add no advice to Deno's error for a missing permission, because it already names the flag that grants it.
-  if (cause instanceof Error && cause.name === 'NotCapable') return why
-  if (isBusyFile(cause)) return `${why}. ${BUSY}`
+  if (cause instanceof Error && cause.name === 'NotCapable') return reason
+  if (isBusyFile(cause)) return `${reason}. ${BUSY}`
   const advice = ADVICE[errorCode(cause) ?? ''] ?? 'Check the system log before you start the node again'
-  return `${why.replace(/\.$/, '')}. ${advice}`
+  return `${reason.replace(/\.$/, '')}. ${advice}`
 }
 
 /** Adds the name of the file to a system error without one. */
@@ -170,8 +170,8 @@ async function openFailureText(dir: string, cause: unknown): Promise<string> {
  */
 async function findFileInPath(path: string): Promise<string | undefined> {
   for (let at = path; dirname(at) !== at; at = dirname(at)) {
-    const found = await stat(at).catch(() => undefined)
-    if (found !== undefined) return found.isDirectory() ? undefined : at
+    const stats = await stat(at).catch(() => undefined)
+    if (stats !== undefined) return stats.isDirectory() ? undefined : at
   }
   return undefined
 }
@@ -179,8 +179,8 @@ async function findFileInPath(path: string): Promise<string | undefined> {
 /** Finds the nearest symbolic link at or above `path`, and returns it if its target cannot be found. */
 async function findDanglingLink(path: string): Promise<string | undefined> {
   for (let at = path; dirname(at) !== at; at = dirname(at)) {
-    const found = await lstat(at).catch(() => undefined)
-    if (found?.isSymbolicLink() === true) return (await stat(at).catch(() => undefined)) ? undefined : at
+    const stats = await lstat(at).catch(() => undefined)
+    if (stats?.isSymbolicLink() === true) return (await stat(at).catch(() => undefined)) ? undefined : at
   }
   return undefined
 }

@@ -118,8 +118,8 @@ export async function deleteFormerData(disk: Disk, dir: string, name: string): P
 
 /** Returns the identity in `before-rejoin/`, or undefined if it is missing, damaged, or that of another node. */
 async function ownerOf(disk: Disk, dir: string, name: string): Promise<Identity | undefined> {
-  const found = await readIdentity(disk, formerDir(dir)).catch((error: unknown) => {
+  const identityFile = await readIdentity(disk, formerDir(dir)).catch((error: unknown) => {
     if (!ConcordError.is(error)) throw error
   })
-  return found?.identity.name === name ? found.identity : undefined
+  return identityFile?.identity.name === name ? identityFile.identity : undefined
 }

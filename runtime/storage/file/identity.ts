@@ -211,7 +211,7 @@ const FOUNDING: Record<keyof Founding, Check> = {
   id: isText,
   by: (value) => holds(value, { name: isText, incarnation: isText }),
   attempt: isNumber,
-  members: (value) => isListOf(value, (each) => holds(each, NODE_DESCRIPTOR)),
+  members: (value) => isListOf(value, (member) => holds(member, NODE_DESCRIPTOR)),
   foundedAt: isNumber,
   awaitsState: (value) => value === undefined || value === true,
 }
@@ -241,7 +241,7 @@ const IDENTITY: Record<keyof Identity, Check> = {
   endedClusterId: (value) => value === undefined || isText(value),
   unaskedClusterId: (value) => value === undefined || isText(value),
   endTerm: (value) => value === undefined || isNumber(value),
-  history: (value) => value === undefined || isListOf(value, (each) => holds(each, RECORD)),
+  history: (value) => value === undefined || isListOf(value, (record) => holds(record, RECORD)),
   createdAt: isNumber,
   quarantine: (value) => value === undefined || isText(value),
   hasOtherHistory: (value) => value === undefined || isFlag(value),

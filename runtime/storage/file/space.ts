@@ -241,10 +241,10 @@ export class Space {
     const { disk, dir, clock } = this.#options
     let bytes = 0
     if (this.#use.freeBytes < 2 * this.#use.nextSnapshotBytes + AMPLE_BYTES) {
-      const own = await sizesOfFiles(disk, dir).catch(() => undefined)
+      const ownSizes = await sizesOfFiles(disk, dir).catch(() => undefined)
       await this.#measure()
       const { totalBytes, reservedBytes, freeBytes } = this.#use
-      if (own !== undefined) bytes = totalBytes - reservedBytes - freeBytes - own.totalBytes
+      if (ownSizes !== undefined) bytes = totalBytes - reservedBytes - freeBytes - ownSizes.totalBytes
     }
     this.#update({ otherBytes: Math.min(bytes, this.#others.bytes) })
     this.#others = { bytes, atMs: clock.monotonicMs() }
@@ -363,13 +363,13 @@ export class Space {
       const { batchesBytes, besideSnapshotBytes, entryBytes } = this.plan
       return { commandBytes: Math.min(Math.max(freeBytes, batchesBytes), besideSnapshotBytes), entryBytes }
     }
-    const kept = Math.min(HARD_STATE_BYTES, this.plan.smallSegmentBytes / HARD_STATE_SHARE)
-    if (this.#reserve === undefined) return { commandBytes: -1, entryBytes: freeBytes - kept }
+    const hardStateBytes = Math.min(HARD_STATE_BYTES, this.plan.smallSegmentBytes / HARD_STATE_SHARE)
+    if (this.#reserve === undefined) return { commandBytes: -1, entryBytes: freeBytes - hardStateBytes }
     // On a full volume, new commands are accepted only while both the reserve and the ballast exist.
     const isWhole = this.#use.ballastBytes > 0
     return {
       commandBytes: isWhole ? freeBytes : -1,
-      entryBytes: Math.min(Math.max(freeBytes, this.#reserve.bytes - kept), this.plan.entryBytes),
+      entryBytes: Math.min(Math.max(freeBytes, this.#reserve.bytes - hardStateBytes), this.plan.entryBytes),
     }
   }
 
@@ -478,11 +478,11 @@ export class Space {
    * Returns a spare file for the first segment of a new log. Rejects with `STORAGE_FULL` instead of waiting for space.
    */
   async takeFirst(): Promise<Spare> {
-    const found = this.#next ?? this.#reserve
-    if (found !== undefined) {
-      if (found === this.#next) this.#next = undefined
+    const spare = this.#next ?? this.#reserve
+    if (spare !== undefined) {
+      if (spare === this.#next) this.#next = undefined
       else this.#setReserve(undefined)
-      return found
+      return spare
     }
     const bytes = this.plan.smallSegmentBytes
     const path = this.#newSparePath()
@@ -559,10 +559,10 @@ export class Space {
       await this.#measure()
       if (this.#areOthersOlderThan(MEASURE_MS.near)) await this.#measureOthers()
       while (!this.#closed) {
-        const one = this.plan.ballastBytes < this.#use.ballastBytes ? 'excess' : this.#missing()
-        if (one === undefined) break
-        if (one === 'excess') await this.#shrinkBallast()
-        else if (await this.#make(one.path, one.bytes)) one.done()
+        const task = this.plan.ballastBytes < this.#use.ballastBytes ? 'excess' : this.#missing()
+        if (task === undefined) break
+        if (task === 'excess') await this.#shrinkBallast()
+        else if (await this.#make(task.path, task.bytes)) task.done()
         for (const path of this.#discarded.splice(0)) await this.#options.disk.unlink(path)
         await this.#measure()
       }

@@ -420,7 +420,7 @@ class OpenStorage implements FileStorage {
     const lock = this.#lock
     const space = this.#space
     if (!(lock instanceof SystemLock)) return
-    const own: Repairable[] = [
+    const ownRepairables: Repairable[] = [
       { name: 'lock files', isDamaged: () => lock.isDamaged(), repair: () => lock.repair() },
       {
         name: 'identity files',
@@ -429,7 +429,7 @@ class OpenStorage implements FileStorage {
       },
       { name: 'files that reserve space', isDamaged: () => space.isDamaged(), repair: () => space.repair() },
     ]
-    this.#watchdog?.start([...own, ...others], onRepair)
+    this.#watchdog?.start([...ownRepairables, ...others], onRepair)
   }
 
   /**
@@ -440,9 +440,9 @@ class OpenStorage implements FileStorage {
     const { dir } = this
     const writing = this.#writing
     await writing
-    const found = [await statFile(identityPath(dir)), await statFile(latestIdentityPath(dir))]
-    if (found.includes(undefined)) return true
-    const stamp = found.map((file) => `${file?.bytes} ${file?.modifiedNs}`).join(' ')
+    const fileStates = [await statFile(identityPath(dir)), await statFile(latestIdentityPath(dir))]
+    if (fileStates.includes(undefined)) return true
+    const stamp = fileStates.map((file) => `${file?.bytes} ${file?.modifiedNs}`).join(' ')
     if (stamp === this.#identityStamp) return false
     const content = await readIdentity(this.#host.disk, dir).catch((error: unknown) => {
       if (ConcordError.is(error)) return null

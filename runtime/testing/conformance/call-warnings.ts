@@ -137,9 +137,9 @@ function samplesOf(
   const samples = new Map<string, CallSample>()
   const add = (sample: Omit<CallSample, 'prepare'>, call: (db: Store) => Promise<unknown>): void => {
     const prepare = (db: Store) => () => {
-      const made = { name: sample.name }
-      running.add(made)
-      return call(db).finally(() => running.delete(made))
+      const runningCall = { name: sample.name }
+      running.add(runningCall)
+      return call(db).finally(() => running.delete(runningCall))
     }
     if (!samples.has(sample.name)) samples.set(sample.name, { ...sample, prepare })
   }

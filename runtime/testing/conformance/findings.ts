@@ -89,7 +89,7 @@ export class Findings {
   readonly all: Finding[] = []
 
   add(rule: ConformanceRule, message: string): void {
-    if (this.all.some((known) => known.rule === rule && known.message === message)) return
+    if (this.all.some((finding) => finding.rule === rule && finding.message === message)) return
     this.all.push({ rule, message })
   }
 }

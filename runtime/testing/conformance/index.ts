@@ -87,10 +87,10 @@ const OPTIONS = ['options', 'config', 'exercise', 'commands', 'next', 'postgres'
 /** See `pluginConformance` in runtime/testing/index.ts. @param builtins the plugins that a config may name. */
 export async function conformance<O, S>(
   plugin: Plugin<string, O, S>,
-  given: ConformanceOptions<O, S>,
+  testOptions: ConformanceOptions<O, S>,
   builtins: BuiltinPlugins,
 ): Promise<Finding[]> {
-  const unknown = Object.keys(given).find((name) => !OPTIONS.includes(name))
+  const unknown = Object.keys(testOptions).find((name) => !OPTIONS.includes(name))
   if (unknown !== undefined) {
     const hint = didYouMean(unknown, OPTIONS)
     throw new ConcordError(
@@ -98,7 +98,7 @@ export async function conformance<O, S>(
       `pluginConformance has no option ${JSON.stringify(unknown)}.${hint}`,
     )
   }
-  const { options = true, config = {}, exercise = () => {}, commands = [] } = given
+  const { options = true, config = {}, exercise = () => {}, commands = [] } = testOptions
   const findings = new Findings()
   const definition = checkDefinitionRules(plugin, findings)
   if (definition === undefined) return findings.all
@@ -122,21 +122,25 @@ export async function conformance<O, S>(
   const { skipped, hasReadTap } = await runBesideBuiltins(life, repeated, findings)
   // A plugin with a `read` tap knows what it has stored.
   if (!hasReadTap) checkStoredValues(definition, sliceCommands, first?.options, steps, findings)
-  const released = given.next && checkDefinitionRules(given.next.plugin ?? plugin, findings)
+  const released = testOptions.next && checkDefinitionRules(testOptions.next.plugin ?? plugin, findings)
   if (released !== undefined && findings.all.length === 0) {
-    const next = { ...life, definition: released, options: (given.next?.options ?? options) as object | true }
-    const postgres = given.postgres && { postgres: given.postgres }
+    const next = {
+      ...life,
+      definition: released,
+      options: (testOptions.next?.options ?? options) as object | true,
+    }
+    const postgres = testOptions.postgres && { postgres: testOptions.postgres }
     skipped.push(...(await runRelease({ previous: life, next, steps, postgres }, findings)))
   }
   if (findings.all.length === 0) {
     const {
       onWarning = ({ message }) =>
         process.emitWarning(`plugin "${definition.name}": ${message}`, 'ConcordWarning'),
-    } = given
+    } = testOptions
     for (const warning of await warningsAboutCalls(life, steps, methodUses, skipped)) onWarning(warning)
   }
-  if (given.onSkipped === undefined) warnOf(definition.name, skipped)
-  else for (const each of skipped) given.onSkipped(each)
+  if (testOptions.onSkipped === undefined) warnOf(definition.name, skipped)
+  else for (const skippedCheck of skipped) testOptions.onSkipped(skippedCheck)
   return findings.all
 }
 

@@ -135,24 +135,26 @@ async function testTwoNodes(
       return undefined
     }
   }
-  const one = await another('opened again, after a close')
-  if (one === undefined) return
-  const two = await another('opened while another node of this process has it')
-  if (two !== undefined && haveOneService(life, one.db, two.db)) {
+  const firstNode = await another('opened again, after a close')
+  if (firstNode === undefined) return
+  const secondNode = await another('opened while another node of this process has it')
+  if (secondNode !== undefined && haveOneService(life, firstNode.db, secondNode.db)) {
     findings.add('shared', 'two nodes have the same service: make it in setup, once for each node')
   }
-  await use(life, one, 'again', 'opened again, after a close: ', findings)
-  await end(one, findings)
-  if (two === undefined) return
-  await use(life, two, 'shared', 'when another node of this process has closed: ', findings)
-  await end(two, findings)
+  await use(life, firstNode, 'again', 'opened again, after a close: ', findings)
+  await end(firstNode, findings)
+  if (secondNode === undefined) return
+  await use(life, secondNode, 'shared', 'when another node of this process has closed: ', findings)
+  await end(secondNode, findings)
 }
 
 /** Whether `db.plugin` returns the very same object on both nodes. Equal primitive values do not count. */
-function haveOneService({ definition }: LifecycleTest, one: Concord, two: Concord): boolean {
-  const [service, other] = [one, two].map((db) => db.plugin(definition.name as never) as unknown)
+function haveOneService({ definition }: LifecycleTest, firstDb: Concord, secondDb: Concord): boolean {
+  const [service, otherService] = [firstDb, secondDb].map(
+    (db) => db.plugin(definition.name as never) as unknown,
+  )
   const isObject = typeof service === 'function' || (typeof service === 'object' && service !== null)
-  return isObject && service === other
+  return isObject && service === otherService
 }
 
 /** Makes some basic calls, and then runs `exercise`. A failure is reported under `rule`, with `when` as its prefix. */

@@ -69,7 +69,7 @@ const isPlain = (value: unknown): value is Readonly<Record<string, unknown>> =>
 export function withExtremeFields(value: unknown): unknown[] {
   if (!isPlain(value)) return []
   const fields = Object.keys(value).slice(0, MAX_MODIFIED)
-  return fields.flatMap((field) => REPLACEMENTS.map((other) => ({ ...value, [field]: other })))
+  return fields.flatMap((field) => REPLACEMENTS.map((replacement) => ({ ...value, [field]: replacement })))
 }
 
 /** Returns valid but unusual keys that begin with `prefix`, including keys of the maximum length. */

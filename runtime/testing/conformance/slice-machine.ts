@@ -82,8 +82,8 @@ export const putOf = (key: string, value: unknown, ttlMs?: number): Write => ({
   encode: (writer) => encodePut(writer, HEADER, key, value, ttlMs, DEFAULT_SETTINGS.valueBytes),
 })
 
-export const deleteOf = (key: string, what = 'a delete'): Write => ({
-  what: `${what} of the key ${shown(key)}`,
+export const deleteOf = (key: string, description = 'a delete'): Write => ({
+  what: `${description} of the key ${shown(key)}`,
   encode: (writer) => encodeDelete(writer, HEADER, key),
 })
 
@@ -188,8 +188,8 @@ export function atDate<T>(date: number, work: () => T): T {
     ++draws < 10_000 ? draws * 1e-10 + (date === FIRST_DATE ? 0 : 0.999_998) : (draws * Math.SQRT2) % 1
   Object.assign(Math, { random: fixed })
   globalThis.Date = new Proxy(RealDate, {
-    construct: (target, args: unknown[], asked) =>
-      Reflect.construct(target, args.length === 0 ? [date] : args, asked) as Date,
+    construct: (target, args: unknown[], newTarget) =>
+      Reflect.construct(target, args.length === 0 ? [date] : args, newTarget) as Date,
     apply: () => String(new RealDate(date)),
     get: (target, property) => (property === 'now' ? () => date : (Reflect.get(target, property) as unknown)),
   })

@@ -115,11 +115,13 @@ function replaysOf(slice: Slice, history: readonly SliceInput[]): Action[][] {
  */
 function variationsOf(input: UserWrite): Write[] {
   const { key } = input
-  const own = input.op === 'put' ? [input.value] : []
-  const modified = own.flatMap(withExtremeFields).filter((value) => isEncodable({ op: 'put', key, value }))
+  const writtenValues = input.op === 'put' ? [input.value] : []
+  const modified = writtenValues
+    .flatMap(withExtremeFields)
+    .filter((value) => isEncodable({ op: 'put', key, value }))
   return [
     ...modified.map((value) => putOf(key, value)),
-    ...[...own, ...extremeValues()].flatMap((value) => lifeOf(key, value)),
+    ...[...writtenValues, ...extremeValues()].flatMap((value) => lifeOf(key, value)),
   ]
 }
 
@@ -133,11 +135,11 @@ function differenceIn(slice: Slice, actions: readonly Action[]): Finding | undef
   const compare = (second: readonly Outcome[], rule: Finding['rule'], where: string): Finding | undefined => {
     const at = first.findIndex((outcome, index) => !isDeepStrictEqual(outcome, second[index]))
     if (at < 0) return undefined
-    const what = first[at]!.hash === second[at]!.hash ? 'another answer' : 'another state'
-    const why = 'a slice may depend on nothing but its arguments'
+    const difference = first[at]!.hash === second[at]!.hash ? 'another answer' : 'another state'
+    const reason = 'a slice may depend on nothing but its arguments'
     return {
       rule,
-      message: `in a replay of exercise, ${actions[at]!.what} leads to ${what} ${where}: ${why}`,
+      message: `in a replay of exercise, ${actions[at]!.what} leads to ${difference} ${where}: ${reason}`,
     }
   }
   const second = outcomesOf(createMachine([slice]), actions, SECOND_DATE)
@@ -157,7 +159,10 @@ const actionOf = (input: SliceInput): Action =>
     ? { what: `the command ${shown(input.command)}`, run: (machine) => send(machine, input.command).answer }
     : writing(writeOf(input))
 
-const writing = (one: Write): Action => ({ what: one.what, run: (machine) => write(machine, one) })
+const writing = (keyWrite: Write): Action => ({
+  what: keyWrite.what,
+  run: (machine) => write(machine, keyWrite),
+})
 
 /** Converts a recorded write into one that can be applied to a machine. */
 function writeOf(input: UserWrite): Write {

@@ -76,13 +76,13 @@ export function checkSliceRules(
   // `slicesOf` would return an empty slice for a plugin with `everyMember`.
   if (definition.slice === undefined) return
   const { options, commands: proposed = [], history = [] } = observed ?? {}
-  const given = [...listed, ...proposed]
+  const pluginCommands = [...listed, ...proposed]
   const [code] = slicesOf([definition])
   // A slice's settings are the replicated part of the plugin's options. If the slice needs settings and the options are
   // unknown, it cannot be run.
   if (code === undefined || (options === undefined && definition.slice?.settings !== undefined)) return
   const slice = { ...code, settings: options && wantedSettingsOf(definition, options) }
-  const commands = slice.settings === undefined ? given : [...given, CONFIGURE]
+  const commands = slice.settings === undefined ? pluginCommands : [...pluginCommands, CONFIGURE]
   if (commands.length === 0) {
     const advice = 'give some as `commands`, or let `exercise` propose some'
     findings.add('slice-deterministic', `found no command that tests the slice: ${advice}`)
@@ -104,8 +104,8 @@ export function checkSliceRules(
     findings.add('slice-total', messageOf(error))
     return
   }
-  checkUnexpectedCommands(slice, given, findings)
-  checkExtremeWrites(slice, given, findings)
+  checkUnexpectedCommands(slice, pluginCommands, findings)
+  checkExtremeWrites(slice, pluginCommands, findings)
   // Replay the real node's history only if the slice has passed so far. Otherwise the same bug would be reported again.
   if (!findings.all.some(({ rule }) => rule.startsWith('slice-')))
     checkReplay(slice, listed, history, findings)
@@ -164,10 +164,10 @@ export function checkStoredValues(
       },
     })
   }
-  const change: typeof declared.change = (space, given, ...rest) => {
+  const change: typeof declared.change = (space, keyChange, ...rest) => {
     const get = (_: object, field: string | symbol): unknown =>
-      field === 'value' || field === 'previous' ? spied(given[field]) : Reflect.get(given, field)
-    return declared.change!(space, new Proxy<typeof given>({ ...given }, { get }), ...rest)
+      field === 'value' || field === 'previous' ? spied(keyChange[field]) : Reflect.get(keyChange, field)
+    return declared.change!(space, new Proxy<typeof keyChange>({ ...keyChange }, { get }), ...rest)
   }
   const [code] = slicesOf([{ ...definition, slice: { ...declared, change } }])
   const machine = begin({ ...code!, settings: options && wantedSettingsOf(definition, options) })
@@ -175,7 +175,7 @@ export function checkStoredValues(
   const keys = steps.flatMap((step) => ('key' in step ? [step.key] : []))
   for (const key of new Set([...keys, `${firstPrefixOf(code!)}key`])) {
     try {
-      for (const one of lifeOf(key, { id: 1 })) write(machine, one)
+      for (const keyWrite of lifeOf(key, { id: 1 })) write(machine, keyWrite)
     } catch (error) {
       findings.add('slice-total', messageOf(error))
     }
@@ -224,7 +224,7 @@ function writeAsUser(machine: Machine): unknown {
   if (slice?.change === undefined) return undefined
   const key = `${firstPrefixOf(slice)}key`
   const writes = [...USERS_VALUES.map((value) => putOf(key, value)), deleteOf(key)]
-  return writes.map((one) => write(machine, one))
+  return writes.map((keyWrite) => write(machine, keyWrite))
 }
 
 /** Writes every type of value, and then ordinary values at extreme keys. */
@@ -239,7 +239,9 @@ function checkExtremeWrites(slice: Slice, commands: readonly unknown[], findings
   const writes = [
     ...extremeValues().flatMap((value) => lifeOf(key, value)),
     increment,
-    ...extremeKeys(prefix).flatMap((one) => USERS_VALUES.flatMap((value) => lifeOf(one, value))),
+    ...extremeKeys(prefix).flatMap((extremeKey) =>
+      USERS_VALUES.flatMap((value) => lifeOf(extremeKey, value)),
+    ),
   ]
   reportFailures(slice, commands, findings, writes, write)
 }
@@ -253,15 +255,15 @@ function compare(
   findings: Findings,
 ): void {
   const at = first.findIndex(({ hash, answer }, index) => {
-    const other = second[index]!
-    return hash !== other.hash || !isDeepStrictEqual(answer, other.answer)
+    const secondOutcome = second[index]!
+    return hash !== secondOutcome.hash || !isDeepStrictEqual(answer, secondOutcome.answer)
   })
   if (at < 0) return
-  const what = first[at]!.hash === second[at]!.hash ? 'another answer' : 'another state'
+  const difference = first[at]!.hash === second[at]!.hash ? 'another answer' : 'another state'
   const where = rule === 'slice-snapshot' ? 'after a restart from a snapshot' : 'on a second node'
   const command = `command ${at + 1} of ${commands.length}, ${shown(commands[at])}`
-  const why = 'apply may depend on nothing but space, command and meta'
-  findings.add(rule, `${command}, leads to ${what} ${where}: ${why}`)
+  const reason = 'apply may depend on nothing but space, command and meta'
+  findings.add(rule, `${command}, leads to ${difference} ${where}: ${reason}`)
 }
 
 /** Sends malformed commands. They could come from another version or program, and `apply` must not throw for them. */
@@ -296,9 +298,9 @@ function reportFailures<Input>(
       // The reason is the error code if the slice threw a `ConcordError`, and otherwise the message of `thrown`.
       const { cause: failure } = error as Error
       const thrown = (failure as Error | undefined)?.cause ?? failure
-      const why = ConcordError.is(thrown) && thrown !== failure ? thrown.code : messageOf(thrown)
-      if (!reported.has(why) && reported.size < MAX_REPORTED) findings.add('slice-total', messageOf(error))
-      reported.add(why)
+      const reason = ConcordError.is(thrown) && thrown !== failure ? thrown.code : messageOf(thrown)
+      if (!reported.has(reason) && reported.size < MAX_REPORTED) findings.add('slice-total', messageOf(error))
+      reported.add(reason)
     }
   }
 }

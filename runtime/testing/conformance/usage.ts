@@ -88,11 +88,11 @@ export function recordUsage(definition: AnyDefinition): {
     name,
     // `Object.assign` copies the properties of the method to the wrapper. This keeps the symbol that marks a fallback:
     // a method that gives way if another plugin declares the same name.
-    Object.assign<ClientMethods[string], object>(async (ctx, ...given) => {
+    Object.assign<ClientMethods[string], object>(async (ctx, ...args) => {
       // Do not record a call with a callback. Repeating it would call back into `exercise`, which does not expect that.
-      const copied = nodes === 1 && !given.some(hasFunction) ? given.map(copyArgument) : undefined
+      const copied = nodes === 1 && !args.some(hasFunction) ? args.map(copyArgument) : undefined
       const earlierWaits = waits
-      const result = await method.call(methods, ctx, ...given)
+      const result = await method.call(methods, ctx, ...args)
       if (copied !== undefined && methodUses.length < MAX_STEPS)
         methodUses.push({
           method: name,
@@ -125,9 +125,9 @@ export function recordUsage(definition: AnyDefinition): {
       }
       const slice = Object.create(ctx.slice, {
         propose: {
-          value: (...[command, given]: Parameters<typeof ctx.slice.propose>) => {
+          value: (...[command, proposeOptions]: Parameters<typeof ctx.slice.propose>) => {
             add({ command })
-            return ctx.slice.propose(command, given)
+            return ctx.slice.propose(command, proposeOptions)
           },
         },
       }) as typeof ctx.slice
@@ -139,4 +139,4 @@ export function recordUsage(definition: AnyDefinition): {
 
 /** Whether the value is a function, or has a function as one of its own fields. */
 const hasFunction = (value: unknown): boolean =>
-  [value, ...Object.values(Object(value) as object)].some((one) => typeof one === 'function')
+  [value, ...Object.values(Object(value) as object)].some((candidate) => typeof candidate === 'function')

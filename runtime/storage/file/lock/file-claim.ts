@@ -76,11 +76,11 @@ export class FileClaim {
   #timer: Timer | undefined
   #answering: Promise<unknown> | undefined
 
-  constructor(dir: string, files: LockFiles, own: OwnHolder) {
+  constructor(dir: string, files: LockFiles, ownHolder: OwnHolder) {
     this.#holderPath = join(dir, files.holder)
     this.#challengePath = join(dir, files.challenge)
     this.#logDir = files.log && join(dir, files.log)
-    this.#own = own
+    this.#own = ownHolder
   }
 
   /**
@@ -337,6 +337,6 @@ const newLeaseEnd = (): LeaseEnd => ({
 
 const readUncached = (path: string): Promise<Found> => refreshFile(path).then(() => readHolder(path))
 
-const isSame = (one: Found, other: Found): boolean => one?.claim?.id === other?.claim?.id
+const isSame = (holder: Found, otherHolder: Found): boolean => holder?.claim?.id === otherHolder?.claim?.id
 
 const remove = (path: string): Promise<void> => retryWhileBusy(() => fs.promises.rm(path, { force: true }))

@@ -119,7 +119,7 @@ export async function readHolder(path: string, disk: Disk = nodeDisk): Promise<H
 }
 
 /**
- * Decides whether the process in the holder file still uses the directory. `own` describes this process.
+ * Decides whether the process in the holder file still uses the directory. `ownHolder` describes this process.
  *
  * `gone` does not by itself let this process use the directory: it must also get the kernel's lock and the sockets. So
  * a holder whose locks would keep this process out can safely be judged `gone`. If that holder is in fact alive, this
@@ -129,7 +129,7 @@ export async function readHolder(path: string, disk: Disk = nodeDisk): Promise<H
  * - `running`: the holder has no `claim`, so it cannot be challenged, and a process with its pid is running.
  * - `unknown`: only a challenge can tell.
  */
-export function judgeHolder(holder: Holder | null, own: OwnHolder): 'gone' | 'running' | 'unknown' {
+export function judgeHolder(holder: Holder | null, ownHolder: OwnHolder): 'gone' | 'running' | 'unknown' {
   if (holder === null) return 'unknown'
   const { claim, pid, hasKernelLock } = holder
   const hasSockets = process.platform === 'linux'
@@ -137,22 +137,26 @@ export function judgeHolder(holder: Holder | null, own: OwnHolder): 'gone' | 'ru
   // it uses sockets or the kernel's lock, those keep this process out while it lives. Otherwise only its pid can show
   // that it still runs. COMPAT(data, e996b295)
   if (claim === undefined)
-    return hasSockets || hasKernelLock === true || pid === own.pid || !isRunning(pid) ? 'gone' : 'running'
+    return hasSockets || hasKernelLock === true || pid === ownHolder.pid || !isRunning(pid)
+      ? 'gone'
+      : 'running'
   const isSameMount =
-    claim.platform === own.claim.platform &&
-    claim.device === own.claim.device &&
-    isSameBoot(claim.bootId, own.claim.bootId)
+    claim.platform === ownHolder.claim.platform &&
+    claim.device === ownHolder.claim.device &&
+    isSameBoot(claim.bootId, ownHolder.claim.bootId)
   // The holder used another machine, boot or mount, so our locks may not have reached it.
   if (!isSameMount) return 'unknown'
   // Another inode on the same device means that the holder file was copied here from another directory.
-  const isCopy = claim.inode !== own.claim.inode
+  const isCopy = claim.inode !== ownHolder.claim.inode
   // Whether the kernel's lock proves that the holder is gone, because the holder had it and this process has it now.
   // - On Windows, it does.
   // - On POSIX systems, a living process loses the lock if it closes any descriptor of the lock file. So the lock is
   //   proof only if the holder has our own pid, as another thread would. The lock is taken through SQLite
   //   (kernel-lock.ts), which keeps other threads of the process out even after such a loss.
   const wasExcluded =
-    hasKernelLock === true && own.hasKernelLock && (process.platform === 'win32' || pid === own.pid)
+    hasKernelLock === true &&
+    ownHolder.hasKernelLock &&
+    (process.platform === 'win32' || pid === ownHolder.pid)
   return isCopy || hasSockets || wasExcluded || !isRunning(pid) ? 'gone' : 'unknown'
 }
 

@@ -40,7 +40,7 @@ export interface DirectoryLock {
  * The locks that this thread holds or is taking, by `#key`. The map detects a second opening of a directory. It also
  * keeps each lock referenced, because garbage collection would release the kernel's lock.
  */
-const held = new Map<string, SystemLock>()
+const heldLocks = new Map<string, SystemLock>()
 
 const openFd = promisify(fs.open)
 const closeFd = promisify(fs.close)
@@ -114,8 +114,8 @@ export class SystemLock implements DirectoryLock {
 
   /** Takes all three locks. If a step fails, releases what it has taken and rejects. */
   async take({ mayBlock = true, isCovered = false }: LockOptions): Promise<void> {
-    if (held.has(this.#key)) throw alreadyOpenHere(this.#dir)
-    held.set(this.#key, this)
+    if (heldLocks.has(this.#key)) throw alreadyOpenHere(this.#dir)
+    heldLocks.set(this.#key, this)
     try {
       // Windows needs no descriptor, because NTFS does not reuse the ids of files.
       if (process.platform !== 'win32') this.#fd = await openFd(this.#dir, fs.constants.O_RDONLY)
@@ -141,11 +141,11 @@ export class SystemLock implements DirectoryLock {
     this.#kernel?.lock.release()
     this.#kernel = undefined
     if (lock === 'unsupported') return
-    const found = await statFile(this.#kernelPath).catch((error: unknown) => {
+    const fileState = await statFile(this.#kernelPath).catch((error: unknown) => {
       lock.release()
       throw error
     })
-    this.#kernel = { lock, id: found?.id }
+    this.#kernel = { lock, id: fileState?.id }
   }
 
   async confirm(): Promise<void> {
@@ -207,7 +207,7 @@ export class SystemLock implements DirectoryLock {
       await this.#socketLock?.release()
     } finally {
       this.#kernel?.lock.release()
-      held.delete(this.#key)
+      heldLocks.delete(this.#key)
       if (this.#fd !== undefined) await closeFd(this.#fd)
     }
   }

@@ -53,10 +53,10 @@ export class EntryPositions {
     this.#runs = this.#runs.filter(({ firstIndex }) => firstIndex < from)
     const last = this.#runs.at(-1)
     if (last === undefined) return
-    const kept = Math.min(last.starts.length, from - last.firstIndex)
+    const keptCount = Math.min(last.starts.length, from - last.firstIndex)
     // If the run loses entries, it now ends where the first of them begins.
-    last.end = last.starts[kept] ?? last.end
-    last.starts.length = kept
+    last.end = last.starts[keptCount] ?? last.end
+    last.starts.length = keptCount
     last.isCut = true
   }
 

@@ -486,8 +486,8 @@ export class FileLog implements LogStore {
   }
 
   async compact(index: Index): Promise<void> {
-    const kept = this.#older.findIndex(({ maxIndex }) => maxIndex > index)
-    const dropped = this.#older.splice(0, kept < 0 ? this.#older.length : kept)
+    const firstKeptAt = this.#older.findIndex(({ maxIndex }) => maxIndex > index)
+    const dropped = this.#older.splice(0, firstKeptAt < 0 ? this.#older.length : firstKeptAt)
     if (dropped.length === 0) return
     await this.#guarded('compact', () => this.#remove(dropped.map(({ path }) => path)))
     this.#options.space.work()

@@ -82,11 +82,11 @@ const idAt = async ({ stat }: Disk, path: string): Promise<string | undefined> =
 export async function createSegment(
   { disk, dir, durable }: { readonly disk: Disk; readonly dir: string; readonly durable: boolean },
   spare: Spare,
-  given: Omit<SegmentHeader, 'capacity'>,
+  headerFields: Omit<SegmentHeader, 'capacity'>,
   hardState: HardState,
   writer: Writer,
 ): Promise<OpenSegment> {
-  const header = { ...given, capacity: spare.bytes }
+  const header = { ...headerFields, capacity: spare.bytes }
   const path = join(dir, segmentName(header.sequence))
   const file = await disk.open(spare.path, 'update', { durable })
   const start = SEGMENT_HEADER_BYTES

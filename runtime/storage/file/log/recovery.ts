@@ -208,12 +208,12 @@ function checkOwner({ path, header }: SegmentFile, { clusterId, incarnation }: E
   // The cluster id is empty in a segment that was created before the node knew its cluster.
   const foreign = header.clusterId !== '' && header.clusterId !== clusterId
   if (!foreign && header.incarnation === incarnation) return
-  const theirs = `${header.clusterId}/${header.incarnation}`
+  const owner = `${header.clusterId}/${header.incarnation}`
   throw new ConcordError(
     'IDENTITY_MISMATCH',
-    `${path} belongs to ${theirs}, this is ${clusterId}/${incarnation}`,
+    `${path} belongs to ${owner}, this is ${clusterId}/${incarnation}`,
     {
-      details: { file: path, found: theirs, expected: `${clusterId}/${incarnation}` },
+      details: { file: path, found: owner, expected: `${clusterId}/${incarnation}` },
     },
   )
 }
@@ -262,8 +262,8 @@ async function checkEnd(
 ): Promise<number> {
   const { path } = segment
   const { mark, end, stopAt, problem } = scan
-  const damage = (why: string, lastIndex?: Index): ConcordError =>
-    corrupted({ file: path, offset: stopAt, problem: why, fromIndex: next, toIndex: lastIndex })
+  const damage = (description: string, lastIndex?: Index): ConcordError =>
+    corrupted({ file: path, offset: stopAt, problem: description, fromIndex: next, toIndex: lastIndex })
   // A segment gets its name only when its first batch is durable, so that batch cannot be torn.
   if (end === SEGMENT_HEADER_BYTES) throw damage(problem)
   // A seal is written only when the next segment is durable, so a sealed segment cannot be the last one.

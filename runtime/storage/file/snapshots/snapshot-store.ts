@@ -87,7 +87,7 @@ export class FileSnapshots implements SnapshotStore {
 
   #add(id: EntryId, verified: boolean): void {
     const path = join(this.#dir, snapshotName(id))
-    this.#known = this.#known.filter((known) => known.path !== path)
+    this.#known = this.#known.filter((snapshot) => snapshot.path !== path)
     this.#known.push({ id, path, readers: 0, verified, damage: undefined })
     this.#known.sort((a, b) => newestFirst(a.id, b.id))
   }
@@ -107,21 +107,21 @@ export class FileSnapshots implements SnapshotStore {
   }
 
   async latest({ verify } = { verify: false }): Promise<SnapshotReader | undefined> {
-    for (const known of this.#known) {
-      if (known.damage !== undefined) continue
-      if (verify) known.verified = false
+    for (const snapshot of this.#known) {
+      if (snapshot.damage !== undefined) continue
+      if (verify) snapshot.verified = false
       // Count the reader already, or `prune` could delete the file while it is being opened.
-      known.readers++
+      snapshot.readers++
       let file: SnapshotFile | undefined
       try {
-        file = await this.#openWhole(known)
+        file = await this.#openWhole(snapshot)
       } finally {
-        if (file === undefined) await this.#release(known)
+        if (file === undefined) await this.#release(snapshot)
       }
       if (file === undefined) continue
       this.#options.space.snapshotTaken(file.payloadBytes)
-      known.bytes = file.payloadBytes
-      return new FileSnapshotReader(file, () => this.#release(known))
+      snapshot.bytes = file.payloadBytes
+      return new FileSnapshotReader(file, () => this.#release(snapshot))
     }
     return undefined
   }
@@ -132,27 +132,27 @@ export class FileSnapshots implements SnapshotStore {
    *
    * Does not throw if the deletion fails. A fatal error is kept in `#failure`, and the next `create` throws it.
    */
-  async #release(known: Known): Promise<void> {
-    if (--known.readers === 0 && known.isObsolete === true) await this.prune().catch(() => undefined)
+  async #release(snapshot: Known): Promise<void> {
+    if (--snapshot.readers === 0 && snapshot.isObsolete === true) await this.prune().catch(() => undefined)
   }
 
   /**
    * Opens the file, and verifies all of its checksums unless it is `verified` already. If the file is damaged, records
    * the damage and returns undefined. Throws for any other error.
    */
-  async #openWhole(known: Known): Promise<SnapshotFile | undefined> {
+  async #openWhole(snapshot: Known): Promise<SnapshotFile | undefined> {
     let file: SnapshotFile | undefined
     try {
-      file = await openSnapshotFile(this.#options.disk, known.path)
-      this.#check(known, file)
-      if (!known.verified) await verifySnapshot(file)
-      known.verified = true
+      file = await openSnapshotFile(this.#options.disk, snapshot.path)
+      this.#check(snapshot, file)
+      if (!snapshot.verified) await verifySnapshot(file)
+      snapshot.verified = true
       return file
     } catch (error) {
       await file?.file.close()
       if (!ConcordError.is(error) || error.code !== 'CORRUPTED')
-        throw storageFailed('read', known.path, error)
-      known.damage = error.details as unknown as Damage
+        throw storageFailed('read', snapshot.path, error)
+      snapshot.damage = error.details as unknown as Damage
       return undefined
     }
   }
@@ -177,7 +177,7 @@ export class FileSnapshots implements SnapshotStore {
       const file = await disk.open(temp, 'create')
       const fail = (action: string, error: unknown): ConcordError => this.#fail(action, path, error)
       const rename = async (bytes: number): Promise<void> => {
-        for (const known of this.#known) if (known.path === path) known.isReplaced = true
+        for (const snapshot of this.#known) if (snapshot.path === path) snapshot.isReplaced = true
         await disk.rename(temp, path).finally(() => this.#temporaries.delete(temp))
         await disk.syncDir(this.#dir)
         this.#add(meta, true)
@@ -229,9 +229,9 @@ export class FileSnapshots implements SnapshotStore {
   async prune(): Promise<void> {
     const newest = this.#known.find(({ damage }) => damage === undefined)
     if (newest === undefined) return
-    for (const known of this.#known) known.isObsolete = newestFirst(newest.id, known.id) < 0
+    for (const snapshot of this.#known) snapshot.isObsolete = newestFirst(newest.id, snapshot.id) < 0
     const old = this.#known.filter(({ isObsolete, readers }) => isObsolete === true && readers === 0)
-    this.#known = this.#known.filter((known) => !old.includes(known))
+    this.#known = this.#known.filter((snapshot) => !old.includes(snapshot))
     const keptBytes = this.#known.reduce(
       (sum, { isObsolete, bytes = 0 }) => sum + (isObsolete ? bytes : 0),
       0,

@@ -121,28 +121,34 @@ export const isAuthRefusal = (error: unknown): error is ConcordError =>
   (error.code === 'UNAUTHORIZED' || error.code === 'FORBIDDEN')
 
 /** Compares two values in their JSON encoding, which is how a client would get them. */
-export const isSame = (one: unknown, other: unknown): boolean => isDeepStrictEqual(toJson(one), toJson(other))
+export const isSame = (value: unknown, otherValue: unknown): boolean =>
+  isDeepStrictEqual(toJson(value), toJson(otherValue))
 
 /** Formats a value for a message, on one line and shortened. */
 export const shown = (value: unknown): string =>
   inspect(value, { depth: 3, breakLength: Infinity, maxStringLength: 40, maxArrayLength: 5 })
 
 /** Throws if `read` fails, or gives another value. */
-export async function expectValue(what: string, read: () => unknown, expected: unknown): Promise<void> {
-  const found = await withDescription(what, read)
-  if (!isSame(found, expected)) throw new Error(`${what} gave ${shown(found)}, expected ${shown(expected)}`)
+export async function expectValue(
+  description: string,
+  read: () => unknown,
+  expected: unknown,
+): Promise<void> {
+  const result = await withDescription(description, read)
+  if (!isSame(result, expected))
+    throw new Error(`${description} gave ${shown(result)}, expected ${shown(expected)}`)
 }
 
 /**
- * Runs `attempt`. If it throws, puts `what` in front of the message, as in "a lock failed: ...". The new error keeps
- * the code and details of a `ConcordError`, because `Checks.run` needs the details to recognise a refusal.
+ * Runs `attempt`. If it throws, puts `description` in front of the message, as in "a lock failed: ...". The new error
+ * keeps the code and details of a `ConcordError`, because `Checks.run` needs the details to recognise a refusal.
  */
-export async function withDescription<T>(what: string, attempt: () => T): Promise<Awaited<T>> {
+export async function withDescription<T>(description: string, attempt: () => T): Promise<Awaited<T>> {
   try {
     return await attempt()
   } catch (cause) {
     if (cause instanceof Inconclusive) throw cause
-    const message = `${what} failed: ${messageOf(cause)}`
+    const message = `${description} failed: ${messageOf(cause)}`
     if (!ConcordError.is(cause)) throw new Error(message, { cause })
     const { code, details, retryable } = cause
     throw new ConcordError(code, message, { cause, details, retryable })

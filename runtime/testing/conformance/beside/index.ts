@@ -46,7 +46,7 @@ export async function runBesideBuiltins(
   // `recorded` is the plugin with wrappers around its hook functions, which note in `taps` what those functions do.
   const { recorded, taps } = recordTaps(life.definition)
   const skipped: Skipped[] = []
-  const checks = new Checks(recorded.name, taps, findings, (each) => skipped.push(each))
+  const checks = new Checks(recorded.name, taps, findings, (skippedCheck) => skipped.push(skippedCheck))
   const dir = await mkdtemp(join(tmpdir(), 'concord-conformance-'))
   try {
     const configs = new Configs(configWith(life, recorded), builtinsWith(life, recorded), dir)
@@ -66,10 +66,10 @@ export async function runBesideBuiltins(
   // plugin from running in the cluster.
   const [key] = taps.transformed
   if (key !== undefined && recorded.everyMember !== true) {
-    const why = 'a member without it would serve stored values, and store values as they are'
+    const reason = 'a member without it would serve stored values, and store values as they are'
     findings.add(
       'every-member',
-      `${recorded.name} transforms ${shown(key)}, and lacks everyMember: true: ${why}`,
+      `${recorded.name} transforms ${shown(key)}, and lacks everyMember: true: ${reason}`,
     )
   }
   return { skipped, hasReadTap: taps.hasReadTap }
@@ -81,8 +81,8 @@ class Configs {
   readonly builtins: BuiltinPlugins
   readonly #dir: string
 
-  constructor(own: Config, builtins: BuiltinPlugins, dir: string) {
-    this.own = own
+  constructor(testConfig: Config, builtins: BuiltinPlugins, dir: string) {
+    this.own = testConfig
     this.builtins = builtins
     this.#dir = dir
   }
@@ -111,10 +111,10 @@ class Configs {
 
 /** The built-in plugins that the test's config does not turn off, and whose packages are installed. */
 async function usableBuiltins(configs: Configs, checks: Checks): Promise<string[]> {
-  const own: Record<string, unknown> = { ...configs.own.plugins }
+  const pluginOptions: Record<string, unknown> = { ...configs.own.plugins }
   const names: string[] = []
   for (const name of Object.keys(BUILTINS)) {
-    const reason = own[name] === false ? 'the config turns it off' : await obstacleOf(configs, name)
+    const reason = pluginOptions[name] === false ? 'the config turns it off' : await obstacleOf(configs, name)
     if (reason === undefined) names.push(name)
     else checks.skip({ check: `beside ${name}`, reason })
   }
@@ -129,10 +129,12 @@ async function obstacleOf(configs: Configs, name: string): Promise<string | unde
   // Ignore an invalid config here. `openBeside` meets the same error, and reports it.
   const config = await configs.resolve([name]).catch(() => undefined)
   if (config === undefined) return undefined
-  const off = config.definitions[name]?.enables?.find((other) => config.definitions[other] === undefined)
+  const off = config.definitions[name]?.enables?.find(
+    (dependency) => config.definitions[dependency] === undefined,
+  )
   if (off !== undefined) return `the config turns ${off} off`
   // Look only at the packages of built-in plugins. So leave out `config.use`, which names the author's own plugins.
-  const definitions = Object.entries(config.definitions).filter(([each]) => !config.use.includes(each))
+  const definitions = Object.entries(config.definitions).filter(([plugin]) => !config.use.includes(plugin))
   const unmet = unmetPackages({ ...config, definitions: Object.fromEntries(definitions) })
   return reasonsOf(unmet.filter(({ optional }) => optional !== true))[0]
 }
@@ -146,10 +148,10 @@ async function openBeside(
   names: readonly string[],
   checks: Checks,
 ): Promise<Concord | undefined> {
-  const report = (other: string, error: unknown): void =>
+  const report = (neighbour: string, error: unknown): void =>
     checks.findings.add(
       'beside',
-      `${checks.plugin} beside ${other}: the node does not start: ${messageOf(error)}`,
+      `${checks.plugin} beside ${neighbour}: the node does not start: ${messageOf(error)}`,
     )
   try {
     return await openResolved(await configs.resolve(names, true))

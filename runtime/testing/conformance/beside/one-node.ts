@@ -122,7 +122,7 @@ const UNINTENDED_CODES: ReadonlySet<string> = new Set(['PLUGIN_FAILED', 'INVALID
  * - Otherwise the plugin has a bug that affects only clients. Throws.
  */
 async function byClient(
-  what: string,
+  description: string,
   call: (db: Store) => Promise<unknown>,
   client: Store,
   db: Store,
@@ -133,7 +133,7 @@ async function byClient(
   } catch (cause) {
     const worksInProcess = await succeeds(call(db))
     if (!worksInProcess || (ConcordError.is(cause) && !UNINTENDED_CODES.has(cause.code))) return false
-    throw new Error(`${what} works only in the node's process: ${messageOf(cause)}`, { cause })
+    throw new Error(`${description} works only in the node's process: ${messageOf(cause)}`, { cause })
   }
 }
 

@@ -12,7 +12,7 @@
  * - `sample.note(db, written)` adds a version after a probe has written the key.
  * - `sample.isReadAsWritten` says whether `get` has so far returned exactly what was written.
  * - `checks.unlessRefused(write)` gives undefined if the write is refused, which a plugin is allowed to do.
- * - `withDescription(what, call)` makes the call, and adds `what` to the message of its error.
+ * - `withDescription(description, call)` makes the call, and adds `description` to the message of its error.
  */
 import { join } from 'node:path'
 import type { Store } from '../../../../engine/api/store.ts'
@@ -124,11 +124,11 @@ async function probeWatch({ db }: ProbeContext, { key, versions, latest }: Sampl
 /** Checks the values in the key's history, and that a revert to the first version brings its value back. */
 async function probeHistory({ db, checks }: ProbeContext, sample: Sample): Promise<void> {
   const { key, versions } = sample
-  const what = `the history of ${shown(key)}`
-  const { changes } = await withDescription(what, () => db.history({ key, limit: 5 }))
+  const description = `the history of ${shown(key)}`
+  const { changes } = await withDescription(description, () => db.history({ key, limit: 5 }))
   for (const change of changes) {
     const version = versions.find(({ revision }) => revision === change.revision)
-    if (version !== undefined) await expectValue(what, () => change.value, version.value)
+    if (version !== undefined) await expectValue(description, () => change.value, version.value)
   }
   // Skip the revert if the plugin changes written values. A revert writes the old value again, and the plugin may
   // change it a second time, with a result that the test cannot predict.
@@ -321,9 +321,9 @@ async function probeBackup({ db, samples, checks }: ProbeContext): Promise<void>
   const { name } = await withDescription('backup.create', () => db.backup.create())
   await expectValue('the problem of a backup', async () => (await db.backup.verify({ name })).problem, null)
   for (const { key, versions, latest } of samples) {
-    const other = versions.find(({ written }) => !isSame(written, latest.written))
+    const otherVersion = versions.find(({ written }) => !isSame(written, latest.written))
     await checks.unlessRefused<unknown>(
-      other === undefined ? db.delete(key) : db.put(key, other.written as Value),
+      otherVersion === undefined ? db.delete(key) : db.put(key, otherVersion.written as Value),
     )
   }
   await withDescription('backup.restore', () => db.backup.restore({ name, keepTtl: true }))

@@ -82,9 +82,9 @@ export class Sample {
    * Throws unless `read` gives the latest version's value. The error is `Inconclusive` if the key has been changed or
    * deleted in the meantime, because a plugin is allowed to do that, for example by giving keys a short TTL.
    */
-  async expect(db: Store, what: string, read: () => unknown): Promise<void> {
+  async expect(db: Store, description: string, read: () => unknown): Promise<void> {
     try {
-      await expectValue(`${what} of ${shown(this.key)}`, read, this.latest.value)
+      await expectValue(`${description} of ${shown(this.key)}`, read, this.latest.value)
     } catch (error) {
       const isChanged = await db.getEntry(this.key).then(
         (entry) => entry?.revision !== this.latest.revision,
@@ -109,15 +109,15 @@ export const callOperation = (
 export async function repeatCall(
   db: Store,
   name: string,
-  given: readonly unknown[],
+  args: readonly unknown[],
   mayWait: boolean,
   clock: Clock = systemPorts.clock,
 ): Promise<unknown> {
-  if (!mayWait) return callByName(db, name, given)
+  if (!mayWait) return callByName(db, name, args)
   const waiting = new AbortController()
   const timer = clock.after(MAX_WAIT_MS, () => waiting.abort())
   try {
-    return await callByName(db.with({ signal: waiting.signal }), name, given)
+    return await callByName(db.with({ signal: waiting.signal }), name, args)
   } catch (error) {
     if (!waiting.signal.aborted) throw error
     return undefined
@@ -126,12 +126,12 @@ export async function repeatCall(
   }
 }
 
-/** Calls a function of the store by its dotted name. For example, `tickets.list` calls `db.tickets.list(...given)`. */
-export function callByName(db: Store, name: string, given: readonly unknown[]): Promise<unknown> {
+/** Calls a function of the store by its dotted name. For example, `tickets.list` calls `db.tickets.list(...args)`. */
+export function callByName(db: Store, name: string, args: readonly unknown[]): Promise<unknown> {
   const path = name.split('.')
   const method = path.pop()!
   const group = path.reduce<object>((parent, word) => Reflect.get(parent, word) as object, db)
-  return Reflect.apply(Reflect.get(group, method) as () => Promise<unknown>, group, given)
+  return Reflect.apply(Reflect.get(group, method) as () => Promise<unknown>, group, args)
 }
 
 /** How the steps of `exercise` are repeated. */

@@ -101,10 +101,10 @@ function hooksOver(hooks: PluginHooks, taps: TapRecord): PluginHooks {
         hooks.read.tap((value, request) => {
           // Copy the value first, because the tap may change it in place. A tap that returns undefined keeps the value,
           // with any such changes.
-          const given = copyArgument(value)
+          const originalValue = copyArgument(value)
           const returned = fn(value, request)
           const result = copyArgument(returned === undefined ? value : returned)
-          if (!isDeepStrictEqual(result, given)) taps.transformed.add(request.key)
+          if (!isDeepStrictEqual(result, originalValue)) taps.transformed.add(request.key)
           return returned
         }, options)
       },

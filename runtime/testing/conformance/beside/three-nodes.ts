@@ -61,9 +61,9 @@ async function runChecks(
   let token: string | undefined
   const storeOf = (name: string): Store => cluster.node(name).db.with(token === undefined ? {} : { token })
   let samples: Sample[] = []
-  const expectOn = async (name: string, what: string): Promise<void> => {
+  const expectOn = async (name: string, description: string): Promise<void> => {
     for (const sample of samples)
-      await sample.expect(storeOf('n1'), what, () => storeOf(name).get(sample.key))
+      await sample.expect(storeOf('n1'), description, () => storeOf(name).get(sample.key))
   }
   const isSound = await run(WHERE, async () => {
     // Call with a token, as on one node, because a plugin may refuse a caller whom it cannot identify.
