@@ -33,9 +33,9 @@ export const searchPattern = (text: string): RegExp =>
 
 /** The parts of `prefix` that the granted prefixes cover. They do not overlap. */
 export function grantedWithin(granted: readonly string[], prefix: string): string[] {
-  if (granted.some((one) => prefix.startsWith(one))) return [prefix]
+  if (granted.some((grant) => prefix.startsWith(grant))) return [prefix]
   const parts: string[] = []
-  for (const one of granted.filter((each) => each.startsWith(prefix)).sort())
-    if (parts.length === 0 || !one.startsWith(parts.at(-1)!)) parts.push(one)
+  for (const part of granted.filter((grant) => grant.startsWith(prefix)).sort())
+    if (parts.length === 0 || !part.startsWith(parts.at(-1)!)) parts.push(part)
   return parts
 }

@@ -2,7 +2,7 @@
 import { type Entry, isFromReadTap, type ScannedRecord } from '../../engine/plugin.ts'
 
 /** The input fields that select a page. */
-export const pageFields = (what: 'locks' | 'schedules') =>
+export const pageFields = (subject: 'locks' | 'schedules') =>
   ({
     after: {
       type: 'string',
@@ -14,7 +14,7 @@ export const pageFields = (what: 'locks' | 'schedules') =>
       minimum: 1,
       maximum: 1000,
       default: 1000,
-      description: `the maximum number of ${what} to list`,
+      description: `the maximum number of ${subject} to list`,
     },
   }) as const
 

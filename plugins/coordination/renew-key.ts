@@ -5,16 +5,17 @@ import type { CallOptions, Entry, Guard, Store } from '../../engine/plugin.ts'
  * Sets the TTL again, in seconds. Returns false, and changes nothing, if the key is gone or has been created again. It compares revisions
  * instead of using `guard`, because the first `guard` of a cluster needs every member, and a renewal must need only a quorum.
  *
- * @param known an entry of the key with that `createRevision`, which saves a read. It may be outdated.
+ * @param cachedEntry an entry of the key with that `createRevision`, which saves a read. It may be outdated.
  */
 export async function renewKey(
   store: Store,
   { key, createRevision }: Guard,
   ttl: number,
   options?: CallOptions,
-  known?: Entry,
+  cachedEntry?: Entry,
 ): Promise<boolean> {
-  let entry: Entry | undefined = known ?? (await store.getEntry(key, { ...options, consistency: 'strong' }))
+  let entry: Entry | undefined =
+    cachedEntry ?? (await store.getEntry(key, { ...options, consistency: 'strong' }))
   while (entry?.createRevision === createRevision) {
     const { succeeded, results } = await store.txn(
       {

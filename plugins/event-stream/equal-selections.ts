@@ -85,12 +85,12 @@ export class EqualWatches {
   }
 
   /**
-   * Subscribes a watch whose own reader is `own`. Returns false if the watch is alone in its group or has not caught
-   * up, or if the shared reader is failing. The watch then keeps its own reader.
+   * Subscribes a watch whose own reader is `ownReading`. Returns false if the watch is alone in its group or has not
+   * caught up, or if the shared reader is failing. The watch then keeps its own reader.
    */
-  subscribe(subscriber: Subscriber, own: ChangeReading): boolean {
+  subscribe(subscriber: Subscriber, ownReading: ChangeReading): boolean {
     if (this.watches.size < 2 || this.#isFailing) return false
-    const { position } = own
+    const { position } = ownReading
     if (position !== this.#changes.range.newest) return false
     if (this.#reading === undefined) this.#wait((this.#reading = this.read(position)))
     else if (this.#reading.position > position) return false

@@ -1,9 +1,9 @@
 /** Errors for a watch that is invalid, or cannot continue at its position. */
 import { ConcordError, invalidArgument, type Revision } from '../../engine/plugin.ts'
 
-/** @param found a description of the value, as `describe` returns it. */
-export const invalidInput = (field: string, found: string, expected: string): ConcordError =>
-  invalidArgument(field, found, expected, { prefix: 'watch', described: true })
+/** @param description a description of the value, as `describe` returns it. */
+export const invalidInput = (field: string, description: string, expected: string): ConcordError =>
+  invalidArgument(field, description, expected, { prefix: 'watch', described: true })
 
 export function compacted(after: Revision, oldest: Revision): ConcordError {
   const text = `the changes after revision ${after} are no longer kept, only those after ${oldest}. Watch with snapshot: true to start with the current keys`

@@ -24,8 +24,8 @@ export const markAt = async (changes: Watching['changes'], revision: Revision): 
 
 /** @throws `REVISION_UNKNOWN` - the mark is from another history. `INVALID_ARGUMENT` - it is not a mark of this position. */
 export async function checkMark(changes: Watching['changes'], after: Revision, mark: string): Promise<void> {
-  const given = parseMark(mark, after)
-  if (mayBeSame(given, await changes.lastBatch(after))) return
+  const markedBatch = parseMark(mark, after)
+  if (mayBeSame(markedBatch, await changes.lastBatch(after))) return
   throw new ConcordError(
     'REVISION_UNKNOWN',
     `watch: after: revision ${after} is from another history: the store has lost writes since, as when it starts on an older copy of its data. Watch with snapshot: true, and without after`,
@@ -46,9 +46,9 @@ function parseMark(mark: string, after: Revision): LastBatch {
 }
 
 /** Whether both can describe the same position of one history. */
-function mayBeSame(one: LastBatch, other: LastBatch): boolean {
-  if (one.isKept && other.isKept) return markOf(one) === markOf(other)
-  if (!one.isKept && !other.isKept) return true
-  const [batch, bound] = one.isKept ? [one, other] : [other, one]
+function mayBeSame(batchA: LastBatch, batchB: LastBatch): boolean {
+  if (batchA.isKept && batchB.isKept) return markOf(batchA) === markOf(batchB)
+  if (!batchA.isKept && !batchB.isKept) return true
+  const [batch, bound] = batchA.isKept ? [batchA, batchB] : [batchB, batchA]
   return batch.revision <= bound.revision && batch.clusterTime <= bound.clusterTime
 }

@@ -175,12 +175,12 @@ export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber
     this.#releaseResult()
     if (this.#isOver) return undefined
     if (this.#unfinished !== undefined) return this.#whenResumable(fn)
-    const own = this.#reading
-    if (own !== undefined) {
-      if (!this.#options.equals.subscribe(this, own)) return own.whenMore(fn)
-      this.#after = own.position
+    const ownReading = this.#reading
+    if (ownReading !== undefined) {
+      if (!this.#options.equals.subscribe(this, ownReading)) return ownReading.whenMore(fn)
+      this.#after = ownReading.position
       this.#reading = undefined
-      void own.return?.()
+      void ownReading.return?.()
     }
     this.#waiter = fn
     return this.#forgetWaiter

@@ -4,7 +4,7 @@ import type { Clock } from '../../engine/plugin.ts'
 
 const SLICE_MS = 5
 
-const known = new WeakMap<Clock, SharedTimeSlice>()
+const slicesByClock = new WeakMap<Clock, SharedTimeSlice>()
 
 /**
  * The time that all watches of a node together spend on matching changes in one turn of the event loop. The change log
@@ -27,8 +27,8 @@ export class SharedTimeSlice {
   }
 
   static of(clock: Clock): SharedTimeSlice {
-    const slice = known.get(clock) ?? new SharedTimeSlice(clock)
-    known.set(clock, slice)
+    const slice = slicesByClock.get(clock) ?? new SharedTimeSlice(clock)
+    slicesByClock.set(clock, slice)
     return slice
   }
 

@@ -70,9 +70,9 @@ async function loadFastify(): Promise<typeof fastify> {
   // `user` names what needs the package, for the error message.
   const user = 'plugin "http"'
   try {
-    const found = await import('fastify')
-    checkFastify(user, found.fastify(WITHOUT_COMPILERS).version)
-    return found.fastify
+    const fastifyModule = await import('fastify')
+    checkFastify(user, fastifyModule.fastify(WITHOUT_COMPILERS).version)
+    return fastifyModule.fastify
   } catch (error) {
     throw missingPackage(error, user, `fastify@${FASTIFY.major}`)
   }
@@ -81,9 +81,9 @@ async function loadFastify(): Promise<typeof fastify> {
 async function loadCors(): Promise<typeof cors> {
   const user = 'plugins.http.corsOrigins'
   try {
-    const { default: found } = await import('@fastify/cors')
-    checkFastifyRange(user, '@fastify/cors', found)
-    return found
+    const { default: plugin } = await import('@fastify/cors')
+    checkFastifyRange(user, '@fastify/cors', plugin)
+    return plugin
   } catch (error) {
     throw missingPackage(error, user, '@fastify/cors')
   }
@@ -92,9 +92,9 @@ async function loadCors(): Promise<typeof cors> {
 async function loadRateLimit(): Promise<typeof rateLimit> {
   const user = 'plugins.http.rateLimit'
   try {
-    const { default: found } = await import('@fastify/rate-limit')
-    checkFastifyRange(user, '@fastify/rate-limit', found)
-    return found
+    const { default: plugin } = await import('@fastify/rate-limit')
+    checkFastifyRange(user, '@fastify/rate-limit', plugin)
+    return plugin
   } catch (error) {
     throw missingPackage(error, user, '@fastify/rate-limit')
   }
@@ -126,9 +126,12 @@ function checkFastifyRange(user: string, name: string, plugin: object): void {
   const range = about?.fastify
   const major = /^[~^]?(\d+)/.exec(range ?? '')?.[1]
   if (major === undefined || Number(major) === FASTIFY.major) return
-  const found = `the one that is installed is for fastify ${range}`
-  throw incompatible(`${user} needs an ${name} for fastify ${FASTIFY.major}, and ${found}`, `${name}@latest`)
+  const mismatch = `the one that is installed is for fastify ${range}`
+  throw incompatible(
+    `${user} needs an ${name} for fastify ${FASTIFY.major}, and ${mismatch}`,
+    `${name}@latest`,
+  )
 }
 
-const incompatible = (why: string, install: string): ConcordError =>
-  new ConcordError('PLUGIN_FAILED', `${why}: npm install ${install}`)
+const incompatible = (reason: string, install: string): ConcordError =>
+  new ConcordError('PLUGIN_FAILED', `${reason}: npm install ${install}`)

@@ -163,8 +163,8 @@ export class LogSpans {
     const span = this.#span(name, first, { startTime, endTime, links, attributes: about })
     onSpan?.(span)
     if (!isInEachTrace) return
-    for (const other of others) {
-      this.#span(name, other, { startTime, endTime, links: [{ context: span }], attributes: about })
+    for (const parent of others) {
+      this.#span(name, parent, { startTime, endTime, links: [{ context: span }], attributes: about })
     }
   }
 

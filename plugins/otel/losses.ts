@@ -17,7 +17,7 @@ interface Exporting<Batch> {
  */
 export function warnOfLosses<Batch>(
   exporter: Exporting<Batch>,
-  what: 'spans' | 'metrics',
+  subject: 'spans' | 'metrics',
   count: (batch: Batch) => number,
   { context, ROOT_CONTEXT }: Pick<Api, 'context' | 'ROOT_CONTEXT'>,
   { clock, log }: Pick<Context, 'clock' | 'log'>,
@@ -30,7 +30,7 @@ export function warnOfLosses<Batch>(
       // Only the message is logged. The error also holds the receiver's response, which may repeat a secret header.
       const reason = result.error?.message
       const warn = (): void =>
-        log.warn({ lost, reason }, `${what} are lost: the receiver did not accept them`)
+        log.warn({ lost, reason }, `${subject} are lost: the receiver did not accept them`)
       // An export runs in the async context of the call that triggered it, but does not belong to its trace.
       if (lost > 0) context.with(ROOT_CONTEXT, warn)
       done(result)

@@ -72,10 +72,10 @@ export function recordMetrics(api: Api, ctx: Context, version: string): RecordRe
    * created before would never record to it.
    */
   const current = (): Instruments => {
-    const found = meterProviderInUse(api)
-    if (found !== provider) {
-      provider = found
-      instruments = instrumentsOf(found.getMeter('concord-kv', version))
+    const providerInUse = meterProviderInUse(api)
+    if (providerInUse !== provider) {
+      provider = providerInUse
+      instruments = instrumentsOf(providerInUse.getMeter('concord-kv', version))
     }
     return instruments
   }

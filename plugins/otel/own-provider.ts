@@ -104,19 +104,19 @@ function spanLimits(variables: Variables): SpanLimits {
 type ExporterClass = new (options: object) => SpanExporter
 
 /**
- * Creates an exporter from its module, `found`. The exporter's sockets or requests are recorded in `connections`, so
+ * Creates an exporter from `exporterModule`. The exporter's sockets or requests are recorded in `connections`, so
  * that the shutdown can abort them. For `otlp`, they are recorded by the HTTP agent that `exportOptions` supplies. For
  * the other exporters, `connections.track` records them.
  */
 async function exporterOf(
   name: Exporter,
   config: OtelConfig,
-  found: { readonly OTLPTraceExporter: ExporterClass; readonly ZipkinExporter: ExporterClass },
+  exporterModule: { readonly OTLPTraceExporter: ExporterClass; readonly ZipkinExporter: ExporterClass },
   connections: Connections,
   variables: Variables,
 ): Promise<SpanExporter> {
   const options = await exportOptions(name, config, 'traces', connections, variables)
-  const Class = name === 'zipkin' ? found.ZipkinExporter : found.OTLPTraceExporter
+  const Class = name === 'zipkin' ? exporterModule.ZipkinExporter : exporterModule.OTLPTraceExporter
   // The constructor reads the environment itself, so the invalid variables are hidden from it.
   const exporter = variables.withoutIgnored(() => new Class(options))
   if (name === 'zipkin') {

@@ -85,8 +85,8 @@ export interface TracePackages {
 export async function loadSdk(exporter: Exporter): Promise<TracePackages> {
   const [spans] = EXPORTERS[exporter]
   const names = spans === undefined ? SDK : [...SDK, spans]
-  const found = await loadAll(`plugins.otel.exporter: '${exporter}'`, names)
-  const [sdk, asyncHooks, resources, ofExporter] = found as [
+  const modules = await loadAll(`plugins.otel.exporter: '${exporter}'`, names)
+  const [sdk, asyncHooks, resources, ofExporter] = modules as [
     typeof OfTraces,
     typeof OfAsyncHooks,
     typeof OfResources,
@@ -110,8 +110,8 @@ export interface MetricPackages {
 export async function loadMetrics(exporter: Exporter): Promise<MetricPackages> {
   const [, metrics] = EXPORTERS[exporter]
   const names = metrics === undefined ? METRICS : [...METRICS, metrics]
-  const found = await loadAll('plugins.otel.metrics', names)
-  const [sdk, resources, ofExporter] = found as [typeof OfMetrics, typeof OfResources, object?]
+  const modules = await loadAll('plugins.otel.metrics', names)
+  const [sdk, resources, ofExporter] = modules as [typeof OfMetrics, typeof OfResources, object?]
   return { sdk, resources, exporter: ofExporter }
 }
 

@@ -53,11 +53,11 @@ export function exportPluginMetrics(api: Api, ctx: Context, version: string): ()
 
   /** Creates all instruments on the provider that is in use now, unless that has been done already. */
   function followProvider(): void {
-    const found = meterProviderInUse(api)
-    if (found === provider) return
-    provider = found
+    const providerInUse = meterProviderInUse(api)
+    if (providerInUse === provider) return
+    provider = providerInUse
     for (const remove of removeCallbacks.splice(0)) remove()
-    const meter = found.getMeter('concord-kv', version)
+    const meter = providerInUse.getMeter('concord-kv', version)
     for (const metric of metrics) createInstrument(meter, metric)
   }
 

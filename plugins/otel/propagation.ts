@@ -74,14 +74,14 @@ export function contextIn(
   headers: RequestStart['headers'],
   { w3c, b3 }: Formats = ALL_FORMATS,
 ): SpanContext | undefined {
-  const traceparent = w3c ? one(headers['traceparent']) : undefined
-  const found = traceparent === undefined ? undefined : parseTraceparent(traceparent)
-  if (found === undefined) return b3 ? b3In(headers) : undefined
+  const traceparent = w3c ? firstValue(headers['traceparent']) : undefined
+  const parent = traceparent === undefined ? undefined : parseTraceparent(traceparent)
+  if (parent === undefined) return b3 ? b3In(headers) : undefined
   const state = headers['tracestate']
   const text = Array.isArray(state) ? state.join(',') : state
   // The oldest versions of `@opentelemetry/api` lack `createTraceState`, so `tracestate` is ignored with them.
-  if (text === undefined || text.length > MAX_STATE_LENGTH || !('createTraceState' in api)) return found
-  return { ...found, traceState: api.createTraceState(text) }
+  if (text === undefined || text.length > MAX_STATE_LENGTH || !('createTraceState' in api)) return parent
+  return { ...parent, traceState: api.createTraceState(text) }
 }
 
 /**
@@ -99,16 +99,17 @@ export function withinTrace<R>(api: Api, { traceparent, tracestate }: CallerTrac
  * request counts as sampled.
  */
 function b3In(headers: RequestStart['headers']): SpanContext | undefined {
-  const single = one(headers['b3'])?.split('-')
-  const traceId = single?.[0] ?? one(headers['x-b3-traceid'])
-  const spanId = single?.[1] ?? one(headers['x-b3-spanid'])
+  const single = firstValue(headers['b3'])?.split('-')
+  const traceId = single?.[0] ?? firstValue(headers['x-b3-traceid'])
+  const spanId = single?.[1] ?? firstValue(headers['x-b3-spanid'])
   // A caller without a trace can still ask that nothing is recorded, by `b3: 0` or `x-b3-sampled: 0`. `b3: 0` has only
   // one field, so the lines above have read its 0 as `traceId`.
   if (spanId === undefined)
-    return (traceId ?? one(headers['x-b3-sampled'])) === '0' ? unrecorded() : undefined
+    return (traceId ?? firstValue(headers['x-b3-sampled'])) === '0' ? unrecorded() : undefined
   if (traceId === undefined) return undefined
   // `x-b3-flags: 1` and the sampling value `d` both mean "debug", which implies sampled.
-  const sampled = one(headers['x-b3-flags']) === '1' ? 'd' : (single?.[2] ?? one(headers['x-b3-sampled']))
+  const sampled =
+    firstValue(headers['x-b3-flags']) === '1' ? 'd' : (single?.[2] ?? firstValue(headers['x-b3-sampled']))
   const isSampled = sampled === undefined || ['1', 'd', 'true'].includes(sampled)
   // B3 also allows trace ids of 16 hex digits, which are padded to 32.
   return contextOf(traceId.toLowerCase().padStart(32, '0'), spanId.toLowerCase(), isSampled)
@@ -121,5 +122,5 @@ function contextOf(traceId: string, spanId: string, isSampled: boolean): SpanCon
   return { traceId, spanId, traceFlags: isSampled ? SAMPLED : 0, isRemote: true }
 }
 
-const one = (header: string | string[] | undefined): string | undefined =>
+const firstValue = (header: string | string[] | undefined): string | undefined =>
   Array.isArray(header) ? header[0] : header

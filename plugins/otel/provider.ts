@@ -66,20 +66,24 @@ export async function providerFor(
       if (!isTurnedOff) ctx.onReady(() => report(api, config, ctx.log))
       return undefined
     }
-    const made = await createProvider(api, config, exporters, variables, ctx)
+    const newProvider = await createProvider(api, config, exporters, variables, ctx)
     // No usable provider was registered above. If the API still refuses this one, the likely cause is that another
     // version of the API package has registered itself in the process.
-    if (config.exporter !== undefined && !api.trace.setGlobalTracerProvider(made.provider)) {
-      await made.shutDown()
+    if (config.exporter !== undefined && !api.trace.setGlobalTracerProvider(newProvider.provider)) {
+      await newProvider.shutDown()
       ctx.log.warn(OTHER_API_VERSION)
       return undefined
     }
     ensureContextManager(api, packages)
-    shared = { ...made, users: 0 }
+    shared = { ...newProvider, users: 0 }
   }
-  const own = shared
-  own.users++
-  return { sampling: own.sampling, formats: own.formats, release: () => release(api, own) }
+  const sharedProvider = shared
+  sharedProvider.users++
+  return {
+    sampling: sharedProvider.sampling,
+    formats: sharedProvider.formats,
+    release: () => release(api, sharedProvider),
+  }
 }
 
 /**
@@ -95,12 +99,12 @@ function warnOfUnused({ endpoint, headers }: OtelConfig, chosen: readonly Export
   log.warn(`plugins.otel.exporter: '${chosen[0] ?? 'none'}' does not use: ${unused.join(', ')}`)
 }
 
-async function release(api: Api, own: Shared): Promise<void> {
-  if (--own.users > 0) return
+async function release(api: Api, sharedProvider: Shared): Promise<void> {
+  if (--sharedProvider.users > 0) return
   shared = undefined
   // Unregister the provider only if it is the registered one. The application may have replaced it with its own.
-  if (delegateOf(api) === own.provider) api.trace.disable()
-  await own.shutDown()
+  if (delegateOf(api) === sharedProvider.provider) api.trace.disable()
+  await sharedProvider.shutDown()
 }
 
 /**
@@ -150,15 +154,15 @@ function delegateOf(api: Api): object {
 
 /** Logs which provider of the application gets the spans, or warns that there is none. */
 function report(api: Api, { exporter = 'none' }: OtelConfig, log: Log): void {
-  const found = providerOf(api)
-  if (found === undefined) {
+  const providerName = providerOf(api)
+  if (providerName === undefined) {
     log.warn(
       'no tracer provider answers, so nothing is traced: register one for the same copy of @opentelemetry/api, or set plugins.otel.exporter',
     )
     return
   }
   const ignored = exporter === 'none' ? '' : `; plugins.otel.exporter: '${exporter}' is ignored`
-  log.info({ provider: found }, `spans go to the tracer provider of the application${ignored}`)
+  log.info({ provider: providerName }, `spans go to the tracer provider of the application${ignored}`)
 }
 
 /**

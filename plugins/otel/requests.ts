@@ -58,10 +58,10 @@ export class RequestSpans {
 
   #unrecorded(active: TraceContext): FollowedRequest {
     const { context, trace } = this.#tools.api
-    const own = unrecorded()
-    const inside = trace.setSpanContext(active, own)
+    const spanContext = unrecorded()
+    const inside = trace.setSpanContext(active, spanContext)
     return {
-      headers: this.#headersOf(own),
+      headers: this.#headersOf(spanContext),
       run: (work) => context.with(inside, work),
       ended: () => undefined,
     }
@@ -75,9 +75,9 @@ export class RequestSpans {
     span.end()
   }
 
-  #headersOf(own: SpanContext): FollowedRequest['headers'] {
+  #headersOf(spanContext: SpanContext): FollowedRequest['headers'] {
     if (this.#formats?.w3c === false) return {}
-    const state = own.traceState?.serialize()
-    return { traceparent: traceparentOf(own), ...(state && { tracestate: state }) }
+    const state = spanContext.traceState?.serialize()
+    return { traceparent: traceparentOf(spanContext), ...(state && { tracestate: state }) }
   }
 }

@@ -120,9 +120,9 @@ function SearchForm({ filter }: { readonly filter: Filter }): VNode {
 /** @param wanted the key or pseudonym that was searched for: an entry that was found has it, if only as a pseudonym. */
 function subjectOf(entry: Entry, wanted: string | undefined): VNode {
   const hashes = entry.key_hashes ?? (entry.key_hash === undefined ? [] : [entry.key_hash])
-  const found = isPseudonym(wanted) ? hashes.find((hash) => hash.startsWith(wanted!)) : undefined
-  const key = found === undefined ? (wanted ?? entry.key ?? entry.keys?.[0]) : undefined
-  const pseudonym = found ?? hashes[0]
+  const matchingHash = isPseudonym(wanted) ? hashes.find((hash) => hash.startsWith(wanted!)) : undefined
+  const key = matchingHash === undefined ? (wanted ?? entry.key ?? entry.keys?.[0]) : undefined
+  const pseudonym = matchingHash ?? hashes[0]
   const others = ((entry.keys ?? entry.key_hashes)?.length ?? 1) - 1
   const details = [others > 0 && `and ${count(others)} more`, entry.target, entry.metadata].filter(Boolean)
   return (
@@ -159,7 +159,7 @@ export function AuditView(): VNode {
   const status = useStatus()
   const { params: filter } = useRoute()
   const shown = useMemo(() => ({ limit: PAGE_SIZE }), [filter])
-  const found = useLoad(
+  const page = useLoad(
     async (signal) => {
       const { limit } = shown
       const entries = await search(filter, limit + 1, signal)
@@ -167,7 +167,7 @@ export function AuditView(): VNode {
     },
     [filter],
   )
-  const names = useTokenNames(found.data?.map(({ user }) => user))
+  const names = useTokenNames(page.data?.map(({ user }) => user))
   const columns: Column<Entry>[] = [
     { title: 'Time', cell: ({ timestamp }) => <Time at={timestamp} /> },
     { title: 'Node', cell: ({ node }) => node },
@@ -208,8 +208,8 @@ export function AuditView(): VNode {
     { title: 'Revision', kind: 'number', cell: ({ revision }) => revision },
   ]
   const showMore = (): void => {
-    shown.limit = found.data!.length + PAGE_SIZE
-    found.reload()
+    shown.limit = page.data!.length + PAGE_SIZE
+    page.reload()
   }
   const empty = `No entries match${status ? ` on ${status.node}` : ''}.${filter['key'] ? ' A search finds only a whole key, not a prefix or a part of it.' : ''}`
   return (
@@ -220,7 +220,7 @@ export function AuditView(): VNode {
         newest first.
       </p>
       <OtherMembers label="The same search on other members:" to={href('audit', withoutPseudonyms(filter))} />
-      <Show of={found} what="entries" empty={empty}>
+      <Show of={page} what="entries" empty={empty}>
         {(entries) => (
           <>
             <Table label="Entries" columns={columns} rows={entries} rowKey={(_, at) => at} />

@@ -116,9 +116,9 @@ async function pauseOrResume({ name, isPaused }: Schedule): Promise<void> {
 
 const loadSchedules: LoadPage<Schedule & { readonly key: string }> = async (prefix, after, signal) => {
   const query = { prefix, after, limit: PAGE_SIZE + 1 }
-  const found = await call<Schedule[]>('GET', 'schedules', { query, signal })
-  const rows = found.slice(0, PAGE_SIZE).map((schedule) => ({ ...schedule, key: schedule.name }))
-  return { rows, next: found.length > PAGE_SIZE ? rows.at(-1)!.name : undefined }
+  const schedules = await call<Schedule[]>('GET', 'schedules', { query, signal })
+  const rows = schedules.slice(0, PAGE_SIZE).map((schedule) => ({ ...schedule, key: schedule.name }))
+  return { rows, next: schedules.length > PAGE_SIZE ? rows.at(-1)!.name : undefined }
 }
 
 export function SchedulesView(): VNode {

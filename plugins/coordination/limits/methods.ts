@@ -148,19 +148,19 @@ export async function resetLimit(
  * Hands the call to `Reserves` if it may use permits, and otherwise sends it straight to the store. A call with an
  * aborted signal or an invalid cost, key or token goes to the store too, which reports the error.
  *
- * @param known the options that do not rule out permits.
+ * @param permitOptions the options that do not rule out permits.
  */
 function admit(
   { store, signal, clock, onRestart }: MethodContext,
   options: CallOptions & { readonly reserve?: number | undefined; readonly token?: unknown },
-  known: ReadonlySet<string>,
+  permitOptions: ReadonlySet<string>,
   call: Pick<ReservingCall, 'key' | 'variant' | 'cost' | 'windowMs' | 'holdMs' | 'take' | 'roomOf'>,
 ): LimitResult | Promise<LimitResult> {
   const { reserve = 1, timeoutMs, token } = options
   const { key, cost } = call
   if (cost < 0) reserves.get(signal)?.noteRefund(key)
   const fits = Number.isSafeInteger(cost) && cost > 0 && cost < reserve && typeof key === 'string'
-  const caller = fits && !needsCommand(options, known) ? callerOf(store) : null
+  const caller = fits && !needsCommand(options, permitOptions) ? callerOf(store) : null
   if (
     caller === null ||
     (options.signal ?? caller.signal)?.aborted === true ||
@@ -180,8 +180,8 @@ function admit(
   return reserves.get(signal)!.admit({ ...call, variant, reserve, store, timeoutMs, hasSignal })
 }
 
-const needsCommand = (options: object, known: ReadonlySet<string>): boolean =>
-  Object.entries(options).some(([name, value]) => value !== undefined && !known.has(name))
+const needsCommand = (options: object, permitOptions: ReadonlySet<string>): boolean =>
+  Object.entries(options).some(([name, value]) => value !== undefined && !permitOptions.has(name))
 
 /**
  * Returns the caller of a `db` object. Returns null if `db.with` has given the object a `guard`. The store has to check

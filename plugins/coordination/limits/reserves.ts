@@ -137,20 +137,20 @@ export class Reserves {
   /** Notes that this process gives units of a key back, through a call with a negative cost. */
   noteRefund(key: string): void {
     for (const generation of [this.#young, this.#old])
-      for (const held of generation.get(key)?.values() ?? []) held.hasRefunds = true
+      for (const counter of generation.get(key)?.values() ?? []) counter.hasRefunds = true
   }
 
   /** Answers a call in the cheapest way: from permits, by waiting for a write in progress, or with a new write. */
   admit(call: ReservingCall): LimitResult | Promise<LimitResult> {
-    const held = this.#heldFor(call)
+    const counter = this.#heldFor(call)
     const nowMs = this.#clock.monotonicMs()
     const wallMs = this.#clock.wallMs()
     const { cost } = call
-    const { last, flight, demand } = held
-    held.demand += cost
+    const { last, flight, demand } = counter
+    counter.demand += cost
     // A counter is hot while the permits of its last write are still valid, even if none are left.
     const isHot = last !== undefined && withSleep(nowMs, wallMs, last) < last.untilMs
-    if (isHot && held.left >= cost) return resultOf(last, (held.left -= cost), nowMs)
+    if (isHot && counter.left >= cost) return resultOf(last, (counter.left -= cost), nowMs)
     // No permits are at hand. See whether the write in progress has enough unclaimed units, and is recent enough.
     if (
       flight !== undefined &&
@@ -158,7 +158,7 @@ export class Reserves {
       withSleep(nowMs, wallMs, flight) < flight.askedMs + holdOf(call)
     )
       return mayJoin(call, flight.call)
-        ? join(call, held, flight, withSleep(nowMs, wallMs, flight))
+        ? join(call, counter, flight, withSleep(nowMs, wallMs, flight))
         : call.take(0)
     // A new write is needed. It takes extra units only for a hot counter. Its units in total have three upper bounds:
     // - `reserve`, minus the permits that this process has or expects.
@@ -166,69 +166,69 @@ export class Reserves {
     // - `room`, a share of what the limit has left.
     const room =
       isHot && nowMs >= this.#pausedUntilMs ? Math.floor(call.roomOf(last.result) * SHARE_OF_ROOM) : 0
-    const extra = Math.max(0, Math.min(call.reserve - held.left - held.coming, 2 * demand, room) - cost)
-    if (flight === undefined) held.demand = cost
-    return this.#write(held, { call, askedMs: nowMs, wallOffsetMs: wallMs - nowMs, extra, claimed: 0 })
+    const extra = Math.max(0, Math.min(call.reserve - counter.left - counter.coming, 2 * demand, room) - cost)
+    if (flight === undefined) counter.demand = cost
+    return this.#write(counter, { call, askedMs: nowMs, wallOffsetMs: wallMs - nowMs, extra, claimed: 0 })
   }
 
-  async #write(held: Held, flight: Flight): Promise<LimitResult> {
+  async #write(counter: Held, flight: Flight): Promise<LimitResult> {
     const { call, extra } = flight
     if (extra === 0) {
       const result = await call.take(0)
-      const grant = this.#record(held, flight, result)
+      const grant = this.#record(counter, flight, result)
       return grant === undefined ? result : resultOf(grant, grant.permits, grant.answeredMs)
     }
-    held.flight = flight
-    held.coming += extra
-    const grant = await (flight.done = this.#takeWithExtra(held, flight))
+    counter.flight = flight
+    counter.coming += extra
+    const grant = await (flight.done = this.#takeWithExtra(counter, flight))
     // If the write with extra units was refused, try again without them. The call's own units may still fit.
     return grant === undefined ? call.take(0) : resultOf(grant, grant.permits, grant.answeredMs)
   }
 
   /** Sends the write. Resolves with undefined if it is refused, or if the cluster does not support it (`PAUSE_MS`). */
-  async #takeWithExtra(held: Held, flight: Flight): Promise<Grant | undefined> {
+  async #takeWithExtra(counter: Held, flight: Flight): Promise<Grant | undefined> {
     const { call, extra } = flight
     try {
-      return this.#record(held, flight, await call.take(extra))
+      return this.#record(counter, flight, await call.take(extra))
     } catch (error) {
       if (call.holdMs === undefined || !ConcordError.is(error) || !CANNOT_HOLD.includes(error.code))
         throw error
       this.#pausedUntilMs = this.#clock.monotonicMs() + PAUSE_MS
       return undefined
     } finally {
-      held.coming -= extra - flight.claimed
-      if (held.flight === flight) held.flight = undefined
+      counter.coming -= extra - flight.claimed
+      if (counter.flight === flight) counter.flight = undefined
     }
   }
 
   /**
-   * Stores the answer to a write in `held`, and returns it as a grant. Permits that are left from the previous write
+   * Stores the answer to a write in `counter`, and returns it as a grant. Permits that are left from the previous write
    * are added to the new ones, if the counter in the store still includes them.
    *
    * For a refusal, it returns undefined and drops all permits, because the counter may have been blocked.
    */
-  #record(held: Held, flight: Flight, result: LimitResult): Grant | undefined {
+  #record(counter: Held, flight: Flight, result: LimitResult): Grant | undefined {
     const { call, askedMs, extra, claimed } = flight
     if (!result.ok) {
-      held.left = 0
-      return (held.last = undefined)
+      counter.left = 0
+      return (counter.last = undefined)
     }
     const answer = { result, askedMs, answeredMs: this.#clock.monotonicMs() }
     const isFixed = call.holdMs === undefined
     const taken = call.cost + extra
     const isKept = isFixed
-      ? isSameWindow(held, answer, taken, call.windowMs)
-      : isStillHeld(held, answer, taken, this.#clock.wallMs())
-    const kept = isKept ? held.left : 0
-    const permits = extra + kept
+      ? isSameWindow(counter, answer, taken, call.windowMs)
+      : isStillHeld(counter, answer, taken, this.#clock.wallMs())
+    const keptPermits = isKept ? counter.left : 0
+    const permits = extra + keptPermits
     const ownUntilMs = askedMs + shortened(isFixed ? Math.min(MAX_HOLD_MS, result.resetMs) : holdOf(call))
     // In a sliding window or a token bucket, the new write does not extend the time for which the store counts the kept
     // permits. Old and new permits have one deadline here, so use the earlier of the two.
-    const earlier = isFixed || kept === 0 ? undefined : held.last
+    const earlier = isFixed || keptPermits === 0 ? undefined : counter.last
     const untilMs = Math.min(ownUntilMs, earlier?.untilMs ?? Infinity)
     const { wallOffsetMs } = earlier ?? flight
-    held.left = permits - claimed
-    return (held.last = { ...answer, permits, untilMs, wallOffsetMs })
+    counter.left = permits - claimed
+    return (counter.last = { ...answer, permits, untilMs, wallOffsetMs })
   }
 
   /**
@@ -239,9 +239,9 @@ export class Reserves {
    * forgotten, with its permits.
    */
   #heldFor({ key, variant }: ReservingCall): Held {
-    const known = this.#young.get(key)?.get(variant)
-    if (known !== undefined) return known
-    const held = this.#old.get(key)?.get(variant) ?? {
+    const youngCounter = this.#young.get(key)?.get(variant)
+    if (youngCounter !== undefined) return youngCounter
+    const counter = this.#old.get(key)?.get(variant) ?? {
       last: undefined,
       left: 0,
       coming: 0,
@@ -254,8 +254,8 @@ export class Reserves {
       this.#young = new Map()
       this.#youngCount = 1
     }
-    this.#young.set(key, (this.#young.get(key) ?? new Map<string, Held>()).set(variant, held))
-    return held
+    this.#young.set(key, (this.#young.get(key) ?? new Map<string, Held>()).set(variant, counter))
+    return counter
   }
 }
 
@@ -266,9 +266,14 @@ export class Reserves {
  * The call counts as admitted at `calledMs`, or when the write took effect if that was later. So it does not matter if
  * the permits expire while the call is waiting.
  */
-async function join(call: ReservingCall, held: Held, flight: Flight, calledMs: number): Promise<LimitResult> {
+async function join(
+  call: ReservingCall,
+  counter: Held,
+  flight: Flight,
+  calledMs: number,
+): Promise<LimitResult> {
   const claimed = (flight.claimed += call.cost)
-  held.coming -= call.cost
+  counter.coming -= call.cost
   const grant = await flight.done
   if (grant === undefined || calledMs >= grant.untilMs) return call.take(0)
   return resultOf(grant, grant.permits - claimed, calledMs)
@@ -302,12 +307,12 @@ const isStillHeld = ({ last, left }: Held, later: Answer, taken: number, wallMs:
  * - The count is too low. That happens after a restore from a backup, or a loss of writes.
  * - The window ends at another time. That happens after a reset, or after the count was set.
  */
-function isSameWindow(held: Held, later: Answer, taken: number, windowMs: number): boolean {
-  if (held.last === undefined) return false
-  const { askedMs, answeredMs, untilMs, result } = held.last
+function isSameWindow(counter: Held, later: Answer, taken: number, windowMs: number): boolean {
+  if (counter.last === undefined) return false
+  const { askedMs, answeredMs, untilMs, result } = counter.last
   // The count must have grown by at least `taken`. If this process has given units back, the count may have fallen, and
   // only has to cover the leftover permits and `taken`.
-  if (later.result.used < (held.hasRefunds ? held.left : result.used) + taken) return false
+  if (later.result.used < (counter.hasRefunds ? counter.left : result.used) + taken) return false
   // Give up if the window of the previous write may have ended. `resetMs` is the time that a window had left.
   if (later.answeredMs >= askedMs + shortened(result.resetMs)) return false
   const toleranceMs = TOLERANCE.ms + (later.answeredMs - askedMs) * TOLERANCE.share

@@ -3,8 +3,8 @@ import { ConcordError } from '../../../engine/plugin.ts'
 
 export const KEY_GONE = 'its key has expired, was deleted, or was replaced by a restore'
 
-export function lockLost(name: string, why: string, cause?: unknown): ConcordError {
-  const error = new ConcordError('LOCK_LOST', `the lock ${JSON.stringify(name)} is lost: ${why}`, {
+export function lockLost(name: string, reason: string, cause?: unknown): ConcordError {
+  const error = new ConcordError('LOCK_LOST', `the lock ${JSON.stringify(name)} is lost: ${reason}`, {
     cause,
     details: { name },
   })

@@ -33,6 +33,6 @@ export async function enqueueAtAnyVersion(
       omittedUntilMs.set(signal, clock.monotonicMs() + OMIT_MS)
     }
   }
-  const known = Object.entries(input).filter(([field]) => !NEWER_FIELDS.includes(field))
-  return store.locks.enqueue(Object.fromEntries(known) as typeof input)
+  const olderFields = Object.entries(input).filter(([field]) => !NEWER_FIELDS.includes(field))
+  return store.locks.enqueue(Object.fromEntries(olderFields) as typeof input)
 }

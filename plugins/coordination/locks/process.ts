@@ -9,8 +9,8 @@ const MAX_HOST_LENGTH = 255
 export const THIS_PROCESS: Pick<LockProcess, 'host' | 'pid'> = { host: hostname(), pid: process.pid }
 
 /** The three fields alone; undefined for any other value, since anybody who may write a ticket can put one there. */
-export function processIn(found: unknown): LockProcess | undefined {
-  const { host, pid, sinceMs } = Object(found) as LockProcess
+export function processIn(input: unknown): LockProcess | undefined {
+  const { host, pid, sinceMs } = Object(input) as LockProcess
   const isValid =
     typeof host === 'string' &&
     host.length <= MAX_HOST_LENGTH &&
@@ -19,9 +19,9 @@ export function processIn(found: unknown): LockProcess | undefined {
   return isValid ? { host, pid, sinceMs } : undefined
 }
 
-export function checkProcess(method: string, found: unknown): LockProcess | undefined {
-  const checked = processIn(found)
-  if (checked !== undefined || found === undefined) return checked
+export function checkProcess(method: string, input: unknown): LockProcess | undefined {
+  const checked = processIn(input)
+  if (checked !== undefined || input === undefined) return checked
   const expected = `{ host, pid, sinceMs }: a string of at most ${MAX_HOST_LENGTH} characters, and two whole numbers`
-  throw invalidArgument('process', found, expected, { prefix: method })
+  throw invalidArgument('process', input, expected, { prefix: method })
 }

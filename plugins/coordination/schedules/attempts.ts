@@ -34,29 +34,29 @@ export function withSettledAttempts(record: ScheduleRecord, settling: Settling):
   const { runningId, ended, nowMs, retryDelayMs, backlog } = settling
   if (record.attempts === undefined) return record
   let { lost, lastManual, manualRuns = [] } = record
-  const attempts = record.attempts.flatMap((one): Attempt[] => {
-    const { runId, ...rest } = one
-    if (runId === undefined || runId === runningId) return [one]
-    const run = [ended, record.last, record.previous].find((each) => each?.id === runId)
+  const attempts = record.attempts.flatMap((attempt): Attempt[] => {
+    const { runId, ...rest } = attempt
+    if (runId === undefined || runId === runningId) return [attempt]
+    const run = [ended, record.last, record.previous].find((candidate) => candidate?.id === runId)
     if (run?.isManual === true)
       manualRuns = [...manualRuns.filter(({ plannedMs }) => plannedMs !== run.plannedMs), run]
     // The attempt is used up: its process can neither undo the claim nor report an end any more.
     lost = lost.filter(({ id }) => id !== runId)
     const isOk = run?.outcome === 'ok' && record.lost.every(({ id }) => id !== runId)
-    if (isOk || one.attempt > one.retries) {
-      if (one.isManual === true && one.plannedMs > (lastManual?.plannedMs ?? -Infinity))
+    if (isOk || attempt.attempt > attempt.retries) {
+      if (attempt.isManual === true && attempt.plannedMs > (lastManual?.plannedMs ?? -Infinity))
         lastManual = run ?? lastManual
       return []
     }
-    const delayMs = Math.min(retryDelayMs * 2 ** (one.attempt - 1), LONGEST_DOUBLED_MS)
-    return [{ ...rest, attempt: one.attempt + 1, dueMs: nowMs + Math.max(delayMs, retryDelayMs) }]
+    const delayMs = Math.min(retryDelayMs * 2 ** (attempt.attempt - 1), LONGEST_DOUBLED_MS)
+    return [{ ...rest, attempt: attempt.attempt + 1, dueMs: nowMs + Math.max(delayMs, retryDelayMs) }]
   })
   const dropped = attempts
     .filter(({ runId, isManual }) => runId === undefined && isManual !== true)
     .slice(0, -backlog)
   return {
     ...record,
-    attempts: attempts.filter((one) => !dropped.includes(one)),
+    attempts: attempts.filter((attempt) => !dropped.includes(attempt)),
     lost,
     ...(lastManual !== undefined && { lastManual }),
     ...(manualRuns.length > 0 && { manualRuns: manualRuns.slice(-MAX_MANUAL_RUNS) }),

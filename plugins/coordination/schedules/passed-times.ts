@@ -21,9 +21,9 @@ export class PassedTimes {
   between(afterMs: number, untilMs: number): readonly number[] {
     // The clock may have been set back.
     const continues = afterMs >= this.#afterMs && untilMs >= this.#untilMs
-    const known = continues ? this.#times.filter((time) => time > afterMs) : []
+    const cachedTimes = continues ? this.#times.filter((time) => time > afterMs) : []
     const fromMs = continues ? Math.max(afterMs, this.#untilMs) : afterMs
-    this.#times = [...known, ...latestTimes(this.#timetable, fromMs, untilMs, this.#limit)].slice(
+    this.#times = [...cachedTimes, ...latestTimes(this.#timetable, fromMs, untilMs, this.#limit)].slice(
       -this.#limit,
     )
     this.#afterMs = afterMs
@@ -38,9 +38,9 @@ export function latestTimes(timetable: Timetable, afterMs: number, untilMs: numb
   // In stretches of growing length, backwards from the end.
   for (let toMs = untilMs, spanMs = 60_000; toMs > afterMs && times.length < limit; spanMs *= 2) {
     const fromMs = Math.max(afterMs, toMs - spanMs)
-    const found = timetable.between(fromMs, toMs, limit + 1)
-    if (found.length > limit) spanMs /= 8
-    else [times, toMs] = [[...found, ...times], fromMs]
+    const stretchTimes = timetable.between(fromMs, toMs, limit + 1)
+    if (stretchTimes.length > limit) spanMs /= 8
+    else [times, toMs] = [[...stretchTimes, ...times], fromMs]
   }
   return times.slice(-limit)
 }

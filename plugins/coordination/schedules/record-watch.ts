@@ -67,8 +67,9 @@ export function watchRecord(
   streamsByHandle.set(signal, streams)
   const caller = callerKey(store)
   const stream =
-    [...streams].find((one) => one.caller === caller && one.listeners.size < KEYS_PER_STREAM) ??
-    new RecordStream(store, { clock, entropy })
+    [...streams].find(
+      (candidate) => candidate.caller === caller && candidate.listeners.size < KEYS_PER_STREAM,
+    ) ?? new RecordStream(store, { clock, entropy })
   streams.add(stream)
   stream.add(key, listener)
   return () => {

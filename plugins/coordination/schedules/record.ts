@@ -155,7 +155,8 @@ function isRun(run: StoredRun | null | undefined): boolean {
 function hasOptionalFields(record: ScheduleRecord): boolean {
   const { attempts = [], missed = [], interruptedCount = 0, missedCount = 0, lastManual = null } = record
   const { manualRuns = [] } = record
-  const isAttempt = (one: Attempt | null): boolean => isTime(one?.plannedMs) && Number.isInteger(one?.attempt)
+  const isAttempt = (attempt: Attempt | null): boolean =>
+    isTime(attempt?.plannedMs) && Number.isInteger(attempt?.attempt)
   return (
     Array.isArray(attempts) &&
     attempts.every(isAttempt) &&
@@ -260,10 +261,10 @@ export function joined(spans: readonly Span[], nowMs: number): Span[] {
 /** Returns the record's `counts`, with one of them increased. */
 export function counted(
   { counts }: ScheduleRecord,
-  what: keyof ScheduleRecord['counts'],
+  counter: keyof ScheduleRecord['counts'],
   by = 1,
 ): ScheduleRecord['counts'] {
-  return { ...counts, [what]: counts[what] + by }
+  return { ...counts, [counter]: counts[counter] + by }
 }
 
 /** Marks the last run as lost if the record shows it as running, but its run key is gone. */

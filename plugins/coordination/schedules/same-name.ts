@@ -21,12 +21,12 @@ export class SameName {
   readonly #name: string
   readonly #own: OpenSchedule
 
-  /** Adds `own` as the newest schedule of its name. */
-  constructor(clock: Clock, name: string, own: OpenSchedule) {
+  /** Adds `schedule` as the newest schedule of its name. */
+  constructor(clock: Clock, name: string, schedule: OpenSchedule) {
     this.#byName = byProcess.get(clock) ?? new Map<string, OpenSchedule[]>()
     this.#name = name
-    this.#own = own
-    byProcess.set(clock, this.#byName.set(name, [...this.#all, own]))
+    this.#own = schedule
+    byProcess.set(clock, this.#byName.set(name, [...this.#all, schedule]))
   }
 
   get #all(): readonly OpenSchedule[] {
@@ -37,13 +37,13 @@ export class SameName {
   get successor(): OpenSchedule | undefined {
     const { recordId } = this.#own
     if (recordId === undefined || !this.#all.includes(this.#own)) return undefined
-    const newest = this.#all.findLast((one) => one.recordId === recordId)
+    const newest = this.#all.findLast((schedule) => schedule.recordId === recordId)
     return newest === this.#own ? undefined : newest
   }
 
   leave(): void {
     if (!this.#all.includes(this.#own)) return
-    const others = this.#all.filter((one) => one !== this.#own)
+    const others = this.#all.filter((schedule) => schedule !== this.#own)
     if (others.length === 0) this.#byName.delete(this.#name)
     else this.#byName.set(this.#name, others)
     others.findLast(({ recordId }) => recordId === this.#own.recordId)?.wake()

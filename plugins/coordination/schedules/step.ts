@@ -63,7 +63,7 @@ export interface Plan {
   readonly retryDelayMs: number
 }
 
-/** What a process knows at the start of a step. The functions below call it `own`. */
+/** What a process knows at the start of a step. The functions below call it `ownState`. */
 export interface ProcessState {
   readonly nowMs: number
   /** The process has dealt with its planned times up to and including this moment. */
@@ -110,25 +110,28 @@ export interface Step {
 }
 
 /** Computes one step. Brings the record up to date, and then claims the next run if this process may start one. */
-export function stepOf(plan: Plan, own: ProcessState, { state, run }: Stored): Step {
-  const releases = run !== undefined && (run.value.id === own.nextId || run.value.id === own.ended?.id)
+export function stepOf(plan: Plan, ownState: ProcessState, { state, run }: Stored): Step {
+  const releases =
+    run !== undefined && (run.value.id === ownState.nextId || run.value.id === ownState.ended?.id)
   const isBusy = run !== undefined && !releases
   // If this process releases the run key, `withLoss` first counts its run as lost, too. `withoutClaim` or `withEnd`
   // then corrects that.
   let record = withoutClaim(
-    withLoss(withoutWrongResume(startingRecord(plan, own, state), own.nowMs), isBusy),
-    own.nextId,
+    withLoss(withoutWrongResume(startingRecord(plan, ownState, state), ownState.nowMs), isBusy),
+    ownState.nextId,
   )
-  if (own.ended !== undefined) record = withEnd(record, own.ended)
+  if (ownState.ended !== undefined) record = withEnd(record, ownState.ended)
   const skippedBefore = record.counts.skipped
-  record = withSettledAttempts(record, { ...plan, ...own, runningId: isBusy ? run.value.id : undefined })
-  const passed = own.mayPlan ? withPassedTimes(record, plan, own) : { record, missed: [], inPause: 0 }
+  record = withSettledAttempts(record, { ...plan, ...ownState, runningId: isBusy ? run.value.id : undefined })
+  const passed = ownState.mayPlan
+    ? withPassedTimes(record, plan, ownState)
+    : { record, missed: [], inPause: 0 }
   const { missed, inPause } = passed
-  record = withoutRepeats(passed.record, own)
+  record = withoutRepeats(passed.record, ownState)
   const skipped = record.isPaused === true ? 0 : record.counts.skipped - skippedBefore - inPause
-  const next = isBusy || !own.mayStart ? undefined : nextAttempt(record, own.nowMs)
+  const next = isBusy || !ownState.mayStart ? undefined : nextAttempt(record, ownState.nowMs)
   if (next === undefined) return { record, claimed: undefined, releases, skipped, missed }
-  record = withClaim(record, next, plan, own)
+  record = withClaim(record, next, plan, ownState)
   return { record, claimed: record.last!, releases, skipped, missed }
 }
 
@@ -136,7 +139,7 @@ export function stepOf(plan: Plan, own: ProcessState, { state, run }: Stored): S
 function nextAttempt(record: ScheduleRecord, nowMs: number): Attempt | undefined {
   const times = record.isPaused === true ? [] : record.waiting.slice(0, 1)
   return [
-    ...startable(record).filter((one) => waitOf(one, nowMs) === 0),
+    ...startable(record).filter((attempt) => waitOf(attempt, nowMs) === 0),
     ...times.map((plannedMs) => ({ plannedMs, attempt: 1, retries: 0 })),
   ].sort((a, b) => a.plannedMs - b.plannedMs)[0]
 }
@@ -145,16 +148,21 @@ function nextAttempt(record: ScheduleRecord, nowMs: number): Attempt | undefined
  * Records that this process starts `next`. The run is also listed in `attempts` if it was there already, or may need a
  * retry.
  */
-function withClaim(record: ScheduleRecord, next: Attempt, plan: Plan, own: ProcessState): ScheduleRecord {
+function withClaim(
+  record: ScheduleRecord,
+  next: Attempt,
+  plan: Plan,
+  ownState: ProcessState,
+): ScheduleRecord {
   const { plannedMs, attempt, isManual } = next
   const { attempts = [] } = record
   const isListed = attempts.includes(next)
   const last: StoredRun = {
-    id: own.nextId,
+    id: ownState.nextId,
     plannedMs,
     ...(attempt > 1 && { attempt }),
     ...(isManual === true && { isManual }),
-    startedMs: own.nowMs,
+    startedMs: ownState.nowMs,
     host: THIS_PROCESS.host,
     pid: THIS_PROCESS.pid,
     outcome: 'running',
@@ -163,7 +171,9 @@ function withClaim(record: ScheduleRecord, next: Attempt, plan: Plan, own: Proce
   return {
     ...record,
     waiting: isListed ? record.waiting : record.waiting.slice(1),
-    ...((isListed || plan.retries > 0) && { attempts: [...attempts.filter((one) => one !== next), claimed] }),
+    ...((isListed || plan.retries > 0) && {
+      attempts: [...attempts.filter((otherAttempt) => otherAttempt !== next), claimed],
+    }),
     last,
     previous: record.last,
   }
@@ -176,23 +186,23 @@ function withClaim(record: ScheduleRecord, next: Attempt, plan: Plan, own: Proce
  * A record keeps the `createRevision` of its key in `origin`. A restore or an import creates the key anew, so the two
  * then differ. The first write cannot know its own revision, so it stores 0, and the next step fills in the number.
  */
-function startingRecord(plan: Plan, own: ProcessState, state: Stored['state']): ScheduleRecord {
+function startingRecord(plan: Plan, ownState: ProcessState, state: Stored['state']): ScheduleRecord {
   const { cron, timeZone, timetable } = plan
-  const planned = { cron, timeZone, nextMs: timetable.next(own.nowMs) ?? null }
-  const id = own.recordId ?? own.nextId
+  const planned = { cron, timeZone, nextMs: timetable.next(ownState.nowMs) ?? null }
+  const id = ownState.recordId ?? ownState.nextId
   if (state === undefined) {
     const counts = { ok: 0, failed: 0, lost: 0, skipped: 0 }
     const empty = { waiting: [], last: null, previous: null, lost: [], lastOkMs: null, counts }
-    return { scheduleFormat: 1, origin: 0, id, ...planned, noted: own.noted, ...empty }
+    return { scheduleFormat: 1, origin: 0, id, ...planned, noted: ownState.noted, ...empty }
   }
   const [value, origin] = [{ id, ...state.value }, state.createRevision]
   if (value.origin === origin) return value
   if (value.origin === 0) return { ...value, origin }
   // The record is a copy from the past. The times that it shows as waiting or upcoming may have run since then. So drop
   // its queue and plan from now on. Keep only the runs that were requested by hand after the restore.
-  const attempts = (value.attempts ?? []).filter((one) => one.origin === origin)
-  const noted = joined([...value.noted, ...own.noted], own.nowMs)
-  return { ...value, origin, id: own.nextId, ...planned, noted, waiting: [], attempts }
+  const attempts = (value.attempts ?? []).filter((attempt) => attempt.origin === origin)
+  const noted = joined([...value.noted, ...ownState.noted], ownState.nowMs)
+  return { ...value, origin, id: ownState.nextId, ...planned, noted, waiting: [], attempts }
 }
 
 /** Forgets the end of the last pause if a wrong clock has dated it. Otherwise all times until then would be skipped. */
@@ -230,7 +240,7 @@ function withoutClaim(record: ScheduleRecord, id: string): ScheduleRecord {
   return {
     ...withoutLoss(record, id),
     ...(attempts.some(({ runId }) => runId === id)
-      ? { attempts: attempts.map((one) => (one.runId === id ? unclaimed(one) : one)) }
+      ? { attempts: attempts.map((attempt) => (attempt.runId === id ? unclaimed(attempt) : attempt)) }
       : { waiting: [unused.plannedMs, ...record.waiting] }),
     last: record.last?.id === id ? record.previous : record.last,
   }
@@ -270,22 +280,22 @@ interface Passed extends Pick<Step, 'record' | 'missed'> {
  * For example, an hourly schedule's last process stops at 9:30, and a new one starts at 12:30. Then 10:00, 11:00 and
  * 12:00 are missed. With the option `catchUp`, 12:00 is queued, and only the other two are missed.
  */
-function withPassedTimes(record: ScheduleRecord, plan: Plan, own: ProcessState): Passed {
+function withPassedTimes(record: ScheduleRecord, plan: Plan, ownState: ProcessState): Passed {
   const { cron, timeZone, timetable } = plan
-  const { nowMs, handledMs } = own
+  const { nowMs, handledMs } = ownState
   const { nextMs, missed: missedBefore = [], missedCount = 0 } = record
   const isSame = cron === record.cron && timeZone === record.timeZone
-  const due = [...own.due]
-  if (own.isNew && plan.catchUp && nextMs !== null) {
+  const due = [...ownState.due]
+  if (ownState.isNew && plan.catchUp && nextMs !== null) {
     const late = timetable.last(nextMs - 1, handledMs)
     if (late !== undefined && !isInPause(record, late)) due.unshift(late)
   }
   const added = due.filter((time) => !isNoted(record.noted, time))
   // Look for missed times only once after a start or a jump of the clock. A process with a slower clock takes these
   // times out of `missed` again (see below), so looking in every step would count them over and over.
-  const gap = (own.isNew || (own.hasJumped && isSame) ? gapOf(record, plan, own, isSame) : []).filter(
-    (time) => !isNoted(record.noted, time) && !added.includes(time) && !missedBefore.includes(time),
-  )
+  const gap = (
+    ownState.isNew || (ownState.hasJumped && isSame) ? gapOf(record, plan, ownState, isSame) : []
+  ).filter((time) => !isNoted(record.noted, time) && !added.includes(time) && !missedBefore.includes(time))
   const missed = gap.filter((time) => !isInPause(record, time))
   const inPause = gap.length - missed.length
   // A time that was counted as missed is taken back if this process runs it after all. That is the case if the process
@@ -301,7 +311,7 @@ function withPassedTimes(record: ScheduleRecord, plan: Plan, own: ProcessState):
   // expressions, as during a deploy. The process that started last wins, because it runs the new release. Older
   // processes replace its expression only when that seems abandoned.
   const setsNext =
-    own.isNew || (isSame ? added.length + takenBack > 0 || hasPassed(0) : hasPassed(ABANDONED_MS))
+    ownState.isNew || (isSame ? added.length + takenBack > 0 || hasPassed(0) : hasPassed(ABANDONED_MS))
   const result: ScheduleRecord = {
     ...record,
     ...(setsNext && { cron, timeZone, nextMs: timetable.next(nowMs) ?? null }),

@@ -34,14 +34,14 @@ export class Page {
   }
 
   /** Continues with the versions of `keep`, as `KeptKey.stretch` selects them. Returns the fields that say where the page ends. */
-  addKept(kept: KeptKey | undefined, through: Revision, expected: Revision | undefined): Partial<History> {
-    if (kept === undefined) return {}
-    const { versions, beforeGap } = kept.stretch(through, expected)
+  addKept(keptKey: KeptKey | undefined, through: Revision, expected: Revision | undefined): Partial<History> {
+    if (keptKey === undefined) return {}
+    const { versions, beforeGap } = keptKey.stretch(through, expected)
     const gap = beforeGap === undefined ? {} : { beforeGap }
     let reach: Partial<History> = {}
     for (const version of versions) {
       const { revision, change, uncompressedBytes } = version
-      const read = (): unknown => kept.value(version)
+      const read = (): unknown => keptKey.value(version)
       if (change === undefined)
         return { ...reach, ...this.earliest(revision, read, uncompressedBytes), ...gap }
       const { previousRevision, seenAfter: _, ...facts } = change

@@ -69,8 +69,8 @@ export class Tickets {
     this.#reserve(owner)
     const id = randomBytes(12).toString('base64url')
     const key = randomBytes(32)
-    const kept: StoredTicket = token === undefined ? {} : { sealed: encrypt(token, key) }
-    await this.#space.put(keyOf(owner, id), kept, { ttl: FIRST_SECONDS })
+    const storedTicket: StoredTicket = token === undefined ? {} : { sealed: encrypt(token, key) }
+    await this.#space.put(keyOf(owner, id), storedTicket, { ttl: FIRST_SECONDS })
     return { ticket: `${owner}.${id}.${key.toString('base64url')}`, expiresIn: FIRST_SECONDS }
   }
 
@@ -105,30 +105,30 @@ export class Tickets {
     const [, owner, id, secret] = TICKET_FORMAT.exec(ticket) ?? []
     if (owner === undefined) throw invalidTicket(`ticket: it has an invalid format. ${NEW_TICKET}`)
     const key = keyOf(owner, id!)
-    const found = await this.#space.getEntry<StoredTicket>(key)
-    const token = found && decrypt(found.value.sealed, Buffer.from(secret!, 'base64url'))
-    if (found === undefined || token === null) throw invalidTicket(UNKNOWN)
-    const kept = { ...found.value, stream: digest(stream) }
-    const isFirst = found.value.stream === undefined
-    if (!isFirst && found.value.stream !== kept.stream) throw invalidTicket(OTHER_STREAM)
+    const entry = await this.#space.getEntry<StoredTicket>(key)
+    const token = entry && decrypt(entry.value.sealed, Buffer.from(secret!, 'base64url'))
+    if (entry === undefined || token === null) throw invalidTicket(UNKNOWN)
+    const boundTicket = { ...entry.value, stream: digest(stream) }
+    const isFirst = entry.value.stream === undefined
+    if (!isFirst && entry.value.stream !== boundTicket.stream) throw invalidTicket(OTHER_STREAM)
     // Skip the write below if the ticket is bound already, and its TTL was extended within the last `RENEW_MS`.
-    const isKept = !isFirst && (found.ttl ?? 0) > KEPT_SECONDS - RENEW_MS / 1000
+    const isKept = !isFirst && (entry.ttl ?? 0) > KEPT_SECONDS - RENEW_MS / 1000
     // If the stored ticket has changed since the read, check again from the start. A concurrent request may have bound
     // the ticket first, and its selection then counts.
-    if (!isKept && !(await this.#keep(key, kept, found.revision))) return this.admit(ticket, stream)
+    if (!isKept && !(await this.#keep(key, boundTicket, entry.revision))) return this.admit(ticket, stream)
     let keptMs = this.#clock.monotonicMs()
     const renewIfDue = (): void => {
       if (this.#clock.monotonicMs() - keptMs < RENEW_MS) return
       keptMs = this.#clock.monotonicMs()
       // Ignore a failure, as when there is no leader. The ticket lasts for days, so the next renewal is soon enough.
-      this.#keep(key, kept, this.#space.local.revision(key)).catch(() => undefined)
+      this.#keep(key, boundTicket, this.#space.local.revision(key)).catch(() => undefined)
     }
     return { token, id: `ticket ${id}`, renewIfDue }
   }
 
   /** Writes the ticket with the TTL `KEPT_SECONDS`. Returns false instead if it has changed since this revision. */
-  async #keep(key: string, kept: StoredTicket, revision: number): Promise<boolean> {
-    const success = [{ op: 'put', key, value: kept as Value, ttl: KEPT_SECONDS }] as const
+  async #keep(key: string, ticket: StoredTicket, revision: number): Promise<boolean> {
+    const success = [{ op: 'put', key, value: ticket as Value, ttl: KEPT_SECONDS }] as const
     return (await this.#space.txn({ compare: [{ key, revision }], success })).succeeded
   }
 }

@@ -51,17 +51,18 @@ export async function eraseCompacted(table: VersionTable, through: Revision = 0)
  * keeps any more. A prefix that is missing from this member's option `keep` may still be in another member's. Each
  * member rewrites the cursors of its prefixes daily, so a prefix with a recent cursor counts as kept.
  *
- * @param own the prefixes that this member keeps.
+ * @param ownPrefixes the prefixes that this member keeps.
  */
 export async function removeAbandoned(
   table: VersionTable,
-  own: readonly string[],
+  ownPrefixes: readonly string[],
   wallMs: number,
 ): Promise<void> {
   const isOld = (time = 0): boolean => wallMs - time > ABANDONED_MS
-  const isWanted = (prefix: string): boolean => own.includes(prefix) || !isOld(table.cursor(prefix)?.time)
+  const isWanted = (prefix: string): boolean =>
+    ownPrefixes.includes(prefix) || !isOld(table.cursor(prefix)?.time)
   const ids = await allIds(table)
-  const wanted = [...own, ...table.prefixes().filter(isWanted)]
+  const wanted = [...ownPrefixes, ...table.prefixes().filter(isWanted)]
   await table.update({
     ids,
     versions(id, stored) {
@@ -108,12 +109,12 @@ export async function evict(table: VersionTable): Promise<void> {
       // key has the changes 90 and 80, and the version 70 that 80 has replaced. Evicting the change 80 frees only the
       // version 70, because 90 still needs the version 80. Evicting 90 then frees both 80 and 90.
       // - `replaced`: the size of the version that this change has replaced, if the table has it.
-      // - `own`: the size of this change's own version, unless the next newer change needs it.
+      // - `ownBytes`: the size of this change's own version, unless the next newer change needs it.
       const replaced =
         versions[at + 1]?.revision === change.previousRevision ? weightOf(id, versions[at + 1]!) : 0
-      const own = versions[at - 1]?.change?.previousRevision === revision ? 0 : weightOf(id, version)
-      bytes += own + replaced
-      candidates.push({ id, revision, freedBytes: own + replaced, rank: at === 0 ? -revision : bytes })
+      const ownBytes = versions[at - 1]?.change?.previousRevision === revision ? 0 : weightOf(id, version)
+      bytes += ownBytes + replaced
+      candidates.push({ id, revision, freedBytes: ownBytes + replaced, rank: at === 0 ? -revision : bytes })
     }
   }
   // For each key's id, the revision up to which its changes are evicted.

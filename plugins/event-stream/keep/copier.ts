@@ -164,10 +164,10 @@ export class Copier {
 
   /** Splits a batch into one batch for each key under the prefix. Skips the special keys that carry `db.publish`. */
   #byKey({ revision, clusterTime, wallTime, changes: all }: ChangeBatch): ChangeBatch[] {
-    const own = all.filter(({ key }) => key.startsWith(this.prefix) && channelOfKey(key) === undefined)
+    const ownChanges = all.filter(({ key }) => key.startsWith(this.prefix) && channelOfKey(key) === undefined)
     // A touch renews a key's TTL, and leaves its value as it is. The log may record a touch without that value, which a
     // version needs. Such a touch is skipped, which leaves a gap in the key's history.
-    const whole = own.filter(({ type, valueBytes }) => type !== 'touch' || valueBytes > 0)
+    const whole = ownChanges.filter(({ type, valueBytes }) => type !== 'touch' || valueBytes > 0)
     const groups = Map.groupBy(whole, ({ key }) => key).values()
     return Array.from(groups, (changes) => ({ revision, clusterTime, wallTime, changes }))
   }
@@ -262,8 +262,8 @@ export class Copier {
           const isDue = this.#isOld(cursor) || ((cursor?.through ?? 0) < through && this.#isBehind(cursor))
           // Leave the cursor alone if nothing needs writing, or if the whole round is from before a restore.
           if ((ids.length === 0 && !isDue) || through < table.restoredAt) return undefined
-          const own = { after: Math.min(this.#seenAfter, through), through }
-          return [this.prefix, { ...joined(cursor ?? own, own), time: this.#ctx.clock.wallMs() }]
+          const ownRange = { after: Math.min(this.#seenAfter, through), through }
+          return [this.prefix, { ...joined(cursor ?? ownRange, ownRange), time: this.#ctx.clock.wallMs() }]
         },
       },
       () => this.#owner.makeRoom(),

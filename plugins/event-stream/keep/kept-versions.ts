@@ -84,7 +84,10 @@ export class KeptVersions {
     ctx.onReady(() => {
       // Skip a prefix that a shorter one covers. With `app/` and `app/flags/`, only `app/` gets a copier.
       this.#copiers = [...new Set(prefixes)]
-        .filter((prefix) => !prefixes.some((other) => other !== prefix && prefix.startsWith(other)))
+        .filter(
+          (prefix) =>
+            !prefixes.some((otherPrefix) => otherPrefix !== prefix && prefix.startsWith(otherPrefix)),
+        )
         .map((prefix) => new Copier(ctx, this.table, prefix, versions, owner))
       // The loop rejects when the plugin closes, which aborts its pause.
       this.#run().catch(() => undefined)
@@ -111,8 +114,10 @@ export class KeptVersions {
     const cursors = table
       .prefixes()
       .flatMap((prefix) => (key.startsWith(prefix) && table.cursor(prefix)) || [])
-    const own = this.#copiers.filter(({ prefix }) => key.startsWith(prefix)).map((one) => one.copiedOf(key))
-    return new KeptKey(table, key, [...cursors, ...own])
+    const copiedRanges = this.#copiers
+      .filter(({ prefix }) => key.startsWith(prefix))
+      .map((copier) => copier.copiedOf(key))
+    return new KeptKey(table, key, [...cursors, ...copiedRanges])
   }
 
   /** Whether the store has kept versions, or this member may add some. */

@@ -297,9 +297,9 @@ function* stepsBetween(id: string, stored: readonly Version[], wanted: readonly 
     const writes = [VERSIONS, VALUES].map((folder) => writeOf(folder + nameOf(id, version.revision), null))
     yield { writes, addedBytes: -weightOf(id, version) }
   }
-  const known = new Map(stored.map((version) => [version.revision, version]))
+  const storedByRevision = new Map(stored.map((version) => [version.revision, version]))
   for (const { encoded, ...version } of wanted.toReversed()) {
-    const before = known.get(version.revision)
+    const before = storedByRevision.get(version.revision)
     // A stored version is written again only if it gains or loses `change`, the description of the write that made it.
     if (before !== undefined && before.change?.type === version.change?.type) continue
     const name = nameOf(id, version.revision)

@@ -53,32 +53,32 @@ export function versionsIn(batch: ChangeBatch, seenAfter: Revision): Version[] {
   const first = batch.changes[0] as EncodedChange
   const last = batch.changes.at(-1) as EncodedChange
   const { revision, ...facts } = factsOf(batch)
-  const made: Version = {
+  const newVersion: Version = {
     revision,
     bytes: last.valueBytes,
     uncompressedBytes: last.uncompressedValueBytes,
     change: { ...facts, previousRevision: first.previousRevision, seenAfter },
     encoded: last.stored('value'),
   }
-  if (first.previousBytes === 0) return [made]
+  if (first.previousBytes === 0) return [newVersion]
   const replaced: Version = {
     revision: first.previousRevision,
     bytes: first.previousBytes,
     uncompressedBytes: first.uncompressedPreviousBytes,
     encoded: first.stored('previous'),
   }
-  return [made, replaced]
+  return [newVersion, replaced]
 }
 
 /**
- * Merges two lists into one that has each revision once. If both have a revision, the version in `known` wins, unless
- * it has only a value and the version in `added` has a `change`.
+ * Merges two lists into one that has each revision once. If both have a revision, the version in `knownVersions`
+ * wins, unless it has only a value and the version in `added` has a `change`.
  */
-export function merged(known: readonly Version[], added: readonly Version[]): Version[] {
-  const all = new Map(known.map((version) => [version.revision, version]))
+export function merged(knownVersions: readonly Version[], added: readonly Version[]): Version[] {
+  const all = new Map(knownVersions.map((version) => [version.revision, version]))
   for (const version of added) {
-    const found = all.get(version.revision)
-    if (found === undefined || (found.change === undefined && version.change !== undefined))
+    const knownVersion = all.get(version.revision)
+    if (knownVersion === undefined || (knownVersion.change === undefined && version.change !== undefined))
       all.set(version.revision, version)
   }
   return [...all.values()].sort((a, b) => b.revision - a.revision)
@@ -89,16 +89,17 @@ export function merged(known: readonly Version[], added: readonly Version[]): Ve
  * replaced. A version that is kept only as such a replaced value is returned without its `change`.
  */
 export function retained(versions: readonly Version[], after: Revision, count = Infinity): Version[] {
-  const kept: Version[] = []
+  const keptVersions: Version[] = []
   let changes = 0
   for (const version of versions) {
-    if (version.change !== undefined && version.revision > after && changes++ < count) kept.push(version)
-    else if (kept.at(-1)?.change?.previousRevision === version.revision) {
+    if (version.change !== undefined && version.revision > after && changes++ < count)
+      keptVersions.push(version)
+    else if (keptVersions.at(-1)?.change?.previousRevision === version.revision) {
       const { change, ...value } = version
-      kept.push(change === undefined ? version : value)
+      keptVersions.push(change === undefined ? version : value)
     }
   }
-  return kept
+  return keptVersions
 }
 
 /** Whether the key was deleted or has expired in this version. */

@@ -34,11 +34,11 @@ export class ChannelIndex<T> {
 
   /** An item that is registered under one pattern occurs once. */
   find(channel: string): T[] {
-    const found = [...(this.#byName.get(channel) ?? [])]
+    const matches = [...(this.#byName.get(channel) ?? [])]
     for (const length of this.#lengths) {
       const items = length <= channel.length ? this.#byPrefix.get(channel.slice(0, length)) : undefined
-      for (const item of items ?? []) found.push(item)
+      for (const item of items ?? []) matches.push(item)
     }
-    return found
+    return matches
   }
 }

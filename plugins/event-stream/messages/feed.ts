@@ -156,16 +156,16 @@ export class Feed {
     if (this.subscribers.size === 0) return 'done'
     this.#forgetStream()
     const patterns = this.#patterns()
-    const asked = this.#isExact ? patterns : coverOf(patterns)
-    this.#isWidened = asked !== patterns
+    const streamPatterns = this.#isExact ? patterns : coverOf(patterns)
+    this.#isWidened = streamPatterns !== patterns
     const newcomers = new Newcomers(this.#clock, () => this.reopen())
     const stream: Stream = { cover: new ChannelIndex<true>(), newcomers, position: Infinity }
-    for (const pattern of asked) stream.cover.add(pattern, true)
+    for (const pattern of streamPatterns) stream.cover.add(pattern, true)
     for (const { position } of this.subscribers) stream.position = Math.min(stream.position, position)
     this.#stream = stream
     const { position: after } = stream
     const namesOf = (isPrefix: boolean): string[] =>
-      asked.filter((one) => one.isPrefix === isPrefix).map(({ name }) => name)
+      streamPatterns.filter((pattern) => pattern.isPrefix === isPrefix).map(({ name }) => name)
     const marked = this.#marked
     const afterMark = marked?.revision === after ? marked.mark : undefined
     const input = {

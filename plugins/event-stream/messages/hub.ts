@@ -44,10 +44,10 @@ export class Hub implements SubscriberOwner, FeedOwner {
   #newest: Revision = 0
 
   /** Returns the caller's hub, and creates it if necessary. `add` must follow, or an empty hub would stay in `hubs`. */
-  static of(ctx: MethodContext, given: Store): Hub {
+  static of(ctx: MethodContext, callerStore: Store): Hub {
     // A client that connects lazily tells who its caller is only in stores that are derived from it after it has
     // connected. So derive one now.
-    const store = given.with({})
+    const store = callerStore.with({})
     const key = callerKey(store)
     if (!hubs.has(key)) hubs.set(key, new Hub(key, ctx, store))
     return hubs.get(key)!

@@ -84,15 +84,15 @@ interface Operations {
 export const pubsubOf = (store: Store): Operations => (store as unknown as { pubsub: Operations }).pubsub
 
 /**
- * Returns `found` if it is a valid channel name or prefix. Only a prefix may be empty.
+ * Returns `input` if it is a valid channel name or prefix. Only a prefix may be empty.
  *
  * @throws `INVALID_ARGUMENT`
  */
-export function checkChannel(call: string, field: 'channel' | 'prefix', found: unknown): string {
+export function checkChannel(call: string, field: 'channel' | 'prefix', input: unknown): string {
   const least = field === 'channel' ? 1 : 0
-  const isText = typeof found === 'string' && found.isWellFormed()
-  if (isText && found.length >= least && Buffer.byteLength(found) <= MAX_CHANNEL_BYTES) return found
-  throw invalidArgument(field, found, `a string of ${least} to ${MAX_CHANNEL_BYTES} bytes`, { prefix: call })
+  const isText = typeof input === 'string' && input.isWellFormed()
+  if (isText && input.length >= least && Buffer.byteLength(input) <= MAX_CHANNEL_BYTES) return input
+  throw invalidArgument(field, input, `a string of ${least} to ${MAX_CHANNEL_BYTES} bytes`, { prefix: call })
 }
 
 /** Matches a message's key as the text of an error quotes it. */

@@ -82,9 +82,12 @@ export async function subscribe(
 }
 
 /** Checks the argument `channel`, which is either the name of a channel or `{ prefix }`. */
-function patternOf(given: unknown): ChannelPattern {
-  if (typeof given !== 'object' || given === null || Array.isArray(given))
-    return { name: checkChannel('subscribe', 'channel', given), isPrefix: false }
-  checkFields(given, ['prefix'], 'channel', { prefix: 'subscribe' })
-  return { name: checkChannel('subscribe', 'prefix', (given as { prefix?: unknown }).prefix), isPrefix: true }
+function patternOf(channel: unknown): ChannelPattern {
+  if (typeof channel !== 'object' || channel === null || Array.isArray(channel))
+    return { name: checkChannel('subscribe', 'channel', channel), isPrefix: false }
+  checkFields(channel, ['prefix'], 'channel', { prefix: 'subscribe' })
+  return {
+    name: checkChannel('subscribe', 'prefix', (channel as { prefix?: unknown }).prefix),
+    isPrefix: true,
+  }
 }

@@ -26,15 +26,15 @@ const checkMirrorOptions = optionsCheck({
     ...OF_WAITS,
     prefix: {
       expected: 'a string such as "flags/"',
-      accepts: (found) => typeof found === 'string',
+      accepts: (input) => typeof input === 'string',
       isRequired: true,
     },
     stripPrefix: 'boolean',
     localExpiry: 'boolean',
     schema: {
       expected: 'a Standard Schema, such as one of zod or valibot',
-      accepts: (found) =>
-        typeof (found as StandardSchema<unknown> | null)?.['~standard']?.validate === 'function',
+      accepts: (input) =>
+        typeof (input as StandardSchema<unknown> | null)?.['~standard']?.validate === 'function',
     },
     heartbeatMs: { minimum: 100, maximum: 60_000 },
     // A Map holds 2^24 entries, and one update may add as many again as the mirror has.

@@ -80,7 +80,7 @@ function parametersOf({ params, query, headers, examples = [] }: Route): Json[] 
   const of = (
     schema: JsonSchema | undefined,
     where: string,
-    given: Readonly<Record<string, unknown>> | undefined,
+    exampleValues: Readonly<Record<string, unknown>> | undefined,
   ) =>
     Object.entries((schema?.['properties'] ?? {}) as Record<string, Json>).map(
       ([name, { description, ...shape }]) => ({
@@ -89,7 +89,7 @@ function parametersOf({ params, query, headers, examples = [] }: Route): Json[] 
         required: where === 'path' || ((schema?.['required'] ?? []) as readonly string[]).includes(name),
         ...(description !== undefined && { description }),
         schema: shape,
-        ...(given?.[name] !== undefined && { example: given[name] }),
+        ...(exampleValues?.[name] !== undefined && { example: exampleValues[name] }),
       }),
     )
   const fromHeaders = Object.entries(headers ?? {}).map(([name, { description, schema }]) => ({
@@ -122,11 +122,11 @@ function bodyOf({ body, bodyTypes = [], hasStream, examples = [] }: Route): Json
 }
 
 function responsesOf(route: Route): Json {
-  const own = Object.entries(route.responses).map(([status, response]) => [
+  const ownResponses = Object.entries(route.responses).map(([status, response]) => [
     status,
     responseOf(Number(status), response, route),
   ])
-  return { ...Object.fromEntries(own), ...commonResponses(route) }
+  return { ...Object.fromEntries(ownResponses), ...commonResponses(route) }
 }
 
 /**

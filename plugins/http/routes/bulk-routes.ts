@@ -78,8 +78,8 @@ async function bulkGet(call: RouteCall): Promise<unknown> {
   // `getManyAsEntries` does not return the revision at which it has read. `notingRevision` adds an option that makes
   // the read store it in `moment`. `call.memory.options` counts the values against the node's memory budget for reads.
   const moment: { revision: Revision | undefined } = { revision: undefined }
-  const found = await getManyAsEntries(call.store, keys, notingRevision(call.memory.options, moment))
-  const entries = new Map(keys.map((at, place) => [at, found[place]]))
+  const entryList = await getManyAsEntries(call.store, keys, notingRevision(call.memory.options, moment))
+  const entries = new Map(keys.map((at, place) => [at, entryList[place]]))
   return answer({
     headers: { 'concord-revision': String(moment.revision) },
     json: jsonFields(entries, (entry) => foundText(entry, withTtl)),
@@ -100,14 +100,14 @@ async function bulkDelete(call: RouteCall): Promise<unknown> {
   return keys.map((at, place) => ({ key: at, status: 'ok', deleted: results[place]!.deleted }))
 }
 
-/** Builds the response to a bulk put: `"ok"` for each key. `made` is the revision that the write has created. */
-function allDone(items: readonly { readonly key: string }[], made: number): unknown {
+/** Builds the response to a bulk put: `"ok"` for each key. `newRevision` is the revision that the write has created. */
+function allDone(items: readonly { readonly key: string }[], newRevision: number): unknown {
   const json = jsonObject(new Map(items.map(({ key: at }) => [at, '"ok"'] as const)))
-  return answer({ headers: { 'concord-revision': String(made) }, json })
+  return answer({ headers: { 'concord-revision': String(newRevision) }, json })
 }
 
-function notEmpty(items: readonly unknown[], what: string): void {
-  if (items.length === 0) throw new HttpError('INVALID_REQUEST', `${what} list cannot be empty`)
+function notEmpty(items: readonly unknown[], listName: string): void {
+  if (items.length === 0) throw new HttpError('INVALID_REQUEST', `${listName} list cannot be empty`)
 }
 
 const keys = {

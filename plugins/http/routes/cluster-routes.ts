@@ -19,20 +19,20 @@ async function status(call: RouteCall): Promise<unknown> {
 }
 
 /** The fields that clients of the original Elixir library expect, and all others. */
-export function statusData(found: Status): object {
-  const { node, clusterId, storage, members, leader, keys, ...rest } = found
+export function statusData(status: Status): object {
+  const { node, clusterId, storage, members, leader, keys, ...rest } = status
   const nodes = members.map((member) => ({
     id: member.id,
     name: member.name,
     address: member.address,
     status: member.leader ? 'leader' : member.role === 'voter' ? 'follower' : member.role,
   }))
-  const { dir: _, location: _location, ...kept } = storage
+  const { dir: _, location: _location, ...publicStorage } = storage
   return {
     node: node.name,
     id: node.id,
     cluster: { id: clusterId, leader, nodes },
-    storage: { ...kept, size: keys },
+    storage: { ...publicStorage, size: keys },
     ...rest,
   }
 }

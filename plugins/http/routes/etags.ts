@@ -45,9 +45,9 @@ export const onlyReads = ({ effect, method }: Route): boolean =>
 export function refuseUncheckedCondition(route: Route, headers: RouteCall['headers']): void {
   if (onlyReads(route)) return
   for (const [field, name] of CONDITION_HEADERS) {
-    const found = headerText(headers[field])
-    if (found === undefined || route.headers?.[field] !== undefined) continue
-    const text = `${name}: found ${abridge(found)}, expected no such header, because this route cannot check it. To write several keys under a condition, use "compare" of POST /api/v1/txn`
+    const condition = headerText(headers[field])
+    if (condition === undefined || route.headers?.[field] !== undefined) continue
+    const text = `${name}: found ${abridge(condition)}, expected no such header, because this route cannot check it. To write several keys under a condition, use "compare" of POST /api/v1/txn`
     throw new HttpError('INVALID_REQUEST', text)
   }
 }
@@ -120,8 +120,8 @@ export function conditionError(
   current: Entry | undefined,
   reason = current === undefined ? 'absent' : 'if-none-match' in call.headers ? 'present' : 'changed',
 ): HttpError {
-  const found = current === undefined ? 'it is absent' : `it is at revision ${current.revision}`
-  const message = `the condition on ${JSON.stringify(key)} does not hold: ${found}${weakTagHint(call)}`
+  const keyState = current === undefined ? 'it is absent' : `it is at revision ${current.revision}`
+  const message = `the condition on ${JSON.stringify(key)} does not hold: ${keyState}${weakTagHint(call)}`
   const details = {
     reason,
     revision: current?.revision ?? 0,

@@ -33,8 +33,8 @@ export class LeaderRedirect {
     const url = this.#known?.term === term ? this.#known.url : await this.#fetchLeaderUrl(leader, term)
     const details = { leader: name }
     if (url === undefined) {
-      const why = `${name} is the leader, and the URL of its HTTP API is not known: set plugins.http.advertise on that node`
-      throw new ConcordError('NOT_LEADER', why, { details })
+      const text = `${name} is the leader, and the URL of its HTTP API is not known: set plugins.http.advertise on that node`
+      throw new ConcordError('NOT_LEADER', text, { details })
     }
     const headers = { location: url + path }
     throw new HttpError('NOT_LEADER', `${name} is the leader: send the request to ${url}`, {
@@ -44,8 +44,8 @@ export class LeaderRedirect {
   }
 
   async #fetchLeaderUrl(leader: string, term: number): Promise<string | undefined> {
-    const found = (await this.#store.cluster.status()).find(({ id }) => id === leader)
-    const url = found && reachableAt(found.state?.urls?.['http'], found.address)
+    const member = (await this.#store.cluster.status()).find(({ id }) => id === leader)
+    const url = member && reachableAt(member.state?.urls?.['http'], member.address)
     if (url !== undefined) this.#known = { term, url }
     return url
   }

@@ -51,9 +51,9 @@ async function list(call: RouteCall): Promise<unknown> {
 
 /** Parameters that have no effect here are refused instead of ignored. */
 function checkNotCombined(name: string, { query }: RouteCall, others: readonly string[]): void {
-  const found = others.find((other) => query[other] !== undefined && query[other] !== false)
-  if (found !== undefined)
-    throw new HttpError('INVALID_REQUEST', `query: ${found} cannot be combined with ${name}`)
+  const conflict = others.find((parameter) => query[parameter] !== undefined && query[parameter] !== false)
+  if (conflict !== undefined)
+    throw new HttpError('INVALID_REQUEST', `query: ${conflict} cannot be combined with ${name}`)
 }
 
 const valueOnly: Shape = ({ value }) => valueText(value)

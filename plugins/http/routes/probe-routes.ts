@@ -43,32 +43,32 @@ interface Check {
   readonly text: string
 }
 
-const isOnPostgres = (known: Status | Error | undefined): boolean =>
-  !(known instanceof Error) && known?.storage.kind === 'postgres'
+const isOnPostgres = (status: Status | Error | undefined): boolean =>
+  !(status instanceof Error) && status?.storage.kind === 'postgres'
 
 /** Runs the checks of `/readyz`. `started` must come first, because `/startupz` uses only the first check. */
 async function readiness(node: NodeHealth): Promise<Check[]> {
-  const known = await node.status().catch((error: unknown) => error as Error)
+  const status = await node.status().catch((error: unknown) => error as Error)
   const checks = [
-    { name: 'started', ok: known !== undefined, text: 'the log and the snapshot have been read' },
+    { name: 'started', ok: status !== undefined, text: 'the log and the snapshot have been read' },
     { name: 'serving', ok: !node.isDraining, text: 'the node is not shutting down' },
   ]
   // The node refuses calls, including `status`. The remaining checks need the status, so they are left out.
-  if (known instanceof Error) return [...checks, { name: 'open', ok: false, text: known.message }]
+  if (status instanceof Error) return [...checks, { name: 'open', ok: false, text: status.message }]
   // If the node is not ready, the text of the check `applied` ends with the reason, in the form "(readiness: lagging,
   // waits for …)". If no leader is known, no reason is added, because the failed check `leader` already gives it.
-  const cause = known?.readiness === 'lagging' ? `, waits for ${known.waitsFor}` : ''
+  const cause = status?.readiness === 'lagging' ? `, waits for ${status.waitsFor}` : ''
   const state =
-    known?.ready === false && known.leader != null ? ` (readiness: ${known.readiness}${cause})` : ''
+    status?.ready === false && status.leader != null ? ` (readiness: ${status.readiness}${cause})` : ''
   return [
     ...checks,
     { name: 'open', ok: true, text: 'the node accepts calls' },
-    isOnPostgres(known)
-      ? { name: 'database', alias: 'leader', ok: known?.leader != null, text: 'the database responds' }
-      : { name: 'leader', ok: known?.leader != null, text: 'a leader is known' },
+    isOnPostgres(status)
+      ? { name: 'database', alias: 'leader', ok: status?.leader != null, text: 'the database responds' }
+      : { name: 'leader', ok: status?.leader != null, text: 'a leader is known' },
     {
       name: 'applied',
-      ok: known?.ready === true,
+      ok: status?.ready === true,
       text: `everything that was committed before the start has been applied${state}`,
     },
   ]
@@ -103,10 +103,11 @@ const text = (status: number, body: string) =>
  */
 async function health(node: NodeHealth, now: () => number): Promise<unknown> {
   const timestamp = new Date(now()).toISOString()
-  const known = await node.status().catch((error: unknown) => error as Error)
-  const refusal = known instanceof Error ? known : undefined
-  const { leader = null, members = [] } = known === undefined || known instanceof Error ? {} : known
-  const lacking = isOnPostgres(known) ? 'no database' : 'no leader'
+  const nodeStatus = await node.status().catch((error: unknown) => error as Error)
+  const refusal = nodeStatus instanceof Error ? nodeStatus : undefined
+  const { leader = null, members = [] } =
+    nodeStatus === undefined || nodeStatus instanceof Error ? {} : nodeStatus
+  const lacking = isOnPostgres(nodeStatus) ? 'no database' : 'no leader'
   const cluster = {
     status: refusal !== undefined ? 'takes no calls' : leader === null ? lacking : 'ok',
     nodes: members.map(({ name }) => name),

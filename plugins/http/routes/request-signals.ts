@@ -10,12 +10,12 @@ const controllers = new WeakMap<AbortSignal, AbortController>()
 export class RequestSignals {
   readonly #ofNode: AbortSignal
   readonly #all = new Set<WeakRef<AbortController>>()
-  readonly #collected = new FinalizationRegistry<WeakRef<AbortController>>((one) => this.#all.delete(one))
+  readonly #collected = new FinalizationRegistry<WeakRef<AbortController>>((ref) => this.#all.delete(ref))
 
   constructor(ofNode: AbortSignal) {
     this.#ofNode = ofNode
     ofNode.addEventListener('abort', () => {
-      for (const one of this.#all) one.deref()?.abort(ofNode.reason)
+      for (const ref of this.#all) ref.deref()?.abort(ofNode.reason)
     })
   }
 
@@ -23,10 +23,10 @@ export class RequestSignals {
   create(): AbortController {
     const abort = new AbortController()
     if (this.#ofNode.aborted) abort.abort(this.#ofNode.reason)
-    const one = new WeakRef(abort)
+    const ref = new WeakRef(abort)
     controllers.set(abort.signal, abort)
-    this.#all.add(one)
-    this.#collected.register(abort, one)
+    this.#all.add(ref)
+    this.#collected.register(abort, ref)
     return abort
   }
 }

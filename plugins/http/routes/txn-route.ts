@@ -44,8 +44,8 @@ async function transact(call: RouteCall): Promise<unknown> {
  */
 function* resultText({ succeeded, revision: at, results }: TxnResult): Generator<string> {
   let before = `{"succeeded":${succeeded},"revision":${at},"results":[`
-  for (const one of results) {
-    yield before + JSON.stringify(toJson('entry' in one ? { entry: one.entry ?? null } : one))
+  for (const result of results) {
+    yield before + JSON.stringify(toJson('entry' in result ? { entry: result.entry ?? null } : result))
     before = ','
   }
   // Without results, the loop has not run, so `before` still holds the beginning of the text.
@@ -57,10 +57,10 @@ function* resultText({ succeeded, revision: at, results }: TxnResult): Generator
  * so the client writes them in forms such as `{"$bigint": "12"}`. `fromJson` converts these forms in the `value` of a
  * put, and in the `by` of an increment.
  */
-function operationOf(given: Record<string, unknown>): TxnOperation {
-  const operation = { ...given }
-  if ('value' in given) operation['value'] = fromJson(given['value'])
-  if ('by' in given) operation['by'] = fromJson(given['by'])
+function operationOf(json: Record<string, unknown>): TxnOperation {
+  const operation = { ...json }
+  if ('value' in json) operation['value'] = fromJson(json['value'])
+  if ('by' in json) operation['by'] = fromJson(json['by'])
   return operation as unknown as TxnOperation
 }
 

@@ -8,8 +8,8 @@ import type { Clock } from '../../../engine/plugin.ts'
 
 /** The ticks stay fast for as long as the result is kept. */
 export function keepTicksFast(clock: Clock): object {
-  const kept: { tick?: object } = {}
+  const holder: { tick?: object } = {}
   // Bun does not use V8, and does not implement the function.
-  if (process.versions['bun'] === undefined) clock.endOfTick?.(() => (kept.tick = executionAsyncResource()))
-  return kept
+  if (process.versions['bun'] === undefined) clock.endOfTick?.(() => (holder.tick = executionAsyncResource()))
+  return holder
 }

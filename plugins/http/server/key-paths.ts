@@ -40,7 +40,7 @@ export function keySlashEncoder(offered: readonly OfferedRoute[]): (url: string)
     // Whatever the method: `DELETE /kv/a/ttl` is a mistake, and must not delete the key `a/ttl`.
     if (segments === undefined || templates.some((template) => fits(template, segments))) return url
     const ending = endings.find(
-      (one) => one.length < segments.length && fits(one, segments.slice(-one.length)),
+      (candidate) => candidate.length < segments.length && fits(candidate, segments.slice(-candidate.length)),
     )
     const keySegments = segments.length - (ending?.length ?? 0)
     if (segments.slice(0, keySegments).some(isAmbiguous)) return url

@@ -110,22 +110,22 @@ export class Listeners {
     const { host, port } = this.#owner.config
     const [first] = this.#servers
     await listening(first!, { host: hostToBind(host), port, exclusive: !isShared })
-    const found = first!.address() as AddressInfo
-    if (host === 'localhost') await this.#listenToOthers(found, isShared)
-    return found
+    const address = first!.address() as AddressInfo
+    if (host === 'localhost') await this.#listenToOthers(address, isShared)
+    return address
   }
 
   /**
-   * Starts a server for each address of `localhost` other than `found`, where the first server listens. A failure does
-   * not stop the node, because the first server works. If the machine merely lacks the address, as when IPv6 is off,
-   * the failure is not even logged.
+   * Starts a server for each address of `localhost` other than `firstAddress`, where the first server listens. A
+   * failure does not stop the node, because the first server works. If the machine merely lacks the address, as when
+   * IPv6 is off, the failure is not even logged.
    */
-  async #listenToOthers(found: AddressInfo, isShared: boolean): Promise<void> {
+  async #listenToOthers(firstAddress: AddressInfo, isShared: boolean): Promise<void> {
     const all = await lookup('localhost', { all: true }).catch(() => [])
-    for (const address of new Set(all.map((one) => one.address))) {
-      if (address === found.address) continue
+    for (const address of new Set(all.map((record) => record.address))) {
+      if (address === firstAddress.address) continue
       const server = this.#add()
-      const place = { host: address, port: found.port, exclusive: !isShared }
+      const place = { host: address, port: firstAddress.port, exclusive: !isShared }
       await listening(server, place).catch((error: NodeJS.ErrnoException) => {
         if (error.code === 'EADDRNOTAVAIL' || error.code === 'EAFNOSUPPORT') return
         this.#owner.log.warn({ err: error, address }, 'cannot listen on the second address of localhost')

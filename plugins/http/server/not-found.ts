@@ -27,7 +27,7 @@ export function notFoundIn(
     const allowed = patterns.filter(({ pattern }) => pattern.test(path!)).flatMap(({ methods }) => methods)
     if (allowed.length === 0) {
       const plugin = ownerOf(path!)
-      if (plugin !== undefined && !offered.some((one) => one.plugin === plugin))
+      if (plugin !== undefined && !offered.some((offer) => offer.plugin === plugin))
         return pluginNotEnabled(path!, plugin)
       return new HttpError('NOT_FOUND', `API endpoint not found${hint || pathHint(path!, patterns)}`)
     }

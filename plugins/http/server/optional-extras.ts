@@ -16,7 +16,7 @@ export async function addCorsAndRateLimit(
     // Normalized as browsers send it: lower case, and without the default port.
     const origin = corsOrigins.includes('*')
       ? '*'
-      : corsOrigins.map((each) => URL.parse(each)?.origin ?? each)
+      : corsOrigins.map((rawOrigin) => URL.parse(rawOrigin)?.origin ?? rawOrigin)
     await app.register(peers.cors, {
       origin,
       methods: ['GET', 'HEAD', 'PUT', 'POST', 'PATCH', 'DELETE'],

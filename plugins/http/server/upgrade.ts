@@ -120,10 +120,10 @@ export class Upgrades {
       this.#open(socket, head)
       this.#authorizeAgain(socket, tokenOf(request.headers))
     } catch (error) {
-      const known = problemOf(error)
-      if (known === undefined)
+      const problem = problemOf(error)
+      if (problem === undefined)
         this.#owner.log.error({ err: error }, 'unhandled error on an upgraded connection')
-      sendError(socket, known ?? { ...INTERNAL_ERROR, outcome: 'not-applied' })
+      sendError(socket, problem ?? { ...INTERNAL_ERROR, outcome: 'not-applied' })
     } finally {
       this.#authorizing.delete(socket)
     }

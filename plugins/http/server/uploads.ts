@@ -42,7 +42,7 @@ export async function* uploadOf(
   }
   uploading.add(socket)
   try {
-    for (let found = await next(); found.done !== true; found = await next()) yield found.value
+    for (let result = await next(); result.done !== true; result = await next()) yield result.value
     reply.removeHeader('connection')
   } finally {
     uploading.delete(socket)

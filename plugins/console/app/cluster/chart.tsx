@@ -79,12 +79,12 @@ export function Chart(props: ChartProps): VNode {
   useEffect(() => {
     const parent = element.current!
     const hooks = { setCursor: [({ cursor }: uPlot) => setPointedAt(cursor.idx)] }
-    const made = (plot.current = new uPlot({ ...optionsOf(props, parent), hooks }, undefined, parent))
-    const observer = new ResizeObserver(() => made.setSize({ width: parent.clientWidth, height: HEIGHT }))
+    const chart = (plot.current = new uPlot({ ...optionsOf(props, parent), hooks }, undefined, parent))
+    const observer = new ResizeObserver(() => chart.setSize({ width: parent.clientWidth, height: HEIGHT }))
     observer.observe(parent)
     return () => {
       observer.disconnect()
-      made.destroy()
+      chart.destroy()
     }
   }, [scheme])
   useEffect(

@@ -29,5 +29,5 @@ export function consoleUrlOf(
 ): string | undefined {
   const url = reportedBy(member)
   if (url === undefined || (LOOPBACK.test(url) && !LOOPBACK.test(pageUrl))) return undefined
-  return members.some((other) => other !== member && reportedBy(other) === url) ? undefined : url
+  return members.some((peer) => peer !== member && reportedBy(peer) === url) ? undefined : url
 }

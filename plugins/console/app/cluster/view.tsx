@@ -25,12 +25,12 @@ export function ClusterView(): VNode {
   /** By member: its calls stay in the charts while it is down. */
   const last = useRef(new Map<string, ConsoleReport>())
   const reports = useMemo(() => {
-    const found = new Map<string, ConsoleReport>()
+    const reportsById = new Map<string, ConsoleReport>()
     for (const { id, state } of data ?? []) {
       const report = state?.reports?.console ?? last.current.get(id)
-      if (report !== undefined) found.set(id, report)
+      if (report !== undefined) reportsById.set(id, report)
     }
-    return (last.current = found)
+    return (last.current = reportsById)
   }, [data])
   if (status === undefined) return <Problem error={NO_READ} />
   const cluster = (members: readonly Member[], isStale: boolean): VNode => (
@@ -132,7 +132,9 @@ function leaderOf(members: readonly Member[]): Member | undefined {
 
 function columnsOf({ status, members, isStale, isDisconnected }: ClusterProps): Column<Member>[] {
   const leader = leaderOf(members)
-  const autopilotMembers = new Map(leader?.state?.reports?.autopilot?.members.map((each) => [each.id, each]))
+  const autopilotMembers = new Map(
+    leader?.state?.reports?.autopilot?.members.map((member) => [member.id, member]),
+  )
   const stateCell = (member: Member): VNode => {
     const { id, role, state } = member
     if (isStale ? isDisconnected && id === status.id : state === null)

@@ -90,11 +90,11 @@ export function Editor({ name, isNew = false, entry, permissions, onWrite }: Edi
   }
 
   async function overwrite(): Promise<void> {
-    const mine: unknown = JSON.parse(jsonOf(draft.text, format))
+    const draftValue: unknown = JSON.parse(jsonOf(draft.text, format))
     const text = (
       <div class="stack">
         <p>Your edit replaces the other change of {label}:</p>
-        <Difference before={entry.value} after={mine} />
+        <Difference before={entry.value} after={draftValue} />
       </div>
     )
     if (await confirm({ title: 'Overwrite the other change?', text, action: 'Overwrite' })) await save(entry)

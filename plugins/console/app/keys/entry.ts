@@ -62,9 +62,9 @@ export async function readEntries(keys: readonly string[], signal: AbortSignal):
   if (keys.length === 0) return []
   try {
     const body = { keys, with_ttl: true }
-    const found = await call<Record<string, Found>>('POST', 'kv/bulk/get', { body, signal })
+    const entries = await call<Record<string, Found>>('POST', 'kv/bulk/get', { body, signal })
     return keys.map((key) => {
-      const { value, revision = 0, ttl } = found[key]!
+      const { value, revision = 0, ttl } = entries[key]!
       return { value, revision, expiresAt: expiryOf(ttl) }
     })
   } catch (error) {

@@ -22,9 +22,9 @@ const startAfter = (next: string | undefined): Progress => ({ items: [], next, e
 
 function marked(name: string, search: string): ComponentChildren {
   const label = labelOf(name)
-  const found = label === name ? searchPattern(search).exec(name) : null
-  if (found === null) return label
-  return [name.slice(0, found.index), <mark>{found[0]}</mark>, name.slice(found.index + found[0].length)]
+  const match = label === name ? searchPattern(search).exec(name) : null
+  if (match === null) return label
+  return [name.slice(0, match.index), <mark>{match[0]}</mark>, name.slice(match.index + match[0].length)]
 }
 
 export function SearchResults({
@@ -68,8 +68,8 @@ export function SearchResults({
   const further = starts.length > 0 ? 'further ' : ''
   const where = prefix && ` below ${quoted(prefix)}`
   const subject = items.length === 1 ? `1 ${further}key` : `${items.length || 'No'} ${further}keys`
-  const found = `${subject}${where} ${items.length === 1 ? 'contains' : 'contain'} ${quoted(search)}.`
-  const result = next === null ? found : `${items.length} ${further}matches. More may follow.`
+  const summary = `${subject}${where} ${items.length === 1 ? 'contains' : 'contain'} ${quoted(search)}.`
+  const result = next === null ? summary : `${items.length} ${further}matches. More may follow.`
   const running = `${isStopped ? 'Stopped after' : 'Searching:'} ${count(examined)} keys${isStopped ? '.' : ' so far…'}`
   return (
     <>

@@ -38,8 +38,8 @@ export function jsonOf(text: string, format: Format): string {
 /** Controls, marks of direction, characters without width, the blank of Braille, and all spaces but the plain one. */
 const INVISIBLE = /(?! )[\p{Cc}\p{Cf}\p{Z}\p{Default_Ignorable_Code_Point}\u2800]/gu
 
-const escaped = (found: string): string =>
-  found.replace(/[^]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)
+const escaped = (character: string): string =>
+  character.replace(/[^]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)
 
 /** As a string of JSON, in which every character can be seen. */
 export const quoted = (text: string): string => JSON.stringify(text).replace(INVISIBLE, escaped)

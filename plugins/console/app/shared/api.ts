@@ -151,10 +151,14 @@ export async function request(method: Method, path: string, options: RequestOpti
     .finally(() => clearTimeout(timer))
   if (response.ok) return response
   const { status, statusText } = response
-  const found = (await response.json().catch(() => null)) as { readonly error?: ErrorBody } | null
-  if (found?.error?.code === 'UNAUTHORIZED' && options.isReplacement !== true && (await isReplaced(token)))
+  const errorJson = (await response.json().catch(() => null)) as { readonly error?: ErrorBody } | null
+  if (
+    errorJson?.error?.code === 'UNAUTHORIZED' &&
+    options.isReplacement !== true &&
+    (await isReplaced(token))
+  )
     return request(method, path, options)
-  if (typeof found?.error?.code === 'string') throw refused(new ApiError(found.error, status), token)
+  if (typeof errorJson?.error?.code === 'string') throw refused(new ApiError(errorJson.error, status), token)
   // The body is not an error of the API, so a proxy has answered. Treat its 5xx as a node that cannot be reached.
   if (status >= 500) throw disconnected(method)
   throw new ApiError(

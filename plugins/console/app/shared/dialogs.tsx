@@ -19,8 +19,8 @@ const message = new PageState('')
 let messageTimer: ReturnType<typeof setTimeout> | undefined
 
 /** Resolves with false if the user cancels, or is signed out meanwhile. */
-export const confirm = (asked: Question): Promise<boolean> =>
-  new Promise((resolve) => question.set({ ...asked, resolve }))
+export const confirm = (newQuestion: Question): Promise<boolean> =>
+  new Promise((resolve) => question.set({ ...newQuestion, resolve }))
 
 export function notify(text: string): void {
   // Not in an effect: that runs a frame later, and the timer of the previous message could end this one meanwhile.
@@ -35,28 +35,28 @@ function answer(yes: boolean): void {
 }
 
 export function Dialogs(): VNode {
-  const asked = question.use()
+  const openQuestion = question.use()
   const shown = message.use()
   const dialog = useRef<HTMLDialogElement>(null)
-  useLayoutEffect(() => dialog.current?.showModal(), [asked])
+  useLayoutEffect(() => dialog.current?.showModal(), [openQuestion])
   useEffect(() => () => answer(false), [])
   return (
     <>
-      {asked && (
+      {openQuestion && (
         <dialog
           ref={dialog}
           aria-labelledby="question"
           aria-describedby="consequence"
           onClose={({ currentTarget }) => answer(currentTarget.returnValue === 'yes')}
         >
-          <h2 id="question">{asked.title}</h2>
-          <div id="consequence">{asked.text}</div>
+          <h2 id="question">{openQuestion.title}</h2>
+          <div id="consequence">{openQuestion.text}</div>
           <div class="toolbar">
             <button autofocus onClick={() => dialog.current!.close()}>
               Cancel
             </button>
             <button class="danger" onClick={() => dialog.current!.close('yes')}>
-              {asked.action}
+              {openQuestion.action}
             </button>
           </div>
         </dialog>

@@ -13,7 +13,7 @@ interface Target {
 export function MemberLink({ name, to }: Target & { readonly name: string }): VNode {
   const status = useStatus()
   const { data: members = [] } = useMembers()
-  const member = name === status?.node ? undefined : members.find((one) => one.name === name)
+  const member = name === status?.node ? undefined : members.find((candidate) => candidate.name === name)
   const url = member && consoleUrlOf(member, members, location.href)
   return url === undefined ? <>{name}</> : <a href={url + to}>{name}</a>
 }

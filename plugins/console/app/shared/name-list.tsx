@@ -31,12 +31,12 @@ export function NameList<Row extends { readonly key: string }>(props: ListProps<
   const page = useLoad((signal) => load(prefix, cursors.at(-1), signal), [prefix, cursors], REFRESH_MS)
   const next = page.data?.next
   const isAll = prefix === '' && cursors.length === 0 && !next
-  const what = title.toLowerCase()
-  const none = isAll ? empty : (noMatch ?? `No ${what} match on this page.`)
+  const subject = title.toLowerCase()
+  const none = isAll ? empty : (noMatch ?? `No ${subject} match on this page.`)
   const actions = (
     <input
       type="search"
-      aria-label={`Prefix of ${what}`}
+      aria-label={`Prefix of ${subject}`}
       placeholder="Name starts with…"
       value={prefix}
       onInput={({ currentTarget }) => setPosition({ prefix: currentTarget.value, cursors: [] })}
@@ -45,7 +45,7 @@ export function NameList<Row extends { readonly key: string }>(props: ListProps<
   return (
     <Panel title={title} actions={actions}>
       <Problem error={error} isSticky />
-      <Show of={page} what={what}>
+      <Show of={page} what={subject}>
         {({ rows }) => (
           <Table
             label={title}

@@ -20,8 +20,8 @@ export const idIn = (text: string): string | undefined =>
 
 /** Only the first token of a cluster can have a text without an id. */
 export function isOwn({ id, createdBy }: Token): boolean {
-  const own = idIn(session.value.token ?? '')
-  return own === undefined ? createdBy === 'bootstrap' : own === id
+  const ownId = idIn(session.value.token ?? '')
+  return ownId === undefined ? createdBy === 'bootstrap' : ownId === id
 }
 
 const pathOf = ({ id }: Token): string => `tokens/${encodeURIComponent(id)}`

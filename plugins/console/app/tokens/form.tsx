@@ -134,7 +134,7 @@ export function NewToken({ onAttempt, onClose }: FormProps): VNode {
               key={row}
               row={row}
               label={`Grant ${at + 1}`}
-              onRemove={() => setRows((last) => last.filter((other) => other !== row))}
+              onRemove={() => setRows((last) => last.filter((otherRow) => otherRow !== row))}
             />
           ))}
           <div>

@@ -78,9 +78,9 @@ export function TokensView(): VNode {
   // Not in the route, because it may be a secret.
   const [search, setSearch] = useState('')
   const [wantedStarts, setStarts] = useState<readonly number[]>([])
-  const found = useMemo(() => matching(list.data ?? [], search), [list.data, search])
+  const matches = useMemo(() => matching(list.data ?? [], search), [list.data, search])
   // A revocation may have emptied the last page.
-  const starts = wantedStarts.filter((at) => at < found.length)
+  const starts = wantedStarts.filter((at) => at < matches.length)
   const start = starts.at(-1) ?? 0
   const end = start + PAGE_SIZE
   const columns: Column<Listed>[] = [
@@ -136,24 +136,24 @@ export function TokensView(): VNode {
         <Problem error={error} isSticky />
         <Show of={list} what="tokens">
           {(all) =>
-            found.length === 0 ? (
+            matches.length === 0 ? (
               <Empty>No tokens match.</Empty>
             ) : (
               <>
                 <p class="muted" role="status">
-                  {found.length < all.length && `${count(found.length)} of `}
+                  {matches.length < all.length && `${count(matches.length)} of `}
                   {all.length === 1 ? '1 token' : `${count(all.length)} tokens, newest first`}.
                 </p>
                 <Table
                   label="Tokens"
                   columns={columns}
-                  rows={found.slice(start, end)}
+                  rows={matches.slice(start, end)}
                   rowKey={({ id }) => id}
                 />
                 <Pager
                   key={search}
                   starts={starts}
-                  next={end < found.length ? end : undefined}
+                  next={end < matches.length ? end : undefined}
                   onChange={setStarts}
                 />
               </>
