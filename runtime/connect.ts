@@ -157,13 +157,13 @@ async function partsForTarget(
   options: ConnectOptions,
   builtins: BuiltinPlugins,
 ): Promise<ClientParts> {
-  if ([target].flat().some((one) => typeof one === 'string' && isConnectionString(one))) {
+  if ([target].flat().some((entry) => typeof entry === 'string' && isConnectionString(entry))) {
     throw invalidTarget(
       'found the URL of a database, expected the data directory of a node, or the URL of its HTTP API. For a store in PostgreSQL, call open({ storage: { postgres: { url } } })',
     )
   }
   if (Array.isArray(target)) {
-    const targets = target.map((one: unknown) => (isPath(one) ? one : urlOf(one)))
+    const targets = target.map((entry: unknown) => (isPath(entry) ? entry : urlOf(entry)))
     return partsForEndpoints(targets, options, builtins)
   }
   if (typeof target !== 'string' || target === '') {
@@ -215,7 +215,7 @@ async function partsForEndpoints(
     return httpEndpoint(target, { token, ca, clock: systemPorts.clock })
   }
   const endpoints = await Promise.all(targets.map(endpointOf))
-  const readDialers = spreadReads ? endpoints.map((one) => dialerOf([one], timeoutMs)) : []
+  const readDialers = spreadReads ? endpoints.map((endpoint) => dialerOf([endpoint], timeoutMs)) : []
   return partsOver(dialerOf(endpoints, timeoutMs), checked, builtins, readDialers)
 }
 
@@ -368,10 +368,10 @@ async function dialDirectory(dir: string, mayAppear = false): Promise<Socket> {
     return ignoreFailedWrites(await dialPath(endpoint.path))
   } catch (cause) {
     if (isForbidden(cause)) throw await noPermission(dir, endpoint.path, cause)
-    const why = isGone(cause)
+    const reason = isGone(cause)
       ? `no node runs on ${dir}: process ${endpoint.pid}, which had it last, is gone`
       : `${endpoint.path}: ${(cause as Error).message}`
-    throw cannotConnect(dir, why, { cause })
+    throw cannotConnect(dir, reason, { cause })
   }
 }
 
@@ -392,7 +392,7 @@ async function noNodeAt(dir: string, mayAppear: boolean): Promise<ConcordError> 
 /** The error is retryable by default, because the node of an existing directory may still be starting. */
 function cannotConnect(
   dir: string,
-  why: string,
+  reason: string,
   {
     isThere = true,
     retryable = true,
@@ -401,7 +401,7 @@ function cannotConnect(
 ): ConcordError {
   return new ConcordError(
     'CANNOT_CONNECT',
-    `${why}. Start a node there with "npx concord-kv start --data ${inShell(dir)}", or name another directory`,
+    `${reason}. Start a node there with "npx concord-kv start --data ${inShell(dir)}", or name another directory`,
     { retryable, cause, details: { dir, exists: isThere } },
   )
 }
@@ -456,6 +456,6 @@ function urlOf(target: unknown): URL {
   return url
 }
 
-function invalidTarget(why: string): ConcordError {
-  return new ConcordError('INVALID_ARGUMENT', `connect: ${why}`)
+function invalidTarget(reason: string): ConcordError {
+  return new ConcordError('INVALID_ARGUMENT', `connect: ${reason}`)
 }

@@ -85,17 +85,17 @@ class Startup {
 
   /**
    * Validates the options of a call without the hello, and computes the call's deadline. Only the options named in
-   * `own` are checked. Any other name is accepted for now, because it may belong to a plugin of the node.
+   * `ownNames` are checked. Any other name is accepted for now, because it may belong to a plugin of the node.
    */
-  check(defaults: StoreDefaults, options: unknown, own: ReadonlySet<string>): Call {
-    const others = Object.keys(Object(options) as object).filter((name) => !own.has(name))
+  check(defaults: StoreDefaults, options: unknown, ownNames: ReadonlySet<string>): Call {
+    const others = Object.keys(Object(options) as object).filter((name) => !ownNames.has(name))
     const rules: CallRules = {
       nowMs: () => this.client.nowMs(),
       timeoutMs: this.parts.timeoutMs,
       consistency: 'leader',
       pluginOptions: new Map(others.map((name) => [name, ''])),
     }
-    return checkCall(rules, defaults, options as object | undefined, own)
+    return checkCall(rules, defaults, options as object | undefined, ownNames)
   }
 
   /**
@@ -155,13 +155,13 @@ class LazyClientStore extends StoreMethods {
       defaults,
       knowsTimeout: false,
       check: (options, allowed) => startup.check(defaults, options, allowed),
-      wait: (deadline, held, run) => startup.client.whenConnected(deadline, held, run),
+      wait: (deadline, args, run) => startup.client.whenConnected(deadline, args, run),
       store: () => this.#remoteFor(startup.hello!),
     }
     this.#later = new DeferredStore(deferral)
     this.#afterMethods = new DeferredStore({
       ...deferral,
-      wait: (deadline, held, run) => startup.earlyMethods.order.inTurn(deadline, held, run),
+      wait: (deadline, args, run) => startup.earlyMethods.order.inTurn(deadline, args, run),
       store: () => this,
     })
   }
@@ -186,20 +186,20 @@ class LazyClientStore extends StoreMethods {
     return this.#startup.earlyMethods.order.mustWait
   }
 
-  override readonly with = (given: StoreDefaults): Store => {
+  override readonly with = (defaults: StoreDefaults): Store => {
     // Plugins learn a store's default timeout and signal through `limitsOf`, which calls `with` and
     // passes the callback `report`. It discards the returned store, so nothing can overtake an early method through
     // that store. The `RemoteStore` may therefore answer even while other calls must wait.
-    const report = (given as LimitsRequest | undefined)?.[REPORT_LIMITS]
+    const report = (defaults as LimitsRequest | undefined)?.[REPORT_LIMITS]
     const direct = this.#mustWait && report === undefined ? undefined : this.#direct
-    if (direct !== undefined) return direct.with(given)
+    if (direct !== undefined) return direct.with(defaults)
     // The node's default timeout is not known yet, so report how long a call waits for the first connection.
     report?.({
       timeoutMs: this.#defaults.timeoutMs ?? this.#startup.parts.timeoutMs,
       signal: this.#defaults.signal,
       isProvisional: this.#defaults.timeoutMs === undefined,
     })
-    const changed = copyOptions(given)
+    const changed = copyOptions(defaults)
     // `{ guard: NO_GUARD }` is an internal request to remove a store's guards (the conditions on its writes). It would
     // fail the check of the options, so check an empty object instead. The `RemoteStore` still gets the request.
     const checked = (changed?.guard as unknown) === NO_GUARD ? {} : changed
@@ -210,9 +210,9 @@ class LazyClientStore extends StoreMethods {
   }
 
   /** Makes one of the store's own calls, such as `get` or `put`. */
-  override [INVOKE](operation: StoreOperation, ...given: unknown[]): Promise<unknown> {
-    if (this.#mustWait) return this.#afterMethods.invoke(operation, given)
-    return this.#direct?.[INVOKE](operation, ...given) ?? this.#later.invoke(operation, given)
+  override [INVOKE](operation: StoreOperation, ...args: unknown[]): Promise<unknown> {
+    if (this.#mustWait) return this.#afterMethods.invoke(operation, args)
+    return this.#direct?.[INVOKE](operation, ...args) ?? this.#later.invoke(operation, args)
   }
 
   override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
@@ -228,7 +228,7 @@ class LazyClientStore extends StoreMethods {
   }
 
   /** Calls a method of a plugin. Returns undefined if no method of that name is known. */
-  override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
+  override [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined {
     const { earlyMethods, isClosing } = this.#startup
     // Even with a connection, `earlyMethods` runs the method in two cases:
     // - An early method has not started yet, and this call must queue behind it.
@@ -236,11 +236,11 @@ class LazyClientStore extends StoreMethods {
     // `owners` maps the name of each method that `earlyMethods` knows to its plugin.
     const isEarly = (this.#mustWait || (isClosing && earlyMethods.isBusy)) && name in earlyMethods.owners
     const direct = isEarly ? undefined : this.#direct
-    if (direct !== undefined) return direct[INVOKE_METHOD](name, given)
+    if (direct !== undefined) return direct[INVOKE_METHOD](name, args)
     const plugin = earlyMethods.owners[name]
     // Start the method without waiting for a connection. A wait here could not honour the caller's timeout and signal,
     // because only the method knows which of its arguments hold them.
-    return plugin === undefined ? undefined : earlyMethods.call(name, this.#forMethod(name, plugin), given)
+    return plugin === undefined ? undefined : earlyMethods.call(name, this.#forMethod(name, plugin), args)
   }
 
   /**
@@ -261,12 +261,12 @@ class LazyClientStore extends StoreMethods {
    * Calls an operation of a plugin. The parameter `method` describes the operation: its plugin, and whether it returns
    * a stream. It is not a "method" in the sense of this file.
    */
-  override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
-    const known = this.#startup.operations.get(name) ?? method
-    if (this.#mustWait && !known.isStream) return this.#afterMethods.invokePlugin(name, known, given)
+  override [INVOKE_PLUGIN](name: string, method: PluginMethod, input: unknown): unknown {
+    const operation = this.#startup.operations.get(name) ?? method
+    if (this.#mustWait && !operation.isStream) return this.#afterMethods.invokePlugin(name, operation, input)
     const direct = this.#direct
-    if (direct !== undefined) return direct[INVOKE_PLUGIN](name, method, given)
-    return this.#later.invokePlugin(name, known, given)
+    if (direct !== undefined) return direct[INVOKE_PLUGIN](name, method, input)
+    return this.#later.invokePlugin(name, operation, input)
   }
 }
 

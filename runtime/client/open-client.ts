@@ -49,7 +49,7 @@ function assemble(
     client.mayLearn ? client.link({ deadlineMs: client.nowMs() + parts.timeoutMs }) : undefined
   const methods = remoteMethods(() => client.knownHello ?? hello, { ...systemPorts, ...parts }, reconnect)
   if (readDialers.length > 1) {
-    const readers = readDialers.map((one) => new EndpointClient(one, systemPorts, client))
+    const readers = readDialers.map((readDialer) => new EndpointClient(readDialer, systemPorts, client))
     client.spread = new ReadSpread(client, readers)
   }
   return { store: new RemoteStore(client, hello, token === undefined ? {} : { token }, methods), methods }

@@ -113,8 +113,8 @@ export function traced<R>(call: TracedCall, work: () => Promise<R>): Promise<R> 
  * such as `putMany` is named `BATCH put`.
  */
 function nameOf({ operation }: TracedCall): string {
-  const one = /^(put|get|delete|touch)Many$/.exec(operation)?.[1]
-  return one === undefined ? operation : `BATCH ${one}`
+  const verb = /^(put|get|delete|touch)Many$/.exec(operation)?.[1]
+  return verb === undefined ? operation : `BATCH ${verb}`
 }
 
 function attributesOf({ items, server }: TracedCall, name: string, code: string | undefined): Attributes {

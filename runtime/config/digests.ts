@@ -41,8 +41,8 @@ function comparableStorage(config: ResolvedConfig): object {
 }
 
 /** The sections in which two configs differ. */
-export const differences = (one: ConfigDigests, other: ConfigDigests): string[] =>
-  Object.keys({ ...one, ...other }).filter((path) => one[path] !== other[path])
+export const differences = (digests: ConfigDigests, otherDigests: ConfigDigests): string[] =>
+  Object.keys({ ...digests, ...otherDigests }).filter((path) => digests[path] !== otherDigests[path])
 
 /** Independent of the order of fields. Functions and instances cannot be compared, and count as equal. */
 function textOf(value: unknown): string {

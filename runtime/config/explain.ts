@@ -41,8 +41,10 @@ export interface Explanation {
  * @throws `INVALID_ARGUMENT` - there is no such option; the message suggests a similar one.
  */
 export function explain(config: ResolvedConfig, path: string): Explanation {
-  const { layers, options } = known(config)
-  const option = options.find((one) => one.path === path) ?? options.find((one) => isInMap(one, path))
+  const { layers, options } = requireOrigin(config)
+  const option =
+    options.find((candidate) => candidate.path === path) ??
+    options.find((candidate) => isInMap(candidate, path))
   if (option === undefined) throw unknownPath(path, options)
   // For an entry of a map, the rest of the path is one key, even if it contains dots.
   const keys = option.path === path ? option.keys : [...option.keys, path.slice(option.path.length + 1)]
@@ -70,7 +72,8 @@ export function explain(config: ResolvedConfig, path: string): Explanation {
 }
 
 /** Returns the paths of all options of this config: Concord's own options, and those of the plugins that are on. */
-export const optionPaths = (config: ResolvedConfig): string[] => known(config).options.map(({ path }) => path)
+export const optionPaths = (config: ResolvedConfig): string[] =>
+  requireOrigin(config).options.map(({ path }) => path)
 
 /** Returns the whole config for printing. Secrets are hidden, and the plugins in `use` appear only by name. */
 export function printable(config: ResolvedConfig): Record<string, unknown> {
@@ -85,7 +88,7 @@ export function printable(config: ResolvedConfig): Record<string, unknown> {
  * Returns the layers and the list of options from which a config was resolved. `originOf` looks them up by object
  * identity, so this throws for a copy of the config.
  */
-function known(config: ResolvedConfig) {
+function requireOrigin(config: ResolvedConfig) {
   const origin = originOf(config)
   if (origin === undefined) {
     throw new ConcordError(
@@ -102,9 +105,11 @@ const isInMap = ({ path, schema }: Option, wanted: string) =>
 
 function unknownPath(path: string, options: readonly Option[]): ConcordError {
   const paths = options.map((option) => option.path)
-  const inside = paths.filter((one) => one.startsWith(`${path}.`))
+  const inside = paths.filter((optionPath) => optionPath.startsWith(`${path}.`))
   // If no whole path is similar, compare with the last part of each path. So `fsync` leads to `storage.fsync`.
-  const byName = new Map(paths.map((one) => [one.slice(one.lastIndexOf('.') + 1), one]))
+  const byName = new Map(
+    paths.map((optionPath) => [optionPath.slice(optionPath.lastIndexOf('.') + 1), optionPath]),
+  )
   const near = closestTo(path, paths) ?? byName.get(closestTo(path, byName.keys()) ?? '')
   const hint =
     inside.length > 0

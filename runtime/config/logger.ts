@@ -17,24 +17,24 @@ export interface GivenLogger {
 }
 
 export function loggerIn(values: Tree, sources: ReadonlyMap<string, Layer>): GivenLogger {
-  const found = valueAt(values, KEYS)
-  if (found === undefined) return { logger: undefined, problems: [], warnings: [] }
-  if (!isLogger(found)) {
+  const logger = valueAt(values, KEYS)
+  if (logger === undefined) return { logger: undefined, problems: [], warnings: [] }
+  if (!isLogger(logger)) {
     const path = placeOf('log.logger', sourceOf(sources, 'log.logger'))
-    const message = `expected a pino logger, found ${foundFor(found)}`
+    const message = `expected a pino logger, found ${foundFor(logger)}`
     return { logger: undefined, problems: [{ path, message }], warnings: [] }
   }
   const ignored = ['log.level', 'log.format'].filter((path) => sources.has(path))
   const warnings =
     ignored.length === 0 ? [] : [`${ignored.join(' and ')}: without effect, since log.logger has its own`]
-  return { logger: found, problems: [], warnings }
+  return { logger, problems: [], warnings }
 }
 
 /** The error for a logger names its missing method; data without any method comes from a file, which cannot have one. */
-function foundFor(found: unknown): string {
-  const missing = METHODS.filter((name) => !hasMethod(found, name))
+function foundFor(value: unknown): string {
+  const missing = METHODS.filter((name) => !hasMethod(value, name))
   if (missing.length < METHODS.length) return `one without ${listed(missing, 'and')}`
-  return `${describe(found)}. Only code can give one: a config in TypeScript or JavaScript, or open()`
+  return `${describe(value)}. Only code can give one: a config in TypeScript or JavaScript, or open()`
 }
 
 /** A copy of the options without it, for code that reads options by their schema. */
@@ -46,11 +46,11 @@ export function withoutLogger(values: Tree): Tree {
 }
 
 /** Accepts a logger of any copy of pino: the application may have another one than this package. */
-function isLogger(found: unknown): found is Logger {
-  return METHODS.every((name) => hasMethod(found, name))
+function isLogger(value: unknown): value is Logger {
+  return METHODS.every((name) => hasMethod(value, name))
 }
 
-const hasMethod = (found: unknown, name: string): boolean =>
-  typeof found === 'object' &&
-  found !== null &&
-  typeof (found as Record<string, unknown>)[name] === 'function'
+const hasMethod = (value: unknown, name: string): boolean =>
+  typeof value === 'object' &&
+  value !== null &&
+  typeof (value as Record<string, unknown>)[name] === 'function'

@@ -14,7 +14,9 @@ export function loopbackAddressOf({
   cluster,
 }: Pick<CoreConfig, 'node' | 'cluster'>): string | undefined {
   if (cluster?.members === undefined || cluster.advertise !== undefined) return undefined
-  const own = Object.hasOwn(cluster.members, node.id) ? parseAddress(cluster.members[node.id]!) : undefined
-  if (own === undefined || own.port === 0 || !isLoopback(own.host)) return undefined
-  return formatAddress(own.host === 'localhost' ? '127.0.0.1' : own.host, own.port)
+  const address = Object.hasOwn(cluster.members, node.id)
+    ? parseAddress(cluster.members[node.id]!)
+    : undefined
+  if (address === undefined || address.port === 0 || !isLoopback(address.host)) return undefined
+  return formatAddress(address.host === 'localhost' ? '127.0.0.1' : address.host, address.port)
 }

@@ -54,7 +54,7 @@ type Restartable = WithStorage & { readonly membershipPlugin?: string | undefine
 /** Returns the error's reason if it is one of `restartReasons`. Undefined means that the node is not replaced. */
 export function restartReasonOf(config: Restartable, error: unknown): string | undefined {
   const reason = ConcordError.is(error) ? error.details?.['reason'] : undefined
-  return restartReasons(config).find((each) => each === reason)
+  return restartReasons(config).find((restartReason) => restartReason === reason)
 }
 
 /**

@@ -10,7 +10,7 @@ import { type DevNode, type FromNode, PAUSE_FD, type ToNode } from './messages.t
 export interface ChildEvents {
   onMessage(message: FromNode): void
   /** Its exit code, or the signal that ended it. */
-  onExit(how: number | NodeJS.Signals): void
+  onExit(codeOrSignal: number | NodeJS.Signals): void
 }
 
 export class Child {
@@ -25,10 +25,10 @@ export class Child {
     closeSync(out)
     this.#process.on('message', (message) => events.onMessage(message as FromNode))
     this.ended = new Promise((resolve) => {
-      const end = (how: number | NodeJS.Signals): void => {
+      const end = (codeOrSignal: number | NodeJS.Signals): void => {
         this.#process.removeAllListeners('exit')
         resolve()
-        events.onExit(how)
+        events.onExit(codeOrSignal)
       }
       this.#process.once('exit', (code, signal) => end(code ?? signal ?? 1))
       // The process could not be started.

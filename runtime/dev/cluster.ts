@@ -140,7 +140,7 @@ export class DevCluster {
     }
     const child = new Child(module, node, join(dir, `${name}.log`), {
       onMessage: (message) => this.#received(name, message),
-      onExit: (how) => this.#ended(name, how),
+      onExit: (codeOrSignal) => this.#ended(name, codeOrSignal),
     })
     this.#children.set(name, child)
     this.#change(name, { state: 'starting', pid: child.pid, facts: undefined, exitCode: undefined })
@@ -242,16 +242,16 @@ export class DevCluster {
     }
   }
 
-  /** Records that the node's process has exited. `how` is its exit code, or the signal that has ended it. */
-  #ended(name: string, how: number | NodeJS.Signals): void {
+  /** Records that the node's process has exited. `codeOrSignal` is its exit code, or the signal that has ended it. */
+  #ended(name: string, codeOrSignal: number | NodeJS.Signals): void {
     const { state } = this.#nodes.get(name)!
     this.#children.delete(name)
     void this.#mesh.lead(name, undefined)
     const isTold = state === 'killed' || state === 'stopping'
     const end = state === 'killed' ? state : isTold ? 'stopped' : 'ended'
-    const exitCode = isTold ? undefined : typeof how === 'number' ? how : 1
-    if (typeof how === 'string' && !isTold)
-      this.#events.failed(name, `the process of ${name} was ended by ${how}`)
+    const exitCode = isTold ? undefined : typeof codeOrSignal === 'number' ? codeOrSignal : 1
+    if (typeof codeOrSignal === 'string' && !isTold)
+      this.#events.failed(name, `the process of ${name} was ended by ${codeOrSignal}`)
     this.#change(name, { state: end, pid: undefined, facts: undefined, exitCode })
   }
 

@@ -145,8 +145,8 @@ export class Link {
    */
   silence(direction?: Direction): Promise<void> {
     this.#isCut = false
-    for (const each of direction === undefined ? (['forward', 'backward'] as const) : [direction]) {
-      this.#lanes[each].isSilent = true
+    for (const lane of direction === undefined ? (['forward', 'backward'] as const) : [direction]) {
+      this.#lanes[lane].isSilent = true
     }
     this.wakeAll()
     return this.#settle()

@@ -21,17 +21,17 @@ export class Mesh {
   static async open(names: readonly string[], system: SystemPorts): Promise<Mesh> {
     const links = new Map<string, Map<string, Link>>()
     for (const from of names) {
-      const own = new Map<string, Link>()
-      links.set(from, own)
-      for (const to of names) if (to !== from) own.set(to, await openLink(undefined, system))
+      const nodeLinks = new Map<string, Link>()
+      links.set(from, nodeLinks)
+      for (const to of names) if (to !== from) nodeLinks.set(to, await openLink(undefined, system))
     }
     return new Mesh(names, links)
   }
 
   /** The address at which this node dials each other one, by the address under which that is known. */
   dialOf(from: string): Readonly<Record<string, string>> {
-    const own = [...this.#links.get(from)!]
-    return Object.fromEntries(own.map(([to, { address }]) => [this.members[to]!, address]))
+    const nodeLinks = [...this.#links.get(from)!]
+    return Object.fromEntries(nodeLinks.map(([to, { address }]) => [this.members[to]!, address]))
   }
 
   /** Points all links to a node at its current address, or at none while it does not listen. */
@@ -47,13 +47,13 @@ export class Mesh {
   /** Opens all links. */
   async heal(): Promise<void> {
     await Promise.all(
-      [...this.#links.values()].flatMap((own) => [...own.values()]).map((link) => link.open()),
+      [...this.#links.values()].flatMap((nodeLinks) => [...nodeLinks.values()]).map((link) => link.open()),
     )
   }
 
   async close(): Promise<void> {
     await Promise.all(
-      [...this.#links.values()].flatMap((own) => [...own.values()]).map((link) => link.close()),
+      [...this.#links.values()].flatMap((nodeLinks) => [...nodeLinks.values()]).map((link) => link.close()),
     )
   }
 
@@ -62,6 +62,6 @@ export class Mesh {
   }
 
   #towards(name: string): readonly Link[] {
-    return [...this.#links.values()].flatMap((own) => own.get(name) ?? [])
+    return [...this.#links.values()].flatMap((nodeLinks) => nodeLinks.get(name) ?? [])
   }
 }

@@ -88,10 +88,10 @@ export class Pipe {
   }
 
   /**
-   * Removes from `held` the next bytes to send, and returns them. Returns undefined if there is nothing to send now.
+   * Removes from `chunks` the next bytes to send, and returns them. Returns undefined if there is nothing to send now.
    * Tests override this method to simulate a slow network.
    */
-  protected take(held: Buffer[]): Buffer | undefined {
-    return held.shift()
+  protected take(chunks: Buffer[]): Buffer | undefined {
+    return chunks.shift()
   }
 }

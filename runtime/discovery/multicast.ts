@@ -223,20 +223,22 @@ class MulticastDiscovery implements Discovery {
     this.#datagrams = second === this.#second ? this.#datagrams + 1 : 1
     this.#second = second
     if (this.#datagrams > DATAGRAMS_MAX) return
-    const [found] = this.#keys.flatMap((key) => readAnnouncement(datagram, this.#options.cluster, key) ?? [])
-    if (found === undefined) return
-    if (found.incarnation === this.#options.incarnation) this.#missed = 0
-    else this.#note(found, now)
+    const [announcement] = this.#keys.flatMap(
+      (key) => readAnnouncement(datagram, this.#options.cluster, key) ?? [],
+    )
+    if (announcement === undefined) return
+    if (announcement.incarnation === this.#options.incarnation) this.#missed = 0
+    else this.#note(announcement, now)
   }
 
   /** Records the announcement of another node. */
   #note({ incarnation, address, number }: Announcement, now: number): void {
-    const known = this.#announced.get(incarnation)
+    const lastAnnouncement = this.#announced.get(incarnation)
     // Ignore a number that has not risen. Otherwise, replaying an old announcement would keep a dead node in the list.
-    if (known !== undefined && number <= known.number) return
-    if (known === undefined && this.#announced.size >= NODES_MAX) return
+    if (lastAnnouncement !== undefined && number <= lastAnnouncement.number) return
+    if (lastAnnouncement === undefined && this.#announced.size >= NODES_MAX) return
     this.#announced.set(incarnation, { address, number, atMs: now })
-    if (known === undefined) {
+    if (lastAnnouncement === undefined) {
       // Announce soon, so that the new node learns of this one. The random delay keeps all nodes from answering the new
       // node at the same moment.
       this.#intervalMs = this.#minMs

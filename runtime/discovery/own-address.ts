@@ -23,8 +23,8 @@ export interface OwnAddressParts {
 const isIpv6 = (address: string): boolean => address.startsWith('[')
 
 /** Prefers IPv4 if DNS lists both versions. */
-function onlyOfListedVersion(own: readonly string[], listed: readonly string[]): string | undefined {
-  const matching = own.filter((address) => isIpv6(address) === listed.every(isIpv6))
+function onlyOfListedVersion(addresses: readonly string[], listed: readonly string[]): string | undefined {
+  const matching = addresses.filter((address) => isIpv6(address) === listed.every(isIpv6))
   return listed.length > 0 && matching.length === 1 ? matching[0] : undefined
 }
 
@@ -37,10 +37,10 @@ function onlyOfListedVersion(own: readonly string[], listed: readonly string[]):
 export async function ownAddress({ clock, listen, hosts, lookUp }: OwnAddressParts): Promise<string> {
   const ipv4 = hosts.filter((host) => !host.includes(':'))
   const ipv6 = listen.host === '::' ? hosts.filter((host) => host.includes(':')) : []
-  const own = [...new Set([...ipv4, ...ipv6])].map((host) => formatAddress(host, listen.port))
-  if (own.length === 1) return own[0]!
+  const addresses = [...new Set([...ipv4, ...ipv6])].map((host) => formatAddress(host, listen.port))
+  if (addresses.length === 1) return addresses[0]!
   const deadlineMs = clock.monotonicMs() + (ipv4.length === 1 ? VERSION_WITHIN_MS : LISTED_WITHIN_MS)
-  const mayAsk = lookUp !== undefined && own.length > 0
+  const mayAsk = lookUp !== undefined && addresses.length > 0
   while (mayAsk && clock.monotonicMs() < deadlineMs) {
     const answer = lookUp().catch((): readonly string[] => [])
     const listed = await withDeadline(
@@ -50,20 +50,21 @@ export async function ownAddress({ clock, listen, hosts, lookUp }: OwnAddressPar
       (): readonly string[] => [],
       { keepAlive: true },
     )
-    const found = own.find((address) => listed.includes(address)) ?? onlyOfListedVersion(own, listed)
-    if (found !== undefined) return found
+    const match =
+      addresses.find((address) => listed.includes(address)) ?? onlyOfListedVersion(addresses, listed)
+    if (match !== undefined) return match
     await sleep(clock, ASK_EVERY_MS, { keepAlive: true })
   }
-  if (ipv4.length === 1) return own[0]!
+  if (ipv4.length === 1) return addresses[0]!
   const expected = 'the address at which other nodes reach this one'
   const unlisted = mayAsk ? `, and DNS has listed none of them in ${LISTED_WITHIN_MS / 1000} s` : ''
-  const why =
-    own.length === 0
+  const reason =
+    addresses.length === 0
       ? `This machine has no address for ${formatAddress(listen.host, listen.port)} besides loopback`
-      : `This machine has ${own.join(', ')}${unlisted}`
+      : `This machine has ${addresses.join(', ')}${unlisted}`
   throw new ConcordError(
     'INVALID_OPTION',
-    `cluster.advertise: expected ${expected}, found none. ${why}. Set the variable CONCORD_CLUSTER_ADVERTISE`,
+    `cluster.advertise: expected ${expected}, found none. ${reason}. Set the variable CONCORD_CLUSTER_ADVERTISE`,
     { details: { field: 'cluster.advertise', expected } },
   )
 }

@@ -94,12 +94,12 @@ export class RecordSet {
     while (missChance > MISS_CHANCE && all.length < MAX_ADDRESSES) {
       const next = await this.ask()
       if (next.problem !== undefined) return next
-      const known = all.length
+      const knownCount = all.length
       this.addresses = all = sorted([...all, ...next.addresses])
       // Suppose that one address is still unknown. `share` is the probability that an answer of this size includes it.
       // Whenever a new address appears, the calculation starts again, because there may be yet another.
-      const share = Math.max(1, next.addresses.length) / (known + 1)
-      missChance = all.length > known ? 1 : missChance * (1 - share)
+      const share = Math.max(1, next.addresses.length) / (knownCount + 1)
+      missChance = all.length > knownCount ? 1 : missChance * (1 - share)
     }
     return { addresses: all }
   }
@@ -114,10 +114,10 @@ export class RecordSet {
       }
       // The target of an SRV record stays a name, which is resolved when a connection is opened. Only its final dot is
       // removed.
-      const found = values.map((value) =>
+      const addresses = values.map((value) =>
         port === undefined ? value.replace('.:', ':') : formatAddress(value, port),
       )
-      this.addresses = sorted(found.filter(isAddress))
+      this.addresses = sorted(addresses.filter(isAddress))
       return { addresses: this.addresses }
     } catch (error) {
       return { addresses: [], problem: `DNS query for ${name} failed: ${messageOf(error)}` }

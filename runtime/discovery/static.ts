@@ -15,10 +15,10 @@ export function staticDiscovery(addresses: readonly string[]): Discovery {
     const message = `expected at most ${MAX_ADDRESSES} addresses, found ${addresses.length}`
     throw new ConcordError('INVALID_OPTION', message)
   }
-  const known = sorted(addresses)
+  const sortedAddresses = sorted(addresses)
   return {
     start: () => Promise.resolve(),
-    candidates: () => known,
+    candidates: () => sortedAddresses,
     findings: () => [],
     close: () => Promise.resolve(),
   }

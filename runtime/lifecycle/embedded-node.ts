@@ -228,7 +228,7 @@ export interface NodeControl {
   emitLeader(event: ConcordEvents['leader']): void
   emitStall(event: ConcordEvents['stall']): void
   /** Stops the node for this reason. Never rejects, and may be called again. */
-  stop(why: Closed): Promise<void>
+  stop(ending: Closed): Promise<void>
 }
 
 export class OpenNode extends Kv implements Concord {
@@ -338,19 +338,19 @@ export class OpenNode extends Kv implements Concord {
       storage,
       operations,
       unfinished,
-      onStopping: (why) => {
-        if (parts.run?.stopping(this, why) !== true) return false
+      onStopping: (ending) => {
+        if (parts.run?.stopping(this, ending) !== true) return false
         // The node will be replaced. If several processes share it (the option `shared`), this event tells the handles.
         // Otherwise the class that restarts the node, `Restarter`, gives its handle an event of its own.
-        const reason = restartReasonOf(config, why.error)
-        if (reason !== undefined) this.#listeners.emitLater('restart', { reason, error: why.error! })
+        const reason = restartReasonOf(config, ending.error)
+        if (reason !== undefined) this.#listeners.emitLater('restart', { reason, error: ending.error! })
         return true
       },
       closeReaders: () => {
         this.#readers.close()
         shared.monitor.close()
       },
-      onStopped: (why) => this.#listeners.emit('stopped', why),
+      onStopped: (ending) => this.#listeners.emit('stopped', ending),
     })
     this.closed = this.#shutdown.closed
     replicatedLog.readiness.owner = {
@@ -374,8 +374,8 @@ export class OpenNode extends Kv implements Concord {
         throw new ConcordError('NOT_READY', error.message, { cause: error })
       const { waitsFor } = this.#replicatedLog.status()
       const standing = this.#storage.identity.clusterId === '' ? 'belongs to no cluster yet, and ' : ''
-      const why = waitsFor === null ? '' : `: this node ${standing}waits for ${waitsFor}`
-      throw new ConcordError('NOT_READY', `no leader is known in time${why}`, { cause: error })
+      const detail = waitsFor === null ? '' : `: this node ${standing}waits for ${waitsFor}`
+      throw new ConcordError('NOT_READY', `no leader is known in time${detail}`, { cause: error })
     }
     await this.#replicatedLog.readiness.wait(call)
     // Wait until the plugins' cluster-wide options are in effect, but ignore a failure. The node works without these
@@ -459,7 +459,7 @@ export class OpenNode extends Kv implements Concord {
         node.#parts.host.hooks.stall.call(event)
         node.#listeners.emit('stall', event)
       },
-      stop: (why) => node.#shutdown.stop(why),
+      stop: (ending) => node.#shutdown.stop(ending),
     }
   }
 

@@ -44,5 +44,5 @@ async function isCalledBack(schedule: (done: () => void) => void): Promise<boole
 
 const fileRead = (): Promise<void> => new Promise((resolve) => stat('.', () => resolve()))
 
-const replaced = (what: string, advice: string): ConcordError =>
-  new ConcordError('NOT_READY', `fake timers have replaced ${what}: ${advice}`, { retryable: false })
+const replaced = (subject: string, advice: string): ConcordError =>
+  new ConcordError('NOT_READY', `fake timers have replaced ${subject}: ${advice}`, { retryable: false })

@@ -99,8 +99,8 @@ export function hostPortsOf(
   const states = new Map<string, PluginState>()
   // Returns the object through which a plugin uses its space and slice. It is created at the first use.
   const stateOf = (plugin: string): PluginState => {
-    const known = states.get(plugin)
-    if (known !== undefined) return known
+    const cachedState = states.get(plugin)
+    if (cachedState !== undefined) return cachedState
     const state = new PluginState(plugin, logOfPlugins, rules, sliceVersion(plugin), {
       dataDir: description.dataDir,
       isTransient: opening.config.definitions[plugin]?.isTransient,

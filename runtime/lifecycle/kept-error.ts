@@ -9,11 +9,11 @@ const MAX_ERRORS = 64
 /** Turns the stacks of the error and of its causes into text. Accepts any thrown value, and never throws. */
 export function detachError(error: unknown): void {
   const errors = [error]
-  for (const one of errors) {
-    if (typeof one !== 'object' || one === null || errors.length > MAX_ERRORS) continue
+  for (const thrownValue of errors) {
+    if (typeof thrownValue !== 'object' || thrownValue === null || errors.length > MAX_ERRORS) continue
     try {
       // Reading `stack` turns it into text.
-      const { stack: _, cause, errors: parts } = one as Partial<AggregateError>
+      const { stack: _, cause, errors: parts } = thrownValue as Partial<AggregateError>
       errors.push(cause, ...(Array.isArray(parts) ? parts.slice(0, MAX_ERRORS / 4) : []))
     } catch {
       // A foreign object that throws when it is read.

@@ -132,13 +132,13 @@ export function nodeListener({
       if (differs.isWanted) differs.emit(comparison)
     },
     // Some limits are replicated, so all members use the same values. Those in this node's config differ from them.
-    disagreed: (values, why) =>
-      log.warn({ configured: values }, `limits of this config are not in effect: ${why}`),
+    disagreed: (values, reason) =>
+      log.warn({ configured: values }, `limits of this config are not in effect: ${reason}`),
     // A "slice" is a plugin's part of the replicated state, with the code that updates it on every member.
-    sliceDisagreed: (plugin, why) =>
-      log.warn({ plugin }, `replicated options of plugins.${plugin} are not in effect: ${why}`),
-    pluginInactive: (plugin, why) =>
-      log.warn({ plugin }, `plugins.${plugin} is not active yet, and changes no writes: ${why}`),
+    sliceDisagreed: (plugin, reason) =>
+      log.warn({ plugin }, `replicated options of plugins.${plugin} are not in effect: ${reason}`),
+    pluginInactive: (plugin, reason) =>
+      log.warn({ plugin }, `plugins.${plugin} is not active yet, and changes no writes: ${reason}`),
     // The node has replaced its state with a snapshot, instead of applying the entries that it had missed.
     installed: ({ meta: { index }, sizeBytes, durationMs }) => {
       node()?.[CONTROL].stateReplaced()

@@ -87,21 +87,21 @@ const serializersOf = (logger?: Logger): Serializers =>
  * It may come from another copy of pino, or be minified, so it is recognized by the field `raw` that it sets.
  */
 const serializedFields = (logger: Logger): string[] =>
-  Object.entries(serializersOf(logger)).flatMap(([name, own]) =>
-    typeof own === 'function' && !/\.raw ?=/.test(String(own)) ? name : [],
+  Object.entries(serializersOf(logger)).flatMap(([name, serializer]) =>
+    typeof serializer === 'function' && !/\.raw ?=/.test(String(serializer)) ? name : [],
   )
 
 /** Redacts each line once more before the logger's own formatter gets it, because a mixin or a hook may have added fields. */
 function formattersFor(whole: readonly string[], logger: Logger): { log(fields: object): object } {
-  const own = (logger as { [FORMATTERS]?: LoggerOptions['formatters'] })[FORMATTERS]
-  const format = own?.log ?? ((fields: object) => fields)
+  const formatters = (logger as { [FORMATTERS]?: LoggerOptions['formatters'] })[FORMATTERS]
+  const format = formatters?.log ?? ((fields: object) => fields)
   return { log: (fields) => format(redact(fields, whole)) }
 }
 
 /** Serializes the field `err` by the logger's own serializer, which may mask parts of it. */
 function serializersFor(whole: readonly string[], logger?: Logger): Serializers {
-  const own = serializersOf(logger)['err']
-  return { err: (error: unknown) => redactField(loggedError(error, own), whole.includes('err')) }
+  const serializer = serializersOf(logger)['err']
+  return { err: (error: unknown) => redactField(loggedError(error, serializer), whole.includes('err')) }
 }
 
 const LEVELS = ['trace', 'debug', 'info', 'warn', 'error', 'fatal']

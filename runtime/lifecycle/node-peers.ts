@@ -248,10 +248,11 @@ async function addressOf(
   dns: Discovery | undefined,
   { clock }: SystemPorts,
 ): Promise<string> {
-  const given = advertise ?? members?.[name]
+  const configuredAddress = advertise ?? members?.[name]
   const bound = parseAddress(listen)!
-  if (given !== undefined || !['0.0.0.0', '::'].includes(bound.host)) return given ?? listen
-  const listsHosts = discovery?.dns?.some((each) => 'host' in questionOf(each)) === true
+  if (configuredAddress !== undefined || !['0.0.0.0', '::'].includes(bound.host))
+    return configuredAddress ?? listen
+  const listsHosts = discovery?.dns?.some((entry) => 'host' in questionOf(entry)) === true
   try {
     return await ownAddress({
       clock,

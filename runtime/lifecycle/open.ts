@@ -114,9 +114,9 @@ export async function openResolved(
  */
 function openError(error: unknown): unknown {
   const isStopped = ConcordError.is(error) && error.code === 'STOPPED' && error.cause !== undefined
-  const why = isStopped ? error.cause : error
-  if (!ConcordError.is(why) || why.code !== 'STORAGE_FAILED') return why
-  const { code, message, retryable, details, cause } = why
+  const failure = isStopped ? error.cause : error
+  if (!ConcordError.is(failure) || failure.code !== 'STORAGE_FAILED') return failure
+  const { code, message, retryable, details, cause } = failure
   return new ConcordError(code, message, { outcome: 'not-applied', retryable, details, cause })
 }
 
@@ -462,10 +462,12 @@ class NodeBuilder {
 function checkClusterName({ clusterName }: IdentityStore, config: ResolvedConfig): void {
   const { cluster } = config
   if (cluster === undefined || clusterName === undefined || clusterName === cluster.name) return
-  const [found, expected] = [cluster.name, clusterName]
+  const [configuredName, expected] = [cluster.name, clusterName]
   const dir = filesIn(config)?.dir ?? 'the data'
-  const why = `cluster.name: found "${found}", expected "${expected}", the cluster that ${dir} belongs to`
-  throw new ConcordError('IDENTITY_MISMATCH', why, { details: { field: 'cluster.name', found, expected } })
+  const message = `cluster.name: found "${configuredName}", expected "${expected}", the cluster that ${dir} belongs to`
+  throw new ConcordError('IDENTITY_MISMATCH', message, {
+    details: { field: 'cluster.name', found: configuredName, expected },
+  })
 }
 
 /**

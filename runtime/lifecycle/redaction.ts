@@ -47,7 +47,7 @@ export function redactField(field: unknown, isWhole: boolean, path: Path = []): 
   if (typeof field !== 'object' || field === null || field instanceof Date) return field
   if (path.length >= DEPTH || path.includes(field)) return REDACTED
   if (ArrayBuffer.isView(field) || field instanceof Map || field instanceof Set) return REDACTED
-  const inner = (each: unknown): unknown => redactField(each, isWhole, [...path, field])
+  const inner = (child: unknown): unknown => redactField(child, isWhole, [...path, field])
   if (!isError(field)) return Array.isArray(field) ? field.map(inner) : copyFields(field, inner)
   return isWhole || ConcordError.is(field) ? copyError(field, inner) : reduced(field, path, new Set())
 }
@@ -91,7 +91,7 @@ function reduced(error: unknown, path: Path, seen: Set<object>): unknown {
   if (path.length >= DEPTH || seen.has(error) || seen.size >= MAX_CAUSES) return REDACTED
   seen.add(error)
   if (ConcordError.is(error)) return redactField(error, false, path)
-  const inner = (each: unknown): unknown => reduced(each, [...path, error], seen)
+  const inner = (child: unknown): unknown => reduced(child, [...path, error], seen)
   if (Array.isArray(error)) return error.slice(0, MAX_CAUSES).map(inner)
   const fields = Object.fromEntries(KEPT.map((name) => [name, inner(Reflect.get(error, name))]))
   if (!isError(error)) return fields

@@ -54,10 +54,10 @@ export interface ShutdownParts extends BuiltParts {
   readonly operations: OperationCalls
   readonly unfinished: UnfinishedCalls
   /** Called when the node begins to stop. Returns true if the failure has been reported because a new node follows. */
-  readonly onStopping: (why: Closed) => boolean
+  readonly onStopping: (ending: Closed) => boolean
   /** Ends the iterators and streams that are still open. */
   readonly closeReaders: () => void
-  readonly onStopped: (why: Closed) => void
+  readonly onStopped: (ending: Closed) => void
 }
 
 export class Shutdown {
@@ -128,7 +128,9 @@ export class Shutdown {
       const leaving = this.#isPassedOn ? undefined : this.departure.beforeClose()
       return leaving?.then(dismiss) ?? dismiss()
     }
-    const cleanups = [handleMethods?.close(), this.#parts.methods.close()].filter((one) => one !== undefined)
+    const cleanups = [handleMethods?.close(), this.#parts.methods.close()].filter(
+      (cleanup) => cleanup !== undefined,
+    )
     // Closing the methods has aborted their signals. If a listener has called `close`, `#closing` is set by now.
     return (this.#closing ??= cleanups.length === 0 ? leave() : Promise.all(cleanups).then(leave))
   }
@@ -137,56 +139,56 @@ export class Shutdown {
    * Refuses new calls, finishes those in progress, closes the plugins in reverse order, then the files. Never
    * rejects. May be called again.
    */
-  stop(why: Closed): Promise<void> {
+  stop(ending: Closed): Promise<void> {
     // `#stop` aborts signals before it returns, and a listener may call `close`. That must not begin a second stop, which
     // would report a failure as a normal close.
     if (this.#hasBegunToStop) return this.closed.then(() => undefined)
     this.#hasBegunToStop = true
-    return (this.#stopping = this.#stop(why))
+    return (this.#stopping = this.#stop(ending))
   }
 
-  async #stop(why: Closed): Promise<void> {
+  async #stop(ending: Closed): Promise<void> {
     try {
-      await this.#shutDown(why)
+      await this.#shutDown(ending)
     } catch (error) {
       this.#report(error)
     } finally {
       // The next node and the application keep these errors. Detach them, so that they do not keep this node in memory.
-      detachError(why.error)
+      detachError(ending.error)
       detachError(this.#unsaved)
-      this.#closed.resolve(this.#resultOf(why))
+      this.#closed.resolve(this.#resultOf(ending))
     }
   }
 
-  #resultOf(why: Closed): Closed {
-    return this.#unsaved === undefined ? why : { ...why, unsaved: this.#unsaved }
+  #resultOf(ending: Closed): Closed {
+    return this.#unsaved === undefined ? ending : { ...ending, unsaved: this.#unsaved }
   }
 
   readonly #report = (error: unknown): void => this.#parts.nodeLog.log.error({ err: error }, 'while stopping')
 
-  async #shutDown(why: Closed): Promise<void> {
+  async #shutDown(ending: Closed): Promise<void> {
     const { host, nodeLog, methods, clock, operations, replicatedLog } = this.#parts
     const report = this.#report
-    this.#lastError = why.error
+    this.#lastError = ending.error
     this.#beganAtMs ??= clock.monotonicMs()
-    methods.abort(why.error)
-    if (why.error !== undefined) {
-      this.failure = { code: codeOf(why.error), message: messageOf(why.error), at: clock.wallMs() }
+    methods.abort(ending.error)
+    if (ending.error !== undefined) {
+      this.failure = { code: codeOf(ending.error), message: messageOf(ending.error), at: clock.wallMs() }
     }
-    const isReported = this.#parts.onStopping(why)
+    const isReported = this.#parts.onStopping(ending)
     // Announce the restart before dismissing the standbys, because a dismissed standby leaves its connection.
-    if (why.error !== undefined && isReported) this.sessions?.announceRestart(why.error)
+    if (ending.error !== undefined && isReported) this.sessions?.announceRestart(ending.error)
     void this.sessions?.dismissStandbys()
-    if (why.error !== undefined && !isReported)
-      nodeLog.log.fatal({ err: why.error }, 'the node has failed and stops')
+    if (ending.error !== undefined && !isReported)
+      nodeLog.log.fatal({ err: ending.error }, 'the node has failed and stops')
     const stopped = stoppedError(this.#lastError)
-    const ended = why.error === undefined ? new ConcordError('STOPPED', CLOSED_WHILE_READ) : stopped
+    const ended = ending.error === undefined ? new ConcordError('STOPPED', CLOSED_WHILE_READ) : stopped
     // End the streams of the application and of clients. Plugins keep their streams until they have drained.
     operations.close(ended, 'others')
     this.#parts.autopilot?.stop()
     let leftMs = Math.min(methods.shutdownLeftMs, this.#handleMethods?.shutdownLeftMs ?? Infinity)
     // Finish the calls in progress before the plugins drain, because an operation's further steps need the plugins.
-    const finishing = why.error === undefined ? this.#parts.unfinished.finish(clock, leftMs) : undefined
+    const finishing = ending.error === undefined ? this.#parts.unfinished.finish(clock, leftMs) : undefined
     if (finishing !== undefined) {
       const fromMs = clock.monotonicMs()
       await finishing
@@ -206,18 +208,20 @@ export class Shutdown {
     await replicatedLog.drain(leftMs).catch(report)
     // A node that still leads here has found no member to take over. In an autopilot cluster, it may be the last voter,
     // which saves the state outside the cluster before it ends.
-    if (why.error === undefined && !this.#isPassedOn && replicatedLog.status().role === 'leader')
+    if (ending.error === undefined && !this.#isPassedOn && replicatedLog.status().role === 'leader')
       this.#unsaved = await this.#parts.autopilot?.saveLast(clock.monotonicMs() - this.#beganAtMs)
-    if (why.error === undefined && this.#mayOpenAgain) {
+    if (ending.error === undefined && this.#mayOpenAgain) {
       await replicatedLog.snapshotBeforeClose(snapshotByMs - clock.monotonicMs())
       // If the snapshot has failed, only log that. The log is complete without it, so the stop still counts as clean.
       if (replicatedLog.stopCause !== undefined) report(replicatedLog.stopCause)
     }
     operations.close(stopped, 'all')
-    host.hooks.stopped.call(this.#resultOf(why))
+    host.hooks.stopped.call(this.#resultOf(ending))
     await host.close().catch(report)
-    await withStepTimeout(clock, (stepDone) => this.#release(why.error === undefined, stepDone)).catch(report)
-    this.#parts.onStopped(this.#resultOf(why))
+    await withStepTimeout(clock, (stepDone) => this.#release(ending.error === undefined, stepDone)).catch(
+      report,
+    )
+    this.#parts.onStopped(this.#resultOf(ending))
     await nodeLog.flush()
   }
 

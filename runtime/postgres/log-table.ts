@@ -255,8 +255,8 @@ export class LogTable {
   }
 
   #busy(): ConcordError {
-    const why = 'another commit has not ended for 3 s; it may be waiting for a synchronous standby'
-    return new ConcordError('STORAGE_FAILED', `PostgreSQL at ${this.#db.address}: ${why}`)
+    const reason = 'another commit has not ended for 3 s; it may be waiting for a synchronous standby'
+    return new ConcordError('STORAGE_FAILED', `PostgreSQL at ${this.#db.address}: ${reason}`)
   }
 }
 

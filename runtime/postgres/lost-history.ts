@@ -115,19 +115,19 @@ export class SeenHistory {
     const epochs = await this.#epochs()
     if (epochs.length === 0) return replacedError(position)
     const firstIndex = this.#firstLostIndex(epochs, position)
-    // `kept` is the newest mark before the loss. The epoch must rise far enough above the epoch of `kept` to skip every
-    // revision that this process has applied since, plus the safety margin.
-    const kept = this.#marks.findLast(({ index }) => index < firstIndex)!
+    // `keptMark` is the newest mark before the loss. The epoch must rise far enough above the epoch of `keptMark` to
+    // skip every revision that this process has applied since, plus the safety margin.
+    const keptMark = this.#marks.findLast(({ index }) => index < firstIndex)!
     const last = this.#marks.at(-1)!
-    const keptEpoch = epochs.findLast(({ index }) => index <= kept.index)!.epoch
+    const keptEpoch = epochs.findLast(({ index }) => index <= keptMark.index)!.epoch
     const needed =
-      keptEpoch + Math.ceil((last.revision - kept.revision + UNSEEN_REVISIONS) / REVISIONS_PER_EPOCH)
+      keptEpoch + Math.ceil((last.revision - keptMark.revision + UNSEEN_REVISIONS) / REVISIONS_PER_EPOCH)
     if (epochs.at(-1)!.epoch < needed) await this.#raiseEpoch(needed)
-    const first = this.#marks.find(({ index }) => index === firstIndex) ?? kept
+    const first = this.#marks.find(({ index }) => index === firstIndex) ?? keptMark
     return lostError({
       index: position.index,
       entries: position.index - firstIndex + 1,
-      keptRevision: kept.revision,
+      keptRevision: keptMark.revision,
       revision: last.revision,
       fromMs: first.wallTime,
       untilMs: last.wallTime,
@@ -144,12 +144,14 @@ export class SeenHistory {
   #firstLostIndex(epochs: readonly Epoch[], position: Position): number {
     const begun = epochs.filter(({ index }) => index <= position.index)
     const isForeign = ({ epoch, index }: Epoch): boolean => {
-      const own = this.#stretches.find(({ last }) => last >= index)!
+      const stretch = this.#stretches.find(({ last }) => last >= index)!
       // The database's epoch contradicts this process's stretch in three cases:
       // - It begins in the middle of the stretch, where this process saw no new epoch.
       // - It begins at the same index as the stretch, but has another number.
       // - It begins before the stretch, but has a higher number, although the numbers only rise along a log.
-      return own.first < index || (own.first === index ? own.epoch !== epoch : own.epoch < epoch)
+      return (
+        stretch.first < index || (stretch.first === index ? stretch.epoch !== epoch : stretch.epoch < epoch)
+      )
     }
     return Math.max(1, (begun.find(isForeign) ?? begun.at(-1)!).index)
   }
@@ -218,11 +220,12 @@ interface Loss {
 
 function lostError(loss: Loss): ConcordError {
   const { index, entries, keptRevision, revision, fromMs, untilMs } = loss
-  const what = entries === 1 ? `entry ${index}` : `${entries} entries (${index - entries + 1} to ${index})`
+  const lostEntries =
+    entries === 1 ? `entry ${index}` : `${entries} entries (${index - entries + 1} to ${index})`
   const revisions = revision > keptRevision ? `revisions ${keptRevision + 1} to ${revision}` : 'no revision'
   const [from, until] = [fromMs, untilMs].map((ms) => new Date(ms).toISOString())
   const time = fromMs === 0 ? `until ${until}` : `from ${from} to ${until}`
-  const text = `the database has lost ${what} that this process has read, with ${revisions}, written ${time}: a standby that was behind was promoted, or a backup of the database was restored. Acknowledged writes are undone. Tokens that were revoked in that time are valid again: revoke them once more`
+  const text = `the database has lost ${lostEntries} that this process has read, with ${revisions}, written ${time}: a standby that was behind was promoted, or a backup of the database was restored. Acknowledged writes are undone. Tokens that were revoked in that time are valid again: revoke them once more`
   return new ConcordError('DIVERGED', text, { details: { reason: 'history-lost', ...loss } })
 }
 

@@ -200,8 +200,8 @@ export class Processes implements OtherMembers {
   async leave(): Promise<void> {
     const hasRow = this.#phase === 'joining' || this.#phase === 'joined'
     this.#phase = 'left'
-    const own = { id: this.#node.id, seenMs: Infinity }
-    if (hasRow) await this.#waitBriefly(this.#table.remove([own]), { deadlineMs: Infinity })
+    const ownRow = { id: this.#node.id, seenMs: Infinity }
+    if (hasRow) await this.#waitBriefly(this.#table.remove([ownRow]), { deadlineMs: Infinity })
   }
 
   /**
@@ -234,10 +234,10 @@ export class Processes implements OtherMembers {
     return [...this.members]
   }
 
-  async statuses(own: MemberState, deadline: CallDeadline): Promise<MemberStatus[]> {
+  async statuses(ownState: MemberState, deadline: CallDeadline): Promise<MemberStatus[]> {
     await this.#waitBriefly(this.#refresh({ rows: true }), deadline)
     const sinceReadMs = this.#node.nowMs() - this.#rowsAtMs
-    const states = new Map([[this.#node.id, own]])
+    const states = new Map([[this.#node.id, ownState]])
     for (const { id, report, ageMs } of this.#rows) {
       if (report === undefined || ageMs + sinceReadMs > SILENT_MS) continue
       states.set(id, { ...report.state, wallMs: Math.round(report.state.wallMs + ageMs + sinceReadMs) })
@@ -265,10 +265,10 @@ export class Processes implements OtherMembers {
     }
     await this.#refreshBy(deadline)
     await this.#awaitRemovals(question, deadline)
-    const found = this.#objectionsTo(question)
-    if (found.length > 0 && question.kind === 'sliceSettings')
-      this.#withdraw((other) => other.kind === 'slice' && other.name === question.name)
-    if (found.length > 0 || !this.#couldStopOthers(question)) return found
+    const objections = this.#objectionsTo(question)
+    if (objections.length > 0 && question.kind === 'sliceSettings')
+      this.#withdraw((announcement) => announcement.kind === 'slice' && announcement.name === question.name)
+    if (objections.length > 0 || !this.#couldStopOthers(question)) return objections
     // Announce, and then read again. That reading sees every process that has added its row so far. A process that adds
     // its row later finds the announcement, and waits for the outcome.
     this.#announced.set(question, this.#node.nowMs() + ANNOUNCED_MS)
@@ -300,15 +300,17 @@ export class Processes implements OtherMembers {
   }
 
   #objectionsTo(question: SupportQuestion, processes = this.#others): Objection[] {
-    const asked =
+    const digestedQuestion =
       question.kind === 'sliceSettings' ? { ...question, settings: digest(question.settings) } : question
     return processes.flatMap(({ id, liveness, brief }) => {
-      const why =
-        brief === undefined ? 'this version cannot read its report' : objectionTo(brief.support, asked)
-      if (why === '') return []
+      const objection =
+        brief === undefined
+          ? 'this version cannot read its report'
+          : objectionTo(brief.support, digestedQuestion)
+      if (objection === '') return []
       const isAnswer = liveness === 'live'
-      const silent = `${why}; it is silent, and is removed from the members within ${REMOVE_MS / 1000} s`
-      return { member: this.#labelOf(id), reason: isAnswer ? why : silent, isAnswer }
+      const silent = `${objection}; it is silent, and is removed from the members within ${REMOVE_MS / 1000} s`
+      return { member: this.#labelOf(id), reason: isAnswer ? objection : silent, isAnswer }
     })
   }
 
@@ -347,7 +349,7 @@ export class Processes implements OtherMembers {
   /** Names a process in an objection: by its configured `node.id`, or by its full id if several share that name. */
   #labelOf(id: string): string {
     const name = nameOf(id)
-    return this.members.some((other) => other.name === name && other.id !== id) ? id : name
+    return this.members.some((member) => member.name === name && member.id !== id) ? id : name
   }
 
   // ------------------------------------------------------------------------------------- the table
@@ -406,8 +408,8 @@ export class Processes implements OtherMembers {
     let listed: readonly ListedProcess[] | undefined
     if (isListed && (heartbeat || nowMs - this.#beatAtMs >= SOON_MS)) listed = await this.#beat(nowMs)
     else if (!rows) listed = await this.#table.list()
-    const needsRow = (each: ListedProcess): boolean =>
-      each.id !== id && (each.brief === undefined || this.#hasEnded(each))
+    const needsRow = (entry: ListedProcess): boolean =>
+      entry.id !== id && (entry.brief === undefined || this.#hasEnded(entry))
     if (listed === undefined || rows || listed.some(needsRow)) await this.#readRows()
     else this.#update(listed)
   }
@@ -440,7 +442,9 @@ export class Processes implements OtherMembers {
       ...slice,
       settings: slice.settings && digest(slice.settings),
     }))
-    const distinct = new Map([...this.#announced.keys()].map((each) => [JSON.stringify(each), each]))
+    const distinct = new Map(
+      [...this.#announced.keys()].map((question) => [JSON.stringify(question), question]),
+    )
     return {
       place: this.#place,
       support: { ...support, slices },
@@ -504,11 +508,11 @@ export class Processes implements OtherMembers {
 
 /** The error for an administrative operation that needs Raft: a change of the members, or a transfer of leadership. */
 export function needsRaft({ kind }: AdminRequest): ConcordError {
-  const why =
+  const message =
     kind === 'transfer'
       ? 'a store on PostgreSQL has no leader to transfer'
       : `cannot ${kind} a member of a store on PostgreSQL: it has no voters, and a process is a member from open() until close()`
-  return new ConcordError('UNSUPPORTED', why, { outcome: 'not-applied', details: { operation: kind } })
+  return new ConcordError('UNSUPPORTED', message, { outcome: 'not-applied', details: { operation: kind } })
 }
 
 const nameOf = (id: string): string => id.split('/')[0]!

@@ -137,9 +137,9 @@ async function checkFormat(db: Database): Promise<number> {
 
 const placeOf = ({ schema, address }: Database): string => `the schema ${schema} at ${address}`
 
-function newerFormatError(subject: string, found: number): ConcordError {
-  const text = `${subject} has format ${found}, and this version of Concord supports format ${FORMAT}: upgrade Concord`
-  return new ConcordError('UNSUPPORTED', text, { details: { found, expected: FORMAT } })
+function newerFormatError(subject: string, format: number): ConcordError {
+  const text = `${subject} has format ${format}, and this version of Concord supports format ${FORMAT}: upgrade Concord`
+  return new ConcordError('UNSUPPORTED', text, { details: { found: format, expected: FORMAT } })
 }
 
 /** Whether an existing schema has been renamed, so that its functions still refer to the tables under another name. */

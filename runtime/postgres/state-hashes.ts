@@ -93,33 +93,39 @@ export class StateHashes {
     const isEqual = new Map(others.filter(({ id }) => before.has(id)).map(({ id }) => [id, before.get(id)!]))
     const reported = new Map(this.reported)
     const all = others.flatMap(({ id, hashes }) => hashes.map(([index, hash]) => ({ id, index, hash })))
-    let found: Comparison | undefined
+    let comparison: Comparison | undefined
     // Go through the reported indexes in ascending order, so that the latest common index decides for each process.
-    for (const [index, group] of [...Map.groupBy(all, (each) => each.index)].toSorted(([a], [b]) => a - b)) {
+    for (const [index, group] of [...Map.groupBy(all, (report) => report.index)].toSorted(
+      ([a], [b]) => a - b,
+    )) {
       const recent = this.#recent[index % RECENT]
-      const own = recent?.[0] === index ? recent[1] : reported.get(index)
-      if (own === undefined) continue
-      for (const [hash, { length }] of Map.groupBy(group, (each) => each.hash))
-        if (hash !== own && 2 * length > total) throw diverged(index, own, hash, length, total)
-      for (const { id, hash } of group) isEqual.set(id, hash === own)
-      if (group.some(({ id, hash }) => hash !== own && before.get(id) !== false))
-        found = { index, own, hashes: [[this.#id, own], ...group.map(({ id, hash }) => [id, hash] as const)] }
+      const ownHash = recent?.[0] === index ? recent[1] : reported.get(index)
+      if (ownHash === undefined) continue
+      for (const [hash, { length }] of Map.groupBy(group, (report) => report.hash))
+        if (hash !== ownHash && 2 * length > total) throw diverged(index, ownHash, hash, length, total)
+      for (const { id, hash } of group) isEqual.set(id, hash === ownHash)
+      if (group.some(({ id, hash }) => hash !== ownHash && before.get(id) !== false))
+        comparison = {
+          index,
+          own: ownHash,
+          hashes: [[this.#id, ownHash], ...group.map(({ id, hash }) => [id, hash] as const)],
+        }
     }
     this.#isEqual = isEqual
     // `equal` counts only other processes, so `equal + 1` processes are known to have this state.
     const equal = [...isEqual.values()].filter(Boolean).length
     const differs = equal < isEqual.size
-    return { isInDoubt: differs && 2 * (equal + 1) <= total, found: differs ? found : undefined }
+    return { isInDoubt: differs && 2 * (equal + 1) <= total, found: differs ? comparison : undefined }
   }
 }
 
 function diverged(
   index: number,
-  own: string,
+  ownHash: string,
   agreed: string,
   count: number,
   processes: number,
 ): ConcordError {
-  const why = `at index ${index} this process has a state (hash ${own}) other than ${count} of ${processes} processes (hash ${agreed}). Check that the slices of plugins are deterministic, and the same in all processes; a restart loads the state from the database again`
-  return new ConcordError('DIVERGED', why, { details: { index, own, agreed, count, processes } })
+  const message = `at index ${index} this process has a state (hash ${ownHash}) other than ${count} of ${processes} processes (hash ${agreed}). Check that the slices of plugins are deterministic, and the same in all processes; a restart loads the state from the database again`
+  return new ConcordError('DIVERGED', message, { details: { index, own: ownHash, agreed, count, processes } })
 }

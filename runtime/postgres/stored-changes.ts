@@ -131,10 +131,10 @@ export class StoredChanges {
     )
     const unreadable: number[] = []
     for (const { revision } of divided) {
-      const found = await this.#blockWith(revision).catch(unlessCorrupted)
-      if (found === undefined) unreadable.push(revision)
-      if (found?.block.revision !== revision || found.block.after >= through) continue
-      const rest = recordedAfter(found.bytes, through)
+      const row = await this.#blockWith(revision).catch(unlessCorrupted)
+      if (row === undefined) unreadable.push(revision)
+      if (row?.block.revision !== revision || row.block.after >= through) continue
+      const rest = recordedAfter(row.bytes, through)
       await this.#db.query(
         `update ${s}.changes set after = $2, size_bytes = $6, data = $7 where revision = $5 and ${isCompacted}`,
         [...values, revision, rest.length, await compress(rest)],
@@ -165,12 +165,12 @@ export class StoredChanges {
       ) blocks where next > revision`,
       [this.#store],
     )
-    const found: number[] = []
+    const revisions: number[] = []
     for (const { revision } of ends) {
       const next = await this.#blockWith(revision + 1).catch(unlessCorrupted)
-      if (next === undefined) found.push(revision)
+      if (next === undefined) revisions.push(revision)
     }
-    return found
+    return revisions
   }
 
   /**
@@ -182,13 +182,12 @@ export class StoredChanges {
    */
   async fill(changeLog: NodeChangeLog, seen: Position): Promise<void> {
     for (let gap = changeLog.awaitedGap; gap !== undefined; gap = changeLog.awaitedGap) {
-      const found = await this.#blockWith(gap.through, seen)
+      const row = await this.#blockWith(gap.through, seen)
       // The gap has changed during the query, for example because the process has loaded another snapshot.
       if (changeLog.gap !== gap) continue
-      if (found !== undefined && isSkip(found.block))
-        changeLog.noteSkip(found.block.after, found.block.revision)
-      if (found === undefined) changeLog.giveUpGap()
-      else await changeLog.fill(gap, found.block, found.bytes)
+      if (row !== undefined && isSkip(row.block)) changeLog.noteSkip(row.block.after, row.block.revision)
+      if (row === undefined) changeLog.giveUpGap()
+      else await changeLog.fill(gap, row.block, row.bytes)
     }
   }
 

@@ -87,7 +87,7 @@ export function environmentLayers(
   const lacking: Lacking = ({ keys, required }) =>
     required.flatMap((name) => {
       const path = [...keys, name].join('.')
-      const option = options.find((each) => each.path === path)
+      const option = options.find((candidate) => candidate.path === path)
       return option !== undefined && variablesSet(env, option).length > 0 ? [] : (option?.variable ?? path)
     })
   for (const option of options) {
@@ -175,18 +175,20 @@ function whyIgnored(
  */
 function whyOff(section: Section | undefined, values: Tree, lacking: Lacking): string | undefined {
   if (section === undefined) return undefined
-  const found = valueAt(values, section.keys)
+  const sectionValue = valueAt(values, section.keys)
   // `true` turns a section on with its defaults, as in `storage.postgres.tls: true`.
-  if (isPlainObject(found) || (found === true && !section.optional)) return undefined
+  if (isPlainObject(sectionValue) || (sectionValue === true && !section.optional)) return undefined
   const path = section.keys.join('.')
   // Another value replaces the section, as in `storage: 'memory'`.
-  if (found !== undefined) return `${path} is ${describeSection(found)}`
+  if (sectionValue !== undefined) return `${path} is ${describeSection(sectionValue)}`
   // The section is absent. See whether variables may create it.
   if (CHOOSE_THE_STORE.has(path)) return `the config has no "${path}"`
   const ofOuter = whyOff(section.outer, values, lacking)
   if (ofOuter !== undefined || !section.optional) return ofOuter
   // Variables may create an optional section if nothing conflicts with it, and they supply all its required options.
-  const instead = ALTERNATIVES.get(path)?.find((other) => valueAt(values, other.split('.')) !== undefined)
+  const instead = ALTERNATIVES.get(path)?.find(
+    (alternative) => valueAt(values, alternative.split('.')) !== undefined,
+  )
   if (instead !== undefined) return `${instead} is set`
   const [missing] = lacking(section)
   return missing && `the config has no "${path}", and ${missing} is not set`
@@ -210,11 +212,13 @@ const isSecretOrList = (schema: Schema): boolean =>
   schema['x-secret'] === true && String(schema.type) === 'string,array'
 
 /** Converts text to a type that the option accepts; text that fits none of them stays text. */
-function convert(given: string, schema: Schema): unknown {
+function convert(rawText: string, schema: Schema): unknown {
   // A single secret may contain commas, spaces and brackets. So only a JSON array of strings is read as a list.
-  if (isSecretOrList(schema) && !/^\s*\[\s*".*"\s*]\s*$/s.test(given)) return given
-  const text = schema.type === 'string' && schema.enum === undefined ? given : given.trim()
-  const types = new Set([schema, ...(schema.anyOf ?? schema.oneOf ?? [])].flatMap((one) => one.type ?? []))
+  if (isSecretOrList(schema) && !/^\s*\[\s*".*"\s*]\s*$/s.test(rawText)) return rawText
+  const text = schema.type === 'string' && schema.enum === undefined ? rawText : rawText.trim()
+  const types = new Set(
+    [schema, ...(schema.anyOf ?? schema.oneOf ?? [])].flatMap((branch) => branch.type ?? []),
+  )
   if (types.has('array') || types.has('object')) {
     const structured = convertStructured(text, schema, types)
     if (structured !== undefined) return structured
@@ -332,7 +336,7 @@ function guessesFor({ keys }: Option): string[] {
   const isOfPlugin = keys[0] === 'plugins'
   const words = keys.map(variableWord)
   if (isOfPlugin && keys.length === 2) words.push('ENABLED')
-  return [words, ...(isOfPlugin ? [words.slice(1)] : [])].map((each) => `CONCORD_${each.join('_')}`)
+  return [words, ...(isOfPlugin ? [words.slice(1)] : [])].map((nameWords) => `CONCORD_${nameWords.join('_')}`)
 }
 
 /**

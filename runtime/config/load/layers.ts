@@ -99,8 +99,8 @@ const isOtherStorage = (path: readonly string[], before: Tree, value: Tree): boo
 
 /** Removes the recorded sources of a path and of everything below it. */
 function forget(sources: Map<string, Layer>, path: string): void {
-  for (const known of sources.keys()) {
-    if (known === path || known.startsWith(`${path}.`)) sources.delete(known)
+  for (const sourcePath of sources.keys()) {
+    if (sourcePath === path || sourcePath.startsWith(`${path}.`)) sources.delete(sourcePath)
   }
 }
 
@@ -108,9 +108,9 @@ function forget(sources: Map<string, Layer>, path: string): void {
 export function sourceOf(sources: ReadonlyMap<string, Layer>, path: string): Layer | undefined {
   const exact = sources.get(path)
   if (exact !== undefined) return exact
-  let found: Layer | undefined
-  for (const [known, layer] of sources) if (known.startsWith(`${path}.`)) found = layer
-  return found
+  let lastLayer: Layer | undefined
+  for (const [sourcePath, layer] of sources) if (sourcePath.startsWith(`${path}.`)) lastLayer = layer
+  return lastLayer
 }
 
 /** Assigns a property; a key named `__proto__` does not change the prototype. */

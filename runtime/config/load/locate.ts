@@ -35,18 +35,18 @@ export const CONFIG_FILES = EXTENSIONS.map((extension) => `concord.config.${exte
 /** The path of the config for this directory; undefined when there is none. */
 export async function locateConfig(cwd: string): Promise<string | undefined> {
   for (let dir = resolve(cwd); ; dir = dirname(dir)) {
-    const found: string[] = []
-    for (const name of CONFIG_FILES) if (await exists(join(dir, name))) found.push(join(dir, name))
+    const files: string[] = []
+    for (const name of CONFIG_FILES) if (await exists(join(dir, name))) files.push(join(dir, name))
     const manifest = join(dir, 'package.json')
     const isProject = await exists(manifest)
     const key = isProject ? await configKey(manifest) : undefined
-    if (key === KEY) found.push(manifest)
-    if (found.length === 0) found.push(...(await findByListing(dir)))
-    if (found.length === 0 && key !== undefined) {
+    if (key === KEY) files.push(manifest)
+    if (files.length === 0) files.push(...(await findByListing(dir)))
+    if (files.length === 0 && key !== undefined) {
       throw notRead(manifest, `the config is under the key "${key}". Call the key "${KEY}"`)
     }
-    if (found.length > 1) throw ambiguous(dir, found)
-    if (found.length === 1) return found[0]
+    if (files.length > 1) throw ambiguous(dir, files)
+    if (files.length === 1) return files[0]
     if (isProject || dirname(dir) === dir) return undefined
   }
 }
@@ -78,8 +78,8 @@ async function findByListing(dir: string): Promise<string[]> {
       throw unreadable(dir, cause)
     },
   )
-  const found = entries.filter(({ name }) => CONFIG_FILES.includes(name.toLowerCase()))
-  if (found.length > 0) return found.map(({ name }) => join(dir, name))
+  const configEntries = entries.filter(({ name }) => CONFIG_FILES.includes(name.toLowerCase()))
+  if (configEntries.length > 0) return configEntries.map(({ name }) => join(dir, name))
   for (const entry of entries) {
     const reason = entry.isDirectory() ? undefined : misnamed(entry.name, EXTENSIONS)
     if (reason !== undefined) throw notRead(join(dir, entry.name), reason)
@@ -131,23 +131,25 @@ const notRead = (file: string, reason: string): ConcordError =>
 
 export function unreadable(path: string, cause: unknown): ConcordError {
   const { code, message } = cause as NodeJS.ErrnoException
-  const why = { EACCES: 'permission denied', EISDIR: 'it is a directory', ENOENT: 'the link leads nowhere' }[
-    code ?? ''
-  ]
-  return new ConcordError('CONFIG_NOT_LOADED', `${path} cannot be read: ${why ?? message}`, {
+  const reason = {
+    EACCES: 'permission denied',
+    EISDIR: 'it is a directory',
+    ENOENT: 'the link leads nowhere',
+  }[code ?? '']
+  return new ConcordError('CONFIG_NOT_LOADED', `${path} cannot be read: ${reason ?? message}`, {
     cause,
     details: { file: path },
   })
 }
 
-function ambiguous(dir: string, found: readonly string[]): ConcordError {
-  const names = found.map((path) =>
+function ambiguous(dir: string, files: readonly string[]): ConcordError {
+  const names = files.map((path) =>
     basename(path) === 'package.json' ? 'the key "concord" of package.json' : basename(path),
   )
   return new ConcordError(
     'CONFIG_NOT_LOADED',
-    `${dir} has ${found.length} configs: ${listed(names, 'and')}. Keep one of them`,
-    { details: { files: found } },
+    `${dir} has ${files.length} configs: ${listed(names, 'and')}. Keep one of them`,
+    { details: { files } },
   )
 }
 
@@ -164,9 +166,9 @@ function misnamed(name: string, readable: readonly string[]): string | undefined
   // have other uses: `concord-config` may be a program, and `concord.conf` may belong to another server.
   const isMeant = formats.length > 0 ? looksLikeStem(stem) : stem === STEM || stem === '.concordrc'
   if (!isMeant) return undefined
-  const format = formats.find((one) => readable.includes(one))
+  const format = formats.find((extension) => readable.includes(extension))
   if (format !== undefined) return `a config is not looked for under this name. Call it ${STEM}.${format}`
-  const names = STEM + listed(readable.map((one) => `.${one}`))
+  const names = STEM + listed(readable.map((extension) => `.${extension}`))
   const [unread] = formats
   if (unread === undefined) return `the name has no extension. Call it ${names}`
   const isJavaScript = unread === 'jsonc' || unread === 'json5'
@@ -180,10 +182,10 @@ function misnamed(name: string, readable: readonly string[]): string | undefined
  * Splits the known extensions off the end of a name. For example, `concord.config.ts.txt` has the stem `concord.config`
  * and the formats `ts` and `txt`.
  */
-function split(name: string, known: readonly string[]): { stem: string; formats: string[] } {
+function split(name: string, extensions: readonly string[]): { stem: string; formats: string[] } {
   const parts = name.split('.')
   const formats: string[] = []
-  while (parts.length > 1 && known.includes(parts.at(-1)!)) formats.unshift(parts.pop()!)
+  while (parts.length > 1 && extensions.includes(parts.at(-1)!)) formats.unshift(parts.pop()!)
   return { stem: parts.join('.'), formats }
 }
 

@@ -141,12 +141,12 @@ interface PackageJson {
   }
 }
 
-const isListOfNames = (found: unknown): found is readonly string[] =>
-  Array.isArray(found) && found.every((name) => typeof name === 'string')
+const isListOfNames = (value: unknown): value is readonly string[] =>
+  Array.isArray(value) && value.every((name) => typeof name === 'string')
 
-const areOperationNames = (found: unknown): found is OperationNames =>
-  isPlainObject(found) &&
-  Object.entries(found).every(
+const areOperationNames = (value: unknown): value is OperationNames =>
+  isPlainObject(value) &&
+  Object.entries(value).every(
     ([name, gives]) => isOperationName(name) && (gives === 'promise' || gives === 'stream'),
   )
 
@@ -193,9 +193,9 @@ async function importing(name: string, source: string, load: () => Promise<objec
     if (ConcordError.is(error)) throw error
     throw notImported(name, source, error)
   }
-  const found = definitionIn(module)
-  if (found === undefined) invalid(name, `${source} exports no plugin, or several and none as default`)
-  return checkDefinition(found) as unknown as AnyDefinition
+  const definition = definitionIn(module)
+  if (definition === undefined) invalid(name, `${source} exports no plugin, or several and none as default`)
+  return checkDefinition(definition) as unknown as AnyDefinition
 }
 
 /** Converts the error of a failed import into an error that names the plugin and, if possible, the remedy. */
@@ -258,6 +258,6 @@ function withOwnCommandNames(definition: AnyDefinition): AnyDefinition {
   return definition
 }
 
-function invalid(plugin: string, why: string, cause?: unknown): never {
-  throw new ConcordError('PLUGIN_INVALID', `plugin "${plugin}": ${why}`, { cause, details: { plugin } })
+function invalid(plugin: string, reason: string, cause?: unknown): never {
+  throw new ConcordError('PLUGIN_INVALID', `plugin "${plugin}": ${reason}`, { cause, details: { plugin } })
 }

@@ -76,22 +76,22 @@ export interface Switched {
  * section or variable has set each value, so that a problem can point there.
  */
 export function pluginsIn({ values, sources }: Merged, names: readonly string[]): Switched {
-  const given = values['plugins']
+  const rawPlugins = values['plugins']
   const on: string[] = []
   const off: string[] = []
   const problems: Problem[] = []
   const unknown: Problem[] = []
   const report = (path: string, message: string, to = problems) =>
     to.push({ path: placeOf(path, sourceOf(sources, path)), message })
-  if (given !== undefined && !isPlainObject(given)) {
+  if (rawPlugins !== undefined && !isPlainObject(rawPlugins)) {
     // For `plugins: 'http'` or `plugins: ['http']`, suggest the object that was probably meant.
-    const [first = given] = [given].flat()
+    const [first = rawPlugins] = [rawPlugins].flat()
     const hint =
       typeof first === 'string' && names.includes(first) ? `. Write { ${JSON.stringify(first)}: true }` : ''
-    report('plugins', `expected an object of plugins by name, found ${describeSection(given)}${hint}`)
+    report('plugins', `expected an object of plugins by name, found ${describeSection(rawPlugins)}${hint}`)
     return { on, off, problems, unknown }
   }
-  for (const [name, value] of Object.entries(given ?? {})) {
+  for (const [name, value] of Object.entries(rawPlugins ?? {})) {
     if (!names.includes(name)) report(`plugins.${name}`, unknownPlugin(name, names), unknown)
     else if (value === false) off.push(name)
     else if (value === true || isPlainObject(value)) on.push(name)
@@ -120,10 +120,12 @@ const PLUGIN_FOR: Readonly<Record<string, string>> = {
 }
 
 function unknownPlugin(name: string, names: readonly string[]): string {
-  const other = PLUGIN_FOR[name.toLowerCase()]
+  const suggestion = PLUGIN_FOR[name.toLowerCase()]
   const near =
-    other !== undefined && names.includes(other) ? ` Did you mean "${other}"?` : didYouMean(name, names)
-  const known = names.length === 0 ? '' : ` Expected ${listed(names)}.`
-  const all = `${known} A plugin that is not built in is listed in \`use\`.`
+    suggestion !== undefined && names.includes(suggestion)
+      ? ` Did you mean "${suggestion}"?`
+      : didYouMean(name, names)
+  const expectation = names.length === 0 ? '' : ` Expected ${listed(names)}.`
+  const all = `${expectation} A plugin that is not built in is listed in \`use\`.`
   return `no plugin named "${name}".${near === '' ? all : near}`
 }

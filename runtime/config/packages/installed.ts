@@ -30,8 +30,10 @@ function manifestOf(name: string, require: NodeJS.Require): string | undefined {
   } catch (error) {
     // Many packages do not export their package.json, or map the name to a file that does not exist.
     const folders = require.resolve.paths(name) ?? []
-    const found = folders.map((folder) => join(folder, name, 'package.json')).find((file) => existsSync(file))
-    if (found !== undefined || !isNotFound(error)) return found
+    const manifestPath = folders
+      .map((folder) => join(folder, name, 'package.json'))
+      .find((file) => existsSync(file))
+    if (manifestPath !== undefined || !isNotFound(error)) return manifestPath
     require.resolve(name)
     return undefined
   }

@@ -21,9 +21,9 @@ const NAMES = Object.keys(MANAGERS) as PackageManager[]
  * process; else npm. The files come first, because `npx` is used in projects of every kind.
  */
 export function packageManagerOf(dir: string, env: Environment = process.env): PackageManager {
-  const found =
+  const projectManager =
     named(declaredIn(dir)) ?? NAMES.find((name) => MANAGERS[name].files.some((file) => exists(dir, file)))
-  if (found !== undefined) return found
+  if (projectManager !== undefined) return projectManager
   return dirname(dir) === dir
     ? (named(env['npm_config_user_agent']) ?? 'npm')
     : packageManagerOf(dirname(dir), env)
@@ -31,7 +31,7 @@ export function packageManagerOf(dir: string, env: Environment = process.env): P
 
 /** @param packages as words of a shell: `fastify@5`. */
 export const addCommand = (manager: PackageManager, packages: readonly string[]): string =>
-  [MANAGERS[manager].add, ...packages.map((each) => (manager === 'deno' ? `npm:${each}` : each))].join(' ')
+  [MANAGERS[manager].add, ...packages.map((spec) => (manager === 'deno' ? `npm:${spec}` : spec))].join(' ')
 
 /** The manager in `pnpm@9.1.0` or `pnpm/9.1.0 npm/? node/v24.0.0`. */
 const named = (text: unknown): PackageManager | undefined =>

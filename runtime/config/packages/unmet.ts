@@ -57,10 +57,10 @@ export function unmetPackages(config: Plugins, from: string = import.meta.url): 
   const check = (needed: NeededPackage, user: string, application?: string): UnmetPackage[] => {
     const { name, version: range } = needed
     const installed = (application && installedPackage(name, application)) || installedPackage(name, from)
-    const found = installed?.version
+    const version = installed?.version
     const isMet =
-      installed !== undefined && (found === undefined || range === undefined || isInRange(found, range))
-    return isMet ? [] : [{ ...needed, for: needed.for ?? user, found }]
+      installed !== undefined && (version === undefined || range === undefined || isInRange(version, range))
+    return isMet ? [] : [{ ...needed, for: needed.for ?? user, found: version }]
   }
   const ofPlugins = Object.entries(config.definitions).flatMap(([plugin, definition]) => {
     const application = config.use.includes(plugin) ? join(config.baseDir, 'package.json') : undefined
@@ -94,7 +94,7 @@ function declaredBy({ name, packages }: AnyDefinition, options: object): readonl
 export function reasonsOf(unmet: readonly UnmetPackage[]): string[] {
   const wanted = ({ name, version, found }: UnmetPackage): string =>
     found === undefined ? name : `${name} ${version!}, and ${found} is installed`
-  return [...Map.groupBy(unmet, (each) => each.for)].map(
+  return [...Map.groupBy(unmet, (unmetPackage) => unmetPackage.for)].map(
     ([user, packages]) => `${user} needs ${[...new Set(packages.map(wanted))].join(', ')}`,
   )
 }

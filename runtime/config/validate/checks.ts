@@ -105,12 +105,12 @@ export function checkTogether(
   const isInstance = hasAutopilot && cluster.members === undefined
   if (isOfSeveral && !isInstance && !sources.has('node.id')) {
     const names = Object.keys(cluster.members ?? {}).join(', ')
-    const known = names === '' ? 'different on each node' : `cluster.members has ${names}`
-    unset('node.id', `expected the name of this node (${known}), found none`)
+    const hint = names === '' ? 'different on each node' : `cluster.members has ${names}`
+    unset('node.id', `expected the name of this node (${hint}), found none`)
   }
   if ((cluster.members === undefined) === (cluster.expect === undefined)) {
-    const found = cluster.members === undefined ? 'neither' : 'both'
-    wrong('cluster', `expected either members or expect, who founds the cluster; found ${found}`)
+    const foundText = cluster.members === undefined ? 'neither' : 'both'
+    wrong('cluster', `expected either members or expect, who founds the cluster; found ${foundText}`)
   }
   const { discovery } = cluster
   const finds = discovery !== undefined && (discovery.dns !== undefined || discovery.multicast)
@@ -188,9 +188,9 @@ function sharedAddresses(
 ): { readonly member: string; readonly other: string; readonly address: string }[] {
   const all = Object.entries(members)
   return all.flatMap(([member, address], at) => {
-    const [other] =
+    const [earlierMember] =
       all.slice(0, at).find((earlier) => earlier[1].toLowerCase() === address.toLowerCase()) ?? []
-    return other === undefined ? [] : [{ member, other, address }]
+    return earlierMember === undefined ? [] : [{ member, other: earlierMember, address }]
   })
 }
 
@@ -212,13 +212,13 @@ export function warningsOf(config: CoreConfig, sources: ReadonlyMap<string, Laye
  */
 function unreachable({ node, cluster }: CoreConfig, sources: ReadonlyMap<string, Layer>): string[] {
   const address = cluster?.advertise ?? cluster?.members?.[node.id]
-  const own = address === undefined ? undefined : parseAddress(address)
-  if (cluster === undefined || own === undefined || sources.has('cluster.listen')) return []
+  const endpoint = address === undefined ? undefined : parseAddress(address)
+  if (cluster === undefined || endpoint === undefined || sources.has('cluster.listen')) return []
   if (isWildcard(cluster.listen)) return []
-  const isNear = isLoopback(own.host)
+  const isNear = isLoopback(endpoint.host)
   const isAlone = Object.keys(cluster.members ?? {}).length === 1
-  if (isAlone || (isNear && own.port === parseAddress(cluster.listen)?.port)) return []
-  const listen = isNear ? address : `0.0.0.0:${own.port}`
+  if (isAlone || (isNear && endpoint.port === parseAddress(cluster.listen)?.port)) return []
+  const listen = isNear ? address : `0.0.0.0:${endpoint.port}`
   return [
     `cluster.listen has its default, ${cluster.listen}, but the other members connect to this node at ${address}. Write listen: '${listen}'`,
   ]
@@ -242,8 +242,8 @@ export function unreplacedSecrets(
   sources: ReadonlyMap<string, Layer>,
 ): string[] {
   return options.flatMap(({ path, keys, secret, variable }) => {
-    const texts = secret ? [valueAt(values, keys)].flat().filter((one) => typeof one === 'string') : []
-    const value = texts.map(unreplacedIn).find((found) => found?.isWhole)?.reference
+    const texts = secret ? [valueAt(values, keys)].flat().filter((part) => typeof part === 'string') : []
+    const value = texts.map(unreplacedIn).find((match) => match?.isWhole)?.reference
     if (value === undefined) return []
     const advice = variable === undefined ? '' : `. Leave the option out, and set the variable ${variable}`
     return [

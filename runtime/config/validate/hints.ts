@@ -70,10 +70,10 @@ const OTHER_WORDS: Readonly<Record<string, string>> = {
 }
 
 /** Suggests one of the `words` that an option accepts, for a synonym or a misspelling of it. */
-export function wordFor(found: string, words: readonly string[]): string {
-  const other = OTHER_WORDS[found.trim().toLowerCase()]
-  const isKnown = other !== undefined && words.includes(other)
-  return isKnown ? ` Did you mean "${other}"?` : didYouMean(found, words)
+export function wordFor(input: string, words: readonly string[]): string {
+  const synonym = OTHER_WORDS[input.trim().toLowerCase()]
+  const isKnown = synonym !== undefined && words.includes(synonym)
+  return isKnown ? ` Did you mean "${synonym}"?` : didYouMean(input, words)
 }
 
 /**
@@ -163,9 +163,9 @@ let byLastStep: Map<string, string | undefined> | undefined
  */
 export function placeElsewhere(name: string, keys: readonly string[]): string {
   const moved = [...keys, name].join('.')
-  byLastStep ??= optionsOf(configSchema).reduce((found, option) => {
+  byLastStep ??= optionsOf(configSchema).reduce((paths, option) => {
     const last = option.keys.at(-1)!
-    return found.set(last, found.has(last) ? undefined : option.path)
+    return paths.set(last, paths.has(last) ? undefined : option.path)
   }, new Map<string, string | undefined>())
   const path = Object.hasOwn(MOVED, moved)
     ? MOVED[moved]

@@ -9,9 +9,9 @@ const WORDS = [...CLI_VARIABLES, 'CONCORD_DATA_DIR'].map((name) => name.slice(CO
 
 /** A warning for each unknown variable whose name is similar to one of the command line. */
 export function misspeltVariables(env: Environment): string[] {
-  const known = new Set<string | undefined>(optionsOf(configSchema).map(({ variable }) => variable))
-  for (const word of WORDS) known.add(CONCORD + word)
-  return strayVariables(env, (name) => known.has(name)).flatMap((name) => {
+  const knownNames = new Set<string | undefined>(optionsOf(configSchema).map(({ variable }) => variable))
+  for (const word of WORDS) knownNames.add(CONCORD + word)
+  return strayVariables(env, (name) => knownNames.has(name)).flatMap((name) => {
     const meant = closestTo(name.slice(CONCORD.length), WORDS)
     if (meant === undefined) return []
     return `${name} is not a variable of the command line. Did you mean "${CONCORD}${meant}"?`

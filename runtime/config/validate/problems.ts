@@ -162,7 +162,7 @@ export function withoutNoise(errors: readonly ErrorObject[]): ErrorObject[] {
     errors.filter(({ keyword }) => keyword === 'enum').map((error) => error.instancePath),
   )
   const instances = new Set<string>()
-  let kept = errors.filter((error) => {
+  let usefulErrors = errors.filter((error) => {
     const { keyword, instancePath } = error
     if (keyword === 'if' || (keyword === 'type' && hasWords.has(instancePath))) return false
     if (extraKey(error) === undefined || isPlainObject(error.data)) return true
@@ -179,14 +179,14 @@ export function withoutNoise(errors: readonly ErrorObject[]): ErrorObject[] {
     // Whether an error only says that the value as a whole is not what a branch expects.
     const mismatch = ({ keyword, instancePath }: ErrorObject) =>
       instancePath === union.instancePath && ['type', 'const', 'enum'].includes(keyword)
-    const telling = kept.filter((error) => inside(error) && !mismatch(error))
+    const telling = usefulErrors.filter((error) => inside(error) && !mismatch(error))
     const isObject = typeof union.data === 'object' && union.data !== null
-    kept =
+    usefulErrors =
       isObject && telling.length > 0
-        ? kept.filter((error) => error !== union && !(inside(error) && mismatch(error)))
-        : kept.filter((error) => !inside(error))
+        ? usefulErrors.filter((error) => error !== union && !(inside(error) && mismatch(error)))
+        : usefulErrors.filter((error) => !inside(error))
   }
-  return kept
+  return usefulErrors
 }
 
 /**
@@ -204,12 +204,12 @@ function messageOf(
 ): string {
   const schema = (error.parentSchema ?? {}) as Schema
   const params = error.params as Record<string, unknown>
-  const found = foundText(error.data, schema, secret)
+  const valueText = foundText(error.data, schema, secret)
   const unit = schema['x-unit'] === undefined ? '' : ` ${schema['x-unit']}`
-  const expected = (what: string) => `expected ${what}, found ${found}`
+  const expected = (expectation: string) => `expected ${expectation}, found ${valueText}`
   const limit = String(params['limit'])
-  const counted = (edge: string, [one, many]: readonly [string, string], count: number) =>
-    `expected ${edge} ${limit} ${limit === '1' ? one : many}, found ${count}`
+  const counted = (edge: string, [singular, plural]: readonly [string, string], count: number) =>
+    `expected ${edge} ${limit} ${limit === '1' ? singular : plural}, found ${count}`
   switch (error.keyword) {
     case 'type':
       return `${expected(typeOf({ type: params['type'] as string[] }) + (unit && ` (${unit.trim()})`))}.${correction(error.data, schema, secret)}`
@@ -263,7 +263,7 @@ function messageOf(
     case 'maxProperties':
       return counted('at most', ['entry', 'entries'], Object.keys(error.data as object).length)
     default:
-      return `${error.message ?? `does not satisfy "${error.keyword}"`}, found ${found}`
+      return `${error.message ?? `does not satisfy "${error.keyword}"`}, found ${valueText}`
   }
 }
 
@@ -283,7 +283,7 @@ function correction(data: unknown, schema: Schema, secret: boolean): string {
 function unionMessage(schema: Schema, data: unknown, secret: boolean): string {
   const allowed = typeOf(schema)
   const words = [schema, ...(schema.anyOf ?? schema.oneOf ?? [])].flatMap(
-    (one) => one.enum ?? one.const ?? [],
+    (branch) => branch.enum ?? branch.const ?? [],
   )
   const near = typeof data === 'string' ? wordFor(data, words.map(String)) : ''
   return `${foundText(data, schema, secret)} is not allowed. Expected ${allowed}.${near || correction(data, schema, secret)}`
@@ -300,9 +300,12 @@ function missingOption(name: string, section: Schema): string {
   return `${missing}. If the config takes it from a variable, that variable is not set. ${variable} also sets it`
 }
 
-function unknownOption(name: string, keys: readonly string[], known: readonly string[]): string {
-  const near = placeElsewhere(name, keys) || didYouMean(name, known)
-  const all = near === '' && known.length > 0 && known.length <= 16 ? ` Expected ${listed(known)}.` : near
+function unknownOption(name: string, keys: readonly string[], knownNames: readonly string[]): string {
+  const near = placeElsewhere(name, keys) || didYouMean(name, knownNames)
+  const all =
+    near === '' && knownNames.length > 0 && knownNames.length <= 16
+      ? ` Expected ${listed(knownNames)}.`
+      : near
   // YAML takes `secret:abc`, without a space, for a name.
   return `unknown option ${quote(name.replace(/([:=]).+/s, '$1…'))}.${all}`
 }

@@ -88,16 +88,16 @@ export class Departure {
     // A process on PostgreSQL has neither a vote nor leadership.
     if (postgresIn(config) !== undefined) return
     if (autopilot === undefined) {
-      const why =
+      const explanation =
         config.cluster === undefined
           ? 'it is a single node, and no other one has its data'
           : 'no plugin manages the members of its cluster. Turn on plugins.autopilot, or demote or remove the member'
-      throw refused('unmanaged', why)
+      throw refused('unmanaged', explanation)
     }
     this.#waiting++
     try {
-      const kept = await this.#handOver(autopilot, deadline)
-      if (kept !== undefined) throw refused(kept, REASONS[kept])
+      const keptVote = await this.#handOver(autopilot, deadline)
+      if (keptVote !== undefined) throw refused(keptVote, REASONS[keptVote])
       this.#isFinal = true
     } finally {
       if (--this.#waiting === 0 && !this.#isFinal) autopilot.stay()
@@ -119,20 +119,20 @@ export class Departure {
     const { config, clock, log } = this.#parts
     const startedMs = clock.monotonicMs()
     const deadlineMs = startedMs + leaveMsOf(config)
-    // `kept` is null if the node has failed meanwhile. That failure has already been logged.
-    const kept = await this.#handOver(autopilot, { deadlineMs }, true).catch(() => null)
+    // `keptVote` is null if the node has failed meanwhile. That failure has already been logged.
+    const keptVote = await this.#handOver(autopilot, { deadlineMs }, true).catch(() => null)
     const { members } = autopilot.view()
     const waitedMs = Math.round(clock.monotonicMs() - startedMs)
-    if (kept === undefined && members.length > 0) log.info({ waitedMs }, 'this node has left its cluster')
-    if (kept === undefined || kept === null || !hasVote(members)) return undefined
+    if (keptVote === undefined && members.length > 0) log.info({ waitedMs }, 'this node has left its cluster')
+    if (keptVote === undefined || keptVote === null || !hasVote(members)) return undefined
     // The node closes with its vote. Admit no more members, because they would join a cluster that is ending.
     autopilot.endAdmissions()
     const voters = members.filter(({ role }) => role === 'voter').map(({ name }) => name)
-    const text = `this node closes with its vote: ${REASONS[kept]}. ${voters.length === 1 ? LAST_COPY : VOTE_IS_MISSED}`
+    const text = `this node closes with its vote: ${REASONS[keptVote]}. ${voters.length === 1 ? LAST_COPY : VOTE_IS_MISSED}`
     // This is an error, unless the leader has no plugin that manages the members. Moving votes is then the operator's
     // job, so a warning is enough.
-    log[kept === 'unmanaged' ? 'warn' : 'error']({ reason: kept, voters, waitedMs }, text)
-    return kept
+    log[keptVote === 'unmanaged' ? 'warn' : 'error']({ reason: keptVote, voters, waitedMs }, text)
+    return keptVote
   }
 
   /**
@@ -179,7 +179,7 @@ export class Departure {
         if (aloneSinceMs === undefined) continue
         // There is no successor. Give up now, unless `close()` should first let other closing members finish.
         const areOthersClosing = view.members.some(
-          (one) => one.isLeaving && !one.isSelf && one.silentMs < CLOSED_AFTER_SILENT_MS,
+          (member) => member.isLeaving && !member.isSelf && member.silentMs < CLOSED_AFTER_SILENT_MS,
         )
         if (!closes || !areOthersClosing || nowMs - aloneSinceMs >= CLOSING_MEMBERS_MS) return 'noSuccessor'
       }
@@ -225,11 +225,11 @@ function hasNoSuccessor(
   const mayVote = ({ id, role, isLeaving, operatorChoice, silentMs }: ManagedMember): boolean =>
     role === 'voter' ||
     (!isLeaving && operatorChoice !== 'learner' && (silentMs < IN_SIGHT_MS || mayReturn(id)))
-  return isLeader && isSettled && !members.some((one) => !one.isSelf && mayVote(one))
+  return isLeader && isSettled && !members.some((member) => !member.isSelf && mayVote(member))
 }
 
-const refused = (reason: KeptVote, why: string): ConcordError =>
-  new ConcordError('CHANGE_REFUSED', `this node cannot leave: ${why}`, {
+const refused = (reason: KeptVote, explanation: string): ConcordError =>
+  new ConcordError('CHANGE_REFUSED', `this node cannot leave: ${explanation}`, {
     details: { reason },
     retryable: reason !== 'unmanaged',
   })

@@ -94,7 +94,7 @@ export async function saveLast(
     if (!state.isAwaited)
       await attempts.repeat(
         'the last backup',
-        (own) => keeper.save(own),
+        (attemptSignal) => keeper.save(attemptSignal),
         memory.usedBytes / SLOW_BYTES_PER_MS,
       )
     isSaved = true
@@ -104,7 +104,9 @@ export async function saveLast(
     // which this node knows nothing at its next start.
     await identity.update({ endTerm: term })
     const { clusterId } = identity
-    await attempts.repeat('the mark of the last backup', (own) => end.mark({ clusterId, term, signal: own }))
+    await attempts.repeat('the mark of the last backup', (attemptSignal) =>
+      end.mark({ clusterId, term, signal: attemptSignal }),
+    )
   }
   try {
     await attempts.inTime(save)
@@ -151,10 +153,10 @@ class Attempts {
    * aborted, and the next attempt runs beside it. For example, with 20 s left, a second attempt starts after about
    * 10 s, and a third after about 15 s. The success of any of them counts.
    *
-   * @param what names the call in log messages and errors.
+   * @param subject names the call in log messages and errors.
    * @param slowMs an unfinished attempt runs at least this long before the next one starts.
    */
-  async repeat(what: string, call: (signal: AbortSignal) => Promise<void>, slowMs = 0): Promise<void> {
+  async repeat(subject: string, call: (signal: AbortSignal) => Promise<void>, slowMs = 0): Promise<void> {
     const { clock, stepClock, logger } = this.#parts
     this.#giveUp.signal.throwIfAborted()
     if (!this.#mayRepeat()) return call(this.#giveUp.signal)
@@ -165,7 +167,8 @@ class Attempts {
       if (signal.aborted) return
       this.#failure = err
       const kind = messageOf(err).replaceAll(NAMES, '')
-      if (!logged.has(kind)) logger.warn({ err }, `${what} has failed, and is retried while close() has time`)
+      if (!logged.has(kind))
+        logger.warn({ err }, `${subject} has failed, and is retried while close() has time`)
       logged.add(kind)
     }
     const success = Promise.withResolvers<true>()
@@ -188,7 +191,7 @@ class Attempts {
         this.#failure = undefined
         return finished.abort()
       }
-      if (!this.#mayRepeat()) throw this.#failure ?? new ConcordError('STOPPED', `${what} was given up`)
+      if (!this.#mayRepeat()) throw this.#failure ?? new ConcordError('STOPPED', `${subject} was given up`)
     }
     throw this.#late()
   }

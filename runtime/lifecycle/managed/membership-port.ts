@@ -23,10 +23,10 @@ export function membershipPortOf(opening: Opening, log: () => StartableLog): Mem
 
   /** A refused step has changed nothing, and a policy may repeat it many times a second: it is not reported. */
   async function reported(work: Promise<void>, moves: () => readonly Move[]): Promise<void> {
-    const report = (how: { readonly error?: unknown }): void => {
+    const report = (outcome: { readonly error?: unknown }): void => {
       for (const [operation, target] of moves()) {
         const called = { name: `cluster.${operation}`, effect: 'cluster', actor: undefined, target } as const
-        opening.node?.[CONTROL].forPlugins[BEGIN_OTHER](called)?.ended(how)
+        opening.node?.[CONTROL].forPlugins[BEGIN_OTHER](called)?.ended(outcome)
       }
     }
     try {

@@ -169,7 +169,7 @@ export class Restarter {
       after,
       signal: this.#closing.signal,
       created: (node) => this.#listenTo(node),
-      stopping: (node, why) => this.#stopping(node, why),
+      stopping: (node, ending) => this.#stopping(node, ending),
     }
     return openResolved(config, { ...this.system, run }, act)
   }
@@ -198,15 +198,15 @@ export class Restarter {
    * Called when a node begins to stop. For the current node, it decides whether another node follows. For a node that
    * is still starting, it notes why it stops. Returns true if the stopping node need not report its failure itself.
    */
-  #stopping(node: OpenNode, why: Closed): boolean {
-    const { error } = why
+  #stopping(node: OpenNode, ending: Closed): boolean {
+    const { error } = ending
     if (node !== this.node) {
-      this.#attempt.earlyStop = why
+      this.#attempt.earlyStop = ending
       return this.#state.name === 'restarting' || needsNewIncarnation(error)
     }
     const reason = this.#closing.signal.aborted ? undefined : this.#policy.noteFailure(this.config, error)
     if (reason === undefined) {
-      this.#enter({ name: 'ended', result: why })
+      this.#enter({ name: 'ended', result: ending })
       void node.closed.then((result) => {
         // Take the final result. Only after the node has closed does it say whether the last backup has succeeded.
         this.#state = { name: 'ended', result }

@@ -187,7 +187,7 @@ class RestartingStore extends StoreMethods {
       knowsTimeout: true,
       check: (options, allowed) =>
         checkCall(this.#restarter.node[CONTROL].rules, defaults, options as object | undefined, allowed),
-      wait: (deadline, held, run) => this.#common.waiting.add(deadline, held, run),
+      wait: (deadline, args, run) => this.#common.waiting.add(deadline, args, run),
       store: () => this,
     }))
   }
@@ -200,9 +200,9 @@ class RestartingStore extends StoreMethods {
   get local(): LocalReads {
     const read =
       (method: keyof LocalReads) =>
-      (...given: [Key]) => {
+      (...args: [Key]) => {
         try {
-          return this.#store.local[method](...given)
+          return this.#store.local[method](...args)
         } catch (error) {
           return this.#common.rethrow(error)
         }
@@ -258,24 +258,24 @@ class RestartingStore extends StoreMethods {
    * node may have a different history of writes. The exception is a node that was removed from its cluster and joins it
    * again. The history is then the same, so `continuedStream` resumes a resumable stream on the next node.
    */
-  override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
-    const result = this.#invokePlugin(name, method, given)
+  override [INVOKE_PLUGIN](name: string, method: PluginMethod, rawInput: unknown): unknown {
+    const result = this.#invokePlugin(name, method, rawInput)
     if (!method.isStream || this.#restarter.config.membershipPlugin === undefined) return result
     const control = this.#restarter.node[CONTROL]
     if (!control.isResumable(name)) return result
     return continuedStream({
       clock: this.#restarter.system.clock,
       first: result as OperationStream,
-      input: Object(copyOptions(given)) as StreamInput,
+      input: Object(copyOptions(rawInput)) as StreamInput,
       calledAt: this.#mustWait ? undefined : control.streamRevision,
-      timeoutMs: firstBatchMs(name, given, this.#defaults),
+      timeoutMs: firstBatchMs(name, rawInput, this.#defaults),
       open: (input) => this.#invokePlugin(name, method, input) as OperationStream,
     })
   }
 
-  #invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
-    if (this.#mustWait) return this.#later.invokePlugin(name, method, given)
-    const result = this.#store[INVOKE_PLUGIN](name, method, given)
+  #invokePlugin(name: string, method: PluginMethod, input: unknown): unknown {
+    if (this.#mustWait) return this.#later.invokePlugin(name, method, input)
+    const result = this.#store[INVOKE_PLUGIN](name, method, input)
     return result instanceof Promise ? result.catch(this.#common.rethrow) : result
   }
 
@@ -283,8 +283,8 @@ class RestartingStore extends StoreMethods {
     return this.#common.methods.isBuiltin(name)
   }
 
-  override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
-    return this.#common.methods.call(name, this, given)
+  override [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined {
+    return this.#common.methods.call(name, this, args)
   }
 
   [READ_HOOKS](): ReadHooks {
@@ -369,8 +369,8 @@ function followService({ restarter, rethrow }: RestartingHandleState, name: stri
   const read = (key: PropertyKey): unknown => {
     if (typeof service()[key] !== 'function' || key in Object.prototype) return service()[key]
     if (!functions.has(key)) {
-      const call = (...given: unknown[]): unknown => {
-        const result: unknown = Reflect.apply(service()[key] as never, service(), given)
+      const call = (...args: unknown[]): unknown => {
+        const result: unknown = Reflect.apply(service()[key] as never, service(), args)
         return result instanceof Promise ? result.catch(rethrow) : result
       }
       functions.set(key, call)
@@ -384,8 +384,10 @@ function followService({ restarter, rethrow }: RestartingHandleState, name: stri
       has: (_, key) => key in service(),
       ownKeys: () => Reflect.ownKeys(service()),
       getOwnPropertyDescriptor(_, key) {
-        const own = Reflect.getOwnPropertyDescriptor(service(), key)
-        return own && { value: read(key), enumerable: own.enumerable === true, configurable: true }
+        const descriptor = Reflect.getOwnPropertyDescriptor(service(), key)
+        return (
+          descriptor && { value: read(key), enumerable: descriptor.enumerable === true, configurable: true }
+        )
       },
     },
   )

@@ -97,10 +97,10 @@ export class AbandonedSessions {
     const all = [...this.#connections.keys()]
     const tags = [all, all.filter((tag) => this.#connections.get(tag))]
     const search = send<{ tag: string; state: string }>(`select tag, state ${LEFT}`, tags)
-    const found = await search.catch(unlessForbidden)
-    for (const tag of all) if (!found.some((session) => session.tag === tag)) this.#connections.delete(tag)
-    if (found.length > 0) await send(END, [...tags, this.#timeoutMs]).catch(unlessForbidden)
-    return found.filter(({ state }) => state === 'active').length
+    const sessions = await search.catch(unlessForbidden)
+    for (const tag of all) if (!sessions.some((session) => session.tag === tag)) this.#connections.delete(tag)
+    if (sessions.length > 0) await send(END, [...tags, this.#timeoutMs]).catch(unlessForbidden)
+    return sessions.filter(({ state }) => state === 'active').length
   }
 }
 

@@ -12,11 +12,11 @@ export function restrictAuthentication({ connection }: pg.Client, target: Target
     connection.emit('error', new Error(text))
   }
   const check = (method: AuthMethod, isBound = false): void => {
-    const found = method === 'none' ? 'asks for no authentication' : `asks for the method ${method}`
+    const demand = method === 'none' ? 'asks for no authentication' : `asks for the method ${method}`
     if (authMethods?.includes(method) === false)
-      refuse(`the server ${found}, and require_auth allows only ${authMethods.join(', ')}`)
+      refuse(`the server ${demand}, and require_auth allows only ${authMethods.join(', ')}`)
     else if (channelBinding === 'require' && !isBound)
-      refuse(`the server ${found} without channel binding, and the URL has channel_binding=require`)
+      refuse(`the server ${demand} without channel binding, and the URL has channel_binding=require`)
   }
   // A server that skips the end of SCRAM has not proved that it knows the password.
   let isAuthenticated = false

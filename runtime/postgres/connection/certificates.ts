@@ -104,10 +104,12 @@ async function readFirst(field: Field, path: string, parameter: string | undefin
   } catch (error) {
     // The error's message contains the path. If the user has given a private key in place of its path, that message
     // would reveal the key, so do not use it.
-    const why = path.includes('-----BEGIN') ? 'found PEM text, expected the path of a file' : messageOf(error)
+    const reason = path.includes('-----BEGIN')
+      ? 'found PEM text, expected the path of a file'
+      : messageOf(error)
     throw parameter === undefined
-      ? invalidOption(`tls.${field}`, why)
-      : invalidOption('url', `${parameter}: ${why}`)
+      ? invalidOption(`tls.${field}`, reason)
+      : invalidOption('url', `${parameter}: ${reason}`)
   }
 }
 

@@ -159,10 +159,10 @@ function sslModeOf(parameters: Parameters, environment: NodeJS.ProcessEnv): stri
   return parameters.has('sslrootcert') ? 'verify-ca' : 'no-verify'
 }
 
-/** Merges the option `storage.postgres.tls` (`given`) with the parameters of the URL. The option takes precedence. */
-function tlsOf(mode: string, given: PostgresTlsOptions, parameters: Parameters): TlsTarget {
+/** Merges the option `storage.postgres.tls` (`options`) with the parameters of the URL. The option takes precedence. */
+function tlsOf(mode: string, options: PostgresTlsOptions, parameters: Parameters): TlsTarget {
   const rootCert = parameters.get('sslrootcert')
-  const ca = given.ca ?? (rootCert === 'system' ? undefined : rootCert)
+  const ca = options.ca ?? (rootCert === 'system' ? undefined : rootCert)
   const ofClient = (name: string): string | undefined =>
     parameters.get('sslcertmode') === 'disable' ? undefined : parameters.get(name)
   // `verify-ca` skips the check of the server's name. Allow that only if the user has named the authority. Anyone can
@@ -171,22 +171,22 @@ function tlsOf(mode: string, given: PostgresTlsOptions, parameters: Parameters):
   return {
     files: {
       ca,
-      cert: given.cert ?? ofClient('sslcert'),
-      key: given.key ?? ofClient('sslkey'),
+      cert: options.cert ?? ofClient('sslcert'),
+      key: options.key ?? ofClient('sslkey'),
       crl: parameters.get('sslcrl'),
     },
     fileParameters: {
-      ca: given.ca === undefined ? 'sslrootcert' : undefined,
-      cert: given.cert === undefined ? 'sslcert' : undefined,
-      key: given.key === undefined ? 'sslkey' : undefined,
+      ca: options.ca === undefined ? 'sslrootcert' : undefined,
+      cert: options.cert === undefined ? 'sslcert' : undefined,
+      key: options.key === undefined ? 'sslkey' : undefined,
       crl: 'sslcrl',
     },
     trustsSystem: ca === undefined && rootCert === 'system',
     passphrase: parameters.get('sslpassword'),
     minVersion: parameters.get('ssl_min_protocol_version') as SecureVersion | undefined,
     maxVersion: parameters.get('ssl_max_protocol_version') as SecureVersion | undefined,
-    verify: (given.verify ?? mode !== 'no-verify') ? verified : 'nothing',
-    servername: given.servername,
+    verify: (options.verify ?? mode !== 'no-verify') ? verified : 'nothing',
+    servername: options.servername,
     isDirect: parameters.get('sslnegotiation') === 'direct',
   }
 }

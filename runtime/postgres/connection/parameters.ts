@@ -23,7 +23,7 @@ const AUTH_METHODS = ['password', 'md5', 'scram-sha-256', 'none', 'gss', 'sspi',
 export type AuthMethod = (typeof AUTH_METHODS)[number]
 
 const NOT_IN_DRIVER = 'the driver pg does not support it'
-const unsupported = (why = NOT_IN_DRIVER): Limit => ({ accepted: [], why })
+const unsupported = (reason = NOT_IN_DRIVER): Limit => ({ accepted: [], why: reason })
 const NO_OAUTH = unsupported('the driver pg does not support OAuth')
 const NO_SCRAM_KEYS = unsupported('set storage.postgres.password instead')
 const TLS_VERSIONS: Limit = { accepted: ['TLSv1', 'TLSv1.1', 'TLSv1.2', 'TLSv1.3'] }
@@ -84,15 +84,15 @@ export function allowedMethods(requireAuth: string): AuthMethod[] {
   const isNegated = requireAuth.startsWith('!')
   const words = AUTH_METHODS.map((method) => (isNegated ? `!${method}` : method))
   const listed = requireAuth.split(',')
-  const found = `found require_auth ${JSON.stringify(requireAuth)}`
+  const foundText = `found require_auth ${JSON.stringify(requireAuth)}`
   if (!listed.every((word) => words.includes(word)))
-    throw invalidOption('url', `${found}, expected a list of ${words.join(', ')}`)
+    throw invalidOption('url', `${foundText}, expected a list of ${words.join(', ')}`)
   const supported = AUTH_METHODS.slice(0, 4)
   const allowed = supported.filter((_, at) => listed.includes(words[at]!) !== isNegated)
   if (allowed.length > 0) return allowed
   throw invalidOption(
     'url',
-    `${found}, expected it to allow a method of the driver pg: ${supported.join(', ')}`,
+    `${foundText}, expected it to allow a method of the driver pg: ${supported.join(', ')}`,
   )
 }
 
@@ -101,7 +101,7 @@ export function allowedMethods(requireAuth: string): AuthMethod[] {
  *
  * @param option the path of the option below `storage.postgres`, such as `url` or `tls.ca`.
  */
-export function invalidOption(option: string, why: string): ConcordError {
+export function invalidOption(option: string, reason: string): ConcordError {
   const field = `storage.postgres.${option}`
-  return new ConcordError('CONFIG_INVALID', `${field}: ${why}`, { details: { field } })
+  return new ConcordError('CONFIG_INVALID', `${field}: ${reason}`, { details: { field } })
 }

@@ -52,8 +52,8 @@ function changing(name: string, ask: () => unknown): PasswordSource {
       throw new Error(`${name} has given no password: ${messageOf(error)}`, { cause: error })
     }
     if (typeof password === 'string' && password !== '') return password
-    const found = password === '' ? 'an empty string' : password === null ? 'null' : typeof password
-    throw new Error(`${name} has given no password: expected a string, found ${found}`)
+    const description = password === '' ? 'an empty string' : password === null ? 'null' : typeof password
+    throw new Error(`${name} has given no password: expected a string, found ${description}`)
   }
   return { name, canChange: true, read }
 }
