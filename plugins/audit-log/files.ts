@@ -50,7 +50,7 @@ const compare = (a: LogFile, b: LogFile): number =>
 
 /** The first file that is newer than `file`, which may have been removed already. */
 export const fileAfter = (files: readonly LogFile[], file: LogFile): LogFile | undefined =>
-  files.find((other) => compare(other, file) > 0)
+  files.find((candidate) => compare(candidate, file) > 0)
 
 /** The log files in a directory, oldest first; none if there is no such directory. */
 export async function listFiles(dir: string): Promise<LogFile[]> {

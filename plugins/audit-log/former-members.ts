@@ -60,13 +60,13 @@ export class FormerMembers {
       Math.max(...prefixes.map((prefix) => space.local.revision(prefix + name)))
     const names = [...new Set(prefixes.flatMap((prefix) => this.#formerNames(prefix)))]
     for (const name of names.sort((a, b) => lastChange(b) - lastChange(a)).slice(KEPT_NAMES)) {
-      const known = Object.entries(KINDS).flatMap(([kind, prefix]) => {
+      const records = Object.entries(KINDS).flatMap(([kind, prefix]) => {
         const value = space.local.get(prefix + name)
         return value === undefined ? [] : [[kind, value] as const]
       })
       const keys = prefixes.map((prefix) => prefix + name)
       const compare = keys.map((key) => ({ key, revision: space.local.revision(key) }))
-      await this.#record({ node: name, ...Object.fromEntries(known) })
+      await this.#record({ node: name, ...Object.fromEntries(records) })
       await space.txn({ compare, success: keys.map((key) => ({ op: 'delete', key })) })
     }
   }

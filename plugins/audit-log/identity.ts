@@ -40,10 +40,10 @@ export async function identityOf(
 
 /** Returns the id in the file. Writes a new one if the file is missing, or if a full disk has left it incomplete. */
 async function readOrCreateId(path: string): Promise<string> {
-  const found = await readFile(path, 'utf8').catch((error: Error) =>
+  const storedId = await readFile(path, 'utf8').catch((error: Error) =>
     isMissing(error) ? '' : Promise.reject(error),
   )
-  if (/^[0-9a-f-]{36}$/.test(found)) return found
+  if (/^[0-9a-f-]{36}$/.test(storedId)) return storedId
   const id = crypto.randomUUID()
   await writeFile(path, id, { mode: 0o600, flush: true })
   return id

@@ -68,10 +68,10 @@ export class Pseudonyms {
       this.#uncached--
       return this.#compute(text)
     }
-    const known = this.#cache.get(text)
-    if (known !== undefined) {
+    const cachedPseudonym = this.#cache.get(text)
+    if (cachedPseudonym !== undefined) {
       this.#hits++
-      return known
+      return cachedPseudonym
     }
     const pseudonym = this.#compute(text)
     if (text.length <= CACHED_LENGTH) this.#keep(text, pseudonym)
@@ -105,9 +105,9 @@ const TRUNCATED_KEY = /^[0-9a-f]{0,63}$/
  */
 export function openPseudonyms(dir: string): Pseudonyms {
   const path = pathIn(dir)
-  const found = textIn(path)
-  if (KEY.test(found)) return new Pseudonyms(found.trim())
-  if (!TRUNCATED_KEY.test(found)) throw new Error(`${path}: found no key, expected 64 hexadecimal digits`)
+  const keyText = textIn(path)
+  if (KEY.test(keyText)) return new Pseudonyms(keyText.trim())
+  if (!TRUNCATED_KEY.test(keyText)) throw new Error(`${path}: found no key, expected 64 hexadecimal digits`)
   const key = crypto.randomBytes(32).toString('hex')
   writeFileSync(path, `${key}\n`, { mode: 0o600, flush: true })
   syncDirectory(dir)
@@ -125,6 +125,6 @@ function textIn(path: string): string {
 
 /** Reads the key for a reader of the log, and creates none. Returns undefined if no valid key can be read. */
 export async function findPseudonyms(dir: string): Promise<Pseudonyms | undefined> {
-  const found = await readFile(pathIn(dir), 'utf8').catch(() => '')
-  return KEY.test(found) ? new Pseudonyms(found.trim()) : undefined
+  const keyText = await readFile(pathIn(dir), 'utf8').catch(() => '')
+  return KEY.test(keyText) ? new Pseudonyms(keyText.trim()) : undefined
 }

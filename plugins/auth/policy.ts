@@ -109,10 +109,10 @@ export function readable(rulings: readonly Ruling[], prefix: string): ((key: str
  */
 export function checkGrants(grants: unknown, field: string): readonly Grant[] {
   if (!Array.isArray(grants)) throw invalid(field, 'an array of { prefix, permissions }')
-  return grants.map((given: unknown, at) => {
+  return grants.map((grant: unknown, at) => {
     const here = `${field}[${at}]`
-    if (typeof given !== 'object' || given === null) throw invalid(here, '{ prefix, permissions }')
-    const { prefix, permissions, ...rest } = given as Record<string, unknown>
+    if (typeof grant !== 'object' || grant === null) throw invalid(here, '{ prefix, permissions }')
+    const { prefix, permissions, ...rest } = grant as Record<string, unknown>
     const [unknown] = Object.keys(rest)
     if (unknown !== undefined) throw invalid(`${here}.${abridge(unknown)}`, 'only prefix and permissions')
     if (typeof prefix !== 'string' || Buffer.byteLength(prefix) > 1024) {
@@ -131,26 +131,26 @@ function checkPrefix(prefix: string, field: string): void {
   const at = prefix.indexOf('*')
   if (at < 0) return
   const meant = prefix.slice(0, at)
-  const what = meant === '' ? 'all keys' : `all keys that begin with ${quote(meant)}`
-  throw invalid(field, `a prefix, which has no *; write ${quote(meant)} for ${what}`, prefix)
+  const scope = meant === '' ? 'all keys' : `all keys that begin with ${quote(meant)}`
+  throw invalid(field, `a prefix, which has no *; write ${quote(meant)} for ${scope}`, prefix)
 }
 
-export function checkPermissions(given: unknown, field: string): readonly Permission[] {
-  if (!Array.isArray(given)) throw invalid(field, `an array of ${PERMISSIONS.join(', ')}`)
-  return [...new Set(given.map((one: unknown) => checkPermission(one, field)))]
+export function checkPermissions(input: unknown, field: string): readonly Permission[] {
+  if (!Array.isArray(input)) throw invalid(field, `an array of ${PERMISSIONS.join(', ')}`)
+  return [...new Set(input.map((permission: unknown) => checkPermission(permission, field)))]
 }
 
-export function checkPermission(given: unknown, field: string): Permission {
-  if (PERMISSIONS.includes(given as Permission)) return given as Permission
+export function checkPermission(input: unknown, field: string): Permission {
+  if (PERMISSIONS.includes(input as Permission)) return input as Permission
   const expected = `one of ${PERMISSIONS.join(', ')}`
-  throw typeof given === 'string' ? invalid(field, expected, given) : invalid(field, expected)
+  throw typeof input === 'string' ? invalid(field, expected, input) : invalid(field, expected)
 }
 
 /** Parses the text form of a grant: `read,write:app/`, or `read:` for all keys. @throws `INVALID_ARGUMENT` */
 export function grantIn(word: string): Grant {
   const colon = word.indexOf(':')
   const permissions = word.slice(0, colon).split(',') as Permission[]
-  if (colon > 0 && permissions.every((one) => PERMISSIONS.includes(one))) {
+  if (colon > 0 && permissions.every((permission) => PERMISSIONS.includes(permission))) {
     return { permissions: [...new Set(permissions)], prefix: word.slice(colon + 1) }
   }
   const example = 'such as "read,write:app/"; "read:" is on all keys'
@@ -194,8 +194,8 @@ export function checkName(name: unknown, field: string): string {
   throw invalid(field, 'a lower-case letter or digit, then up to 62 of these, dots, dashes, underscores')
 }
 
-function invalid(field: string, expected: string, found?: string): ConcordError {
-  const foundText = found === undefined ? '' : `found ${quote(found)}, `
+function invalid(field: string, expected: string, input?: string): ConcordError {
+  const foundText = input === undefined ? '' : `found ${quote(input)}, `
   return new ConcordError('INVALID_ARGUMENT', `${field}: ${foundText}expected ${expected}`, {
     details: { field, expected },
   })

@@ -41,7 +41,8 @@ export const roleSchema = object({ name: text, grants: grantsSchema })
 
 export const rolesSchema: JsonSchema = { type: 'array', items: roleSchema }
 
-export const doneSchema = (what: 'revoked' | 'deleted'): JsonSchema => object({ [what]: { type: 'boolean' } })
+export const doneSchema = (field: 'revoked' | 'deleted'): JsonSchema =>
+  object({ [field]: { type: 'boolean' } })
 
 export const decisionSchema = object({
   allowed: { type: 'boolean' },

@@ -48,7 +48,7 @@ type Listed = Pick<Found, 'record' | 'ttl'> & { readonly id: string }
 
 /** All tokens, with the seconds until they expire. */
 async function allTokens(space: PluginSpace, options?: ReadOptions): Promise<Listed[]> {
-  const found: Listed[] = []
+  const tokens: Listed[] = []
   for await (const { key, value } of space.scan<TokenRecord>({
     ...options,
     prefix: TOKENS,
@@ -58,9 +58,9 @@ async function allTokens(space: PluginSpace, options?: ReadOptions): Promise<Lis
     const ttl =
       value.expires === true ? (await space.getEntry(ENDS + id, { consistency: 'eventual' }))?.ttl : null
     // `ttl` is undefined if the key `ENDS` is gone, which means that the token has expired.
-    if (ttl !== undefined) found.push({ id, record: value, ttl })
+    if (ttl !== undefined) tokens.push({ id, record: value, ttl })
   }
-  return found
+  return tokens
 }
 
 /** Lists the tokens from this node's own state. */
@@ -77,11 +77,11 @@ export const tokenRecords = async (space: PluginSpace): Promise<Map<string, Toke
 /**
  * Returns the token, or undefined if it does not exist or has expired.
  *
- * @param given an id, or the complete text of a token. In the second case the secret must be valid, too.
+ * @param idOrToken an id, or the complete text of a token. In the second case the secret must be valid, too.
  */
-export async function findToken(source: Source, given: string): Promise<Found | undefined> {
-  const token = tokenIn(given)
-  const id = token?.id ?? given
+export async function findToken(source: Source, idOrToken: string): Promise<Found | undefined> {
+  const token = tokenIn(idOrToken)
+  const id = token?.id ?? idOrToken
   const entry = await source.getEntry<TokenRecord>(TOKENS + id)
   if (entry === undefined) return undefined
   const { revision, value: record } = entry
@@ -104,11 +104,11 @@ async function hasSecret(source: Source, { id, secret }: Token, record: TokenRec
 }
 
 /** Like `findToken`, but throws `INVALID_ARGUMENT` if there is no such token. */
-export async function mustFindToken(draft: Draft, given: string): Promise<Found> {
-  const found = await findToken(draft, given)
-  if (found !== undefined) return found
-  checkIsNotName(draft, given)
-  throw noToken(given)
+export async function mustFindToken(draft: Draft, idOrToken: string): Promise<Found> {
+  const token = await findToken(draft, idOrToken)
+  if (token !== undefined) return token
+  checkIsNotName(draft, idOrToken)
+  throw noToken(idOrToken)
 }
 
 /** Throws an error that explains the mistake if `id` is the name of an existing token. */

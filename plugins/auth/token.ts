@@ -72,15 +72,15 @@ export const hashOf = (secret: string): Buffer => Buffer.from(crypto.hash('sha25
 const NO_HASH = Buffer.alloc(32)
 
 /** Takes the same time if there is nothing to compare with. */
-export function isSameHash(found: Uint8Array, expected: Uint8Array | undefined): boolean {
-  const isSame = crypto.timingSafeEqual(found, expected ?? NO_HASH)
+export function isSameHash(hash: Uint8Array, expected: Uint8Array | undefined): boolean {
+  const isSame = crypto.timingSafeEqual(hash, expected ?? NO_HASH)
   return isSame && expected !== undefined
 }
 
 /** The time does not depend on where the texts differ: one connection may carry the tokens of several callers. */
-export function isSameText(found: string, expected: string): boolean {
-  if (found.length !== expected.length) return false
+export function isSameText(text: string, expected: string): boolean {
+  if (text.length !== expected.length) return false
   let difference = 0
-  for (let at = 0; at < found.length; at++) difference |= found.charCodeAt(at) ^ expected.charCodeAt(at)
+  for (let at = 0; at < text.length; at++) difference |= text.charCodeAt(at) ^ expected.charCodeAt(at)
   return difference === 0
 }

@@ -232,23 +232,23 @@ function thirdVoter(chosen: Members, departing: Members, wanted: number = MOST_V
 }
 
 /**
- * Chooses `count` voters, or more if `pick` has to take more. It compares two selections: `kept` moves as few votes as
- * possible, and `spread` distributes the votes over the zones. `spread` wins if the zones are known, all of `kept` are
- * healthy, and `spread` has fewer votes in its fullest zone. A new member is never chosen just to improve that
- * distribution.
+ * Chooses `count` voters, or more if `pick` has to take more. It compares two selections: `fewestMoves` moves as few
+ * votes as possible, and `spread` distributes the votes over the zones. `spread` wins if the zones are known, all of
+ * `fewestMoves` are healthy, and `spread` has fewer votes in its fullest zone. A new member is never chosen just to
+ * improve that distribution.
  */
 function choose(eligible: Members, count: number, knowsZones: boolean, timing: Timing): Members {
-  const kept = pick(eligible, count, (member, inZone) => [
+  const fewestMoves = pick(eligible, count, (member, inZone) => [
     Number(!isVoter(member)),
     Number(!answers(member)),
     Number(!isHealthy(member)),
     Number(isNew(member, timing)),
     inZone,
   ])
-  if (!knowsZones || !kept.every(isHealthy)) return kept
-  const proven = eligible.filter((member) => kept.includes(member) || !isNew(member, timing))
+  if (!knowsZones || !fewestMoves.every(isHealthy)) return fewestMoves
+  const proven = eligible.filter((member) => fewestMoves.includes(member) || !isNew(member, timing))
   const spread = pick(proven.filter(isHealthy), count, (member, inZone) => [inZone, Number(!isVoter(member))])
-  return inFullestZone(spread) < inFullestZone(kept) ? spread : kept
+  return inFullestZone(spread) < inFullestZone(fewestMoves) ? spread : fewestMoves
 }
 
 /**

@@ -203,8 +203,8 @@ export class Backups {
     const all = await this.list()
     if (all.length === 0) return
     const { clusterId } = await this.#ctx.store.status()
-    const own = [clusterId, ...(originOf(this.#ctx)?.formerClusters ?? [])]
-    const good = all.filter(({ problem, cluster }) => problem === null && own.includes(cluster!))
+    const ownClusters = [clusterId, ...(originOf(this.#ctx)?.formerClusters ?? [])]
+    const good = all.filter(({ problem, cluster }) => problem === null && ownClusters.includes(cluster!))
     // Ignore a time in the future, which comes from a wall clock that was wrong. It would make the newest backup look
     // fresh for a long time, even while backups fail.
     const newest = good
@@ -265,13 +265,13 @@ export class Backups {
       const write = (): Promise<Written> => this.#write(caller, writer)
       const isRecorded = isConfigured && caller.isLast !== true
       const saveTime = isRecorded ? this.saveTime : undefined
-      const { info: made, hash, revision } = await (saveTime?.measure(write) ?? write())
+      const { info, hash, revision } = await (saveTime?.measure(write) ?? write())
       if (isRecorded && this.#config.afterChangeMs !== undefined)
         await space.put(SAVED_KEY, { hash, revision } satisfies SavedState).catch(() => undefined)
       const place = isTemporary ? 'a file of the caller' : to.place.name
       if (isConfigured) this.outcomes.made(clock.wallMs())
-      log.info({ name: made.name, keys: made.keys, sizeBytes: made.sizeBytes, place }, 'backup created')
-      return made
+      log.info({ name: info.name, keys: info.keys, sizeBytes: info.sizeBytes, place }, 'backup created')
+      return info
     } catch (error) {
       if (!isCancelled(caller)) this.outcomes.failed(clock.wallMs(), isConfigured)
       throw error
@@ -418,9 +418,9 @@ export class Backups {
    */
   async problemWith(name: string): Promise<string | null> {
     const { catalogue } = this.#configured
-    const found = (await catalogue.list()).find(({ info }) => info.name === name)
-    if (found === undefined) return 'it is missing'
-    const { file, info } = found
+    const backup = (await catalogue.list()).find(({ info }) => info.name === name)
+    if (backup === undefined) return 'it is missing'
+    const { file, info } = backup
     if (info.problem !== null) return info.problem
     if (this.#config.key !== undefined && !info.isEncrypted) return `it ${UNAUTHENTICATED}`
     return catalogue.isVerified(file) ? null : (await catalogue.verify(file, this.#ctx.signal)).problem
@@ -532,7 +532,7 @@ export class Backups {
   }
 
   async #cleanup(
-    given: CleanupRequest,
+    request: CleanupRequest,
     signal: AbortSignal,
     from: Destination,
     select: (listed: Listed) => boolean,
@@ -540,20 +540,20 @@ export class Backups {
   ): Promise<Cleaned> {
     const { place, catalogue } = from
     const { store, clock, log } = this.#ctx
-    const isGiven = given.keepCount !== undefined || given.keepDays !== undefined
-    const rules = isGiven ? given : this.#config
+    const isGiven = request.keepCount !== undefined || request.keepDays !== undefined
+    const rules = isGiven ? request : this.#config
     const isConfigured = from === this.#configured
     if (isConfigured) catalogue.verdicts.load(this.#ctx.space)
     const all = await catalogue.list()
     const clusters = [...new Set(all.flatMap(({ info }) => info.cluster ?? []))]
-    if (given.cluster !== undefined && !clusters.includes(given.cluster)) {
-      const text = `cluster: found ${quote(given.cluster)}, expected the id of a cluster with backups in ${place.name}: ${clusters.join(', ') || 'there is none'}`
+    if (request.cluster !== undefined && !clusters.includes(request.cluster)) {
+      const text = `cluster: found ${quote(request.cluster)}, expected the id of a cluster with backups in ${place.name}: ${clusters.join(', ') || 'there is none'}`
       throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'cluster' } })
     }
-    const cluster = given.cluster ?? (await store.status()).clusterId
-    const origin = given.cluster === undefined ? originOf(this.#ctx) : undefined
-    const own = [cluster, ...(origin?.formerClusters ?? [])]
-    const others = clusters.filter((one) => !own.includes(one))
+    const cluster = request.cluster ?? (await store.status()).clusterId
+    const origin = request.cluster === undefined ? originOf(this.#ctx) : undefined
+    const ownClusters = [cluster, ...(origin?.formerClusters ?? [])]
+    const others = clusters.filter((id) => !ownClusters.includes(id))
     if (others.length > 0) log.info({ clusters: others }, 'retention keeps the backups of other clusters')
     const fork = isConfigured ? await this.forks.check(signal) : undefined
     if (fork !== undefined) log.error(`a new cluster would not restore this one's backups, because ${fork}`)

@@ -106,14 +106,14 @@ export class Catalogue {
     const listing = await this.#place.list()
     const wasUploaded = uploadsIn(listing)
     const files = listing.filter(({ name }) => isBackupName(name))
-    const found: Listed[] = []
+    const backups: Listed[] = []
     for (let at = 0; at < files.length; at += TOGETHER) {
-      found.push(...(await Promise.all(files.slice(at, at + TOGETHER).map((file) => this.#find(file)))))
+      backups.push(...(await Promise.all(files.slice(at, at + TOGETHER).map((file) => this.#find(file)))))
     }
-    const sound = found.filter(({ info }) => info.problem === null)
+    const sound = backups.filter(({ info }) => info.problem === null)
     this.#known = new Map(sound.map((listed) => [idOf(listed.file), listed]))
     this.verdicts.keepOnly(files)
-    return (await this.#withoutDeleted(found))
+    return (await this.#withoutDeleted(backups))
       .map((listed) => ({ ...this.#withVerdict(listed), isUploaded: wasUploaded(listed.file) }))
       .toSorted((a, b) => Date.parse(b.info.createdAt) - Date.parse(a.info.createdAt))
   }
@@ -149,8 +149,8 @@ export class Catalogue {
 
   /** Returns a file's description from the previous listing if it can, and otherwise reads the file's two ends. */
   async #find(file: KeptFile): Promise<Listed> {
-    const known = file.unreadable === undefined ? this.#known.get(idOf(file)) : undefined
-    return { ...(known ?? (await describe(this.#place, file, this.#keyring))), file }
+    const cachedDescription = file.unreadable === undefined ? this.#known.get(idOf(file)) : undefined
+    return { ...(cachedDescription ?? (await describe(this.#place, file, this.#keyring))), file }
   }
 
   /**
@@ -158,11 +158,11 @@ export class Catalogue {
    * vanish before its header is read, and would then be reported as damaged. So if the header of a recent backup could
    * not be read, this lists the place again.
    */
-  async #withoutDeleted(found: readonly Listed[]): Promise<readonly Listed[]> {
+  async #withoutDeleted(backups: readonly Listed[]): Promise<readonly Listed[]> {
     const hasFailed = ({ file, header }: Listed): boolean => header === undefined && isRecentName(file.name)
-    if (!found.some(hasFailed)) return found
+    if (!backups.some(hasFailed)) return backups
     const present = new Set((await this.#place.list()).map(({ name }) => name))
-    return found.filter(({ file }) => present.has(file.name))
+    return backups.filter(({ file }) => present.has(file.name))
   }
 
   #withVerdict(listed: Listed): Listed {
@@ -180,10 +180,12 @@ export class Catalogue {
  */
 export async function mustFind(place: BackupPlace, name: string): Promise<KeptFile> {
   const files = (await place.list()).filter((file) => isBackupName(file.name))
-  const found = files.find((file) => file.name === name)
-  if (found?.unreadable !== undefined)
-    throw new ConcordError('NOT_READY', `${name}: ${found.unreadable}`, { details: { isNodeFine: true } })
-  if (found !== undefined) return found
+  const backupFile = files.find((file) => file.name === name)
+  if (backupFile?.unreadable !== undefined)
+    throw new ConcordError('NOT_READY', `${name}: ${backupFile.unreadable}`, {
+      details: { isNodeFine: true },
+    })
+  if (backupFile !== undefined) return backupFile
   const [newest] = files.toSorted((a, b) => b.modifiedMs - a.modifiedMs)
   const hint = newest === undefined ? 'there is none' : `the newest is ${newest.name}`
   // If the name looks like a path or a renamed backup, the user probably means a file on their own machine.

@@ -56,11 +56,11 @@ const ordersOf = <T extends DatedBackup>(backups: readonly T[]): T[][] => [
 export function expendable(backups: readonly DatedBackup[], rules: Retention, nowMs: number): string[] {
   const { keepCount, keepDays } = rules
   if (keepCount === undefined && keepDays === undefined) return []
-  const kept = new Set(ordersOf(backups).flatMap((order) => order.slice(0, keepCount ?? 1)))
+  const keptBackups = new Set(ordersOf(backups).flatMap((order) => order.slice(0, keepCount ?? 1)))
   const isYoung = ({ createdMs }: DatedBackup): boolean =>
     keepDays !== undefined && nowMs - createdMs < keepDays * DAY_MS
   return backups
-    .filter((one) => !kept.has(one) && !isYoung(one))
+    .filter((backup) => !keptBackups.has(backup) && !isYoung(backup))
     .toSorted((a, b) => b.createdMs - a.createdMs)
     .map(({ name }) => name)
 }
@@ -156,18 +156,18 @@ export async function selectOld(
   const unusable = new Set<DatedBackup>()
   for (const order of ordersOf(candidates)) {
     let counted = 0
-    for (const one of order) {
+    for (const backup of order) {
       if (counted === keepCount || names.size === 0) break
-      names.delete(one.name)
-      if (!unusable.has(one) && (await isIntact(one.file))) counted++
-      else unusable.add(one)
+      names.delete(backup.name)
+      if (!unusable.has(backup) && (await isIntact(backup.file))) counted++
+      else unusable.add(backup)
     }
   }
   // Also delete a recent backup if it is older than a backup that is being deleted. The node that made it has evidently
   // left it behind.
   const deleted = candidates.filter(({ name }) => names.has(name))
   for (const { name, createdMs, revision } of all.filter(({ isRecent }) => isRecent))
-    if (deleted.some((one) => one.createdMs > createdMs && one.revision >= revision)) names.add(name)
+    if (deleted.some((backup) => backup.createdMs > createdMs && backup.revision >= revision)) names.add(name)
   return { names: [...names], reports }
 }
 
@@ -195,7 +195,7 @@ export async function removeOld(
   for (const name of failed) if (!left.has(name)) failed.delete(name)
   const errors: unknown[] = []
   let failingMs = 0
-  for (const name of [...names.filter((one) => !failed.has(one)).toReversed(), ...failed]) {
+  for (const name of [...names.filter((fileName) => !failed.has(fileName)).toReversed(), ...failed]) {
     signal.throwIfAborted()
     const startedMs = clock.monotonicMs()
     failed.delete(name)

@@ -47,10 +47,10 @@ export class SaveTime {
   async measure<T>(backup: () => Promise<T>): Promise<T> {
     const { clock, space } = this.#ctx
     const [startedMs, usedBytes] = [clock.monotonicMs(), this.#usedBytes]
-    const made = await backup()
+    const result = await backup()
     const measured: Measured = { durationMs: Math.round(clock.monotonicMs() - startedMs), usedBytes }
     await space.put(KEY, measured).catch(() => undefined)
-    return made
+    return result
   }
 
   /** For `concord doctor`. */

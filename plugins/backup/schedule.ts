@@ -212,25 +212,25 @@ export class Schedule {
     const [done, counted] = await Promise.all([space.get<number>(DONE), space.get<Counted>(COUNTED)])
     const schedule = this.#schedule
     const isChanged = counted !== undefined && counted.schedule !== schedule
-    const known = (isChanged ? [] : [done, counted?.untilMs]).filter(
+    const storedTimesMs = (isChanged ? [] : [done, counted?.untilMs]).filter(
       (atMs): atMs is number => atMs !== undefined && atMs <= clock.wallMs() + AHEAD_MS,
     )
     // Count from the latest time that is already handled or counted. If the store has no usable time, go back no
     // further than `plannedMs`. The 1 ms is subtracted because `#count` leaves out the start of its range.
     const ownMs = this.#countedMs < dueMs ? this.#countedMs : 0
-    const fromMs = Math.max(ownMs, ...(known.length > 0 ? known : [plannedMs - 1]))
+    const fromMs = Math.max(ownMs, ...(storedTimesMs.length > 0 ? storedTimesMs : [plannedMs - 1]))
     const untilMs = (this.#countedMs = dueMs - 1)
     const skipped = this.#count(fromMs, untilMs, 'scheduled times have passed without a backup')
-    if (skipped === 0 && counted !== undefined && known.length > 0) return
+    if (skipped === 0 && counted !== undefined && storedTimesMs.length > 0) return
     // Ignore a failure of this write, so that it does not prevent the backup.
     await space.put(COUNTED, { schedule, untilMs } satisfies Counted).catch(() => undefined)
   }
 
   /** Counts the scheduled times after `afterMs`, up to and including `untilMs`, as skipped. Returns their number. */
-  #count(afterMs: number, untilMs: number, why: string): number {
+  #count(afterMs: number, untilMs: number, message: string): number {
     const skipped = this.#timetable.between(afterMs, untilMs, MAX_SKIPPED).length
     this.skipped += skipped
-    if (skipped > 0) this.#ctx.log.warn({ skipped }, why)
+    if (skipped > 0) this.#ctx.log.warn({ skipped }, message)
     return skipped
   }
 }

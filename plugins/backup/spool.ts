@@ -57,7 +57,7 @@ export class Spool {
   async #removeFiles(): Promise<void> {
     if (this.dir === tmpdir()) return
     const names = await readdir(this.dir).catch(() => [])
-    for (const name of names.filter((one) => DIRECTORY.test(one))) {
+    for (const name of names.filter((entry) => DIRECTORY.test(entry))) {
       const dir = join(this.dir, name)
       // Delete the directory only if it holds our file and nothing else, apart from files such as `.DS_Store`. The user
       // may have chosen `this.dir` for the backups too (`plugins.backup.dir`), and keep other files there.

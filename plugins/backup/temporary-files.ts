@@ -38,11 +38,11 @@ export class TemporaryFiles {
 
   /** The caller has to remove the file. */
   take(name: string): SpooledFile | undefined {
-    const found = this.#files.get(name)
-    if (found === undefined) return undefined
+    const entry = this.#files.get(name)
+    if (entry === undefined) return undefined
     this.#files.delete(name)
-    this.#clock.cancel(found.timer)
-    return found.file
+    this.#clock.cancel(entry.timer)
+    return entry.file
   }
 
   /** Takes the file when the iteration begins, and removes it when it ends. */

@@ -89,11 +89,11 @@ function applyChange(space: SliceSpace, table: Table, change: Change): Outcome {
       const { name, id, writeId } = change
       table.recordInvalidation(invalidationKey(name, 'key', id))
       if (writeId !== null) table.recordInvalidation(invalidationKey(name, 'write', writeId))
-      const found = table.find(name, id)
+      const entry = table.find(name, id)
       return (
-        found !== undefined &&
-        table.remove(found.ref, found.item) &&
-        !awaitsSweep(space, found.generation, found.item)
+        entry !== undefined &&
+        table.remove(entry.ref, entry.item) &&
+        !awaitsSweep(space, entry.generation, entry.item)
       )
     }
     case 'deleteMany':
@@ -102,8 +102,8 @@ function applyChange(space: SliceSpace, table: Table, change: Change): Outcome {
       table.recordInvalidation(invalidationKey(change.name, 'all'))
       for (const [at, id] of change.ids.entries()) {
         if (table.isStepOver && at > 0) return at
-        const found = table.find(change.name, id)
-        if (found !== undefined) table.remove(found.ref, found.item)
+        const entry = table.find(change.name, id)
+        if (entry !== undefined) table.remove(entry.ref, entry.item)
       }
       return true
     case 'invalidate':
@@ -128,17 +128,17 @@ function applyChange(space: SliceSpace, table: Table, change: Change): Outcome {
 function set(space: SliceSpace, table: Table, change: SetChange): Outcome {
   const { name, id, tags, ticket, writeId } = change
   if (writeId !== null && space.get(invalidationKey(name, 'write', writeId)) !== undefined) return false
-  const found = table.find(name, id)
+  const oldEntry = table.find(name, id)
   if (ticket !== null) {
     const [epoch, loadedAt] = ticket
     const changedAt = Math.max(
-      found?.item[ITEM.loadedAt] ?? 0,
+      oldEntry?.item[ITEM.loadedAt] ?? 0,
       latestOf(space, table.floor, invalidationsOf(name, id, tags)),
     )
     if (epoch !== table.epoch || loadedAt < changedAt || loadedAt >= table.revision) return false
-    if (found !== undefined) table.rememberSet(found.ref, found.item)
+    if (oldEntry !== undefined) table.rememberSet(oldEntry.ref, oldEntry.item)
   }
-  const added = table.put(change, ticket?.[TICKET.revision], found)
+  const added = table.put(change, ticket?.[TICKET.revision], oldEntry)
   if (added === 'done') return true
   // The key has changed, but no item was stored whose revision would show that. Record an invalidation, or a load that
   // began earlier could store the old value.
@@ -146,11 +146,11 @@ function set(space: SliceSpace, table: Table, change: SetChange): Outcome {
   return added === 'again' && (ticket ?? [table.epoch, table.revision])
 }
 
-const isCount = (found: unknown): boolean => Number.isSafeInteger(found) && (found as number) >= 0
-const isId = (found: unknown): boolean =>
-  typeof found === 'string' && found.length <= MAX_ID_LENGTH && found.isWellFormed()
-const areIds = (found: unknown, max: number): boolean =>
-  Array.isArray(found) && found.length <= max && found.every(isId)
+const isCount = (value: unknown): boolean => Number.isSafeInteger(value) && (value as number) >= 0
+const isId = (value: unknown): boolean =>
+  typeof value === 'string' && value.length <= MAX_ID_LENGTH && value.isWellFormed()
+const areIds = (value: unknown, max: number): boolean =>
+  Array.isArray(value) && value.length <= max && value.every(isId)
 
 /** Whether a change is well formed. A slice refuses a malformed command by its answer, and does not throw. */
 function isChange(change: Change | undefined): boolean {

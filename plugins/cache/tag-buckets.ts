@@ -25,26 +25,26 @@ const TABLE = { buckets: 1024, entries: 64, share: 1 / 32 } as const
 export const hashOf = (key: string): number => Number.parseInt(crypto.hash('sha256', key).slice(0, 12), 16)
 export const bucketKey = (tagHash: number): string => `h/${tagHash % TABLE.buckets}`
 
-export const later = (one: Moment, other: Moment | Entry): Moment => [
-  Math.max(one[ENTRY.revision], other[ENTRY.revision]),
-  Math.max(one[ENTRY.wallMs], other[ENTRY.wallMs]),
+export const later = (moment: Moment, otherMoment: Moment | Entry): Moment => [
+  Math.max(moment[ENTRY.revision], otherMoment[ENTRY.revision]),
+  Math.max(moment[ENTRY.wallMs], otherMoment[ENTRY.wallMs]),
 ]
 
 /** Decodes all entries of a bucket, or only the one with `tagHash`. */
 export function entriesIn({ entries }: Bucket, tagHash?: number): Entry[] {
   const view = new DataView(entries.buffer, entries.byteOffset, entries.length)
   const read = (offset: number, field: number): number => view.getFloat64(offset + 8 * field, true)
-  const found: Entry[] = []
+  const matches: Entry[] = []
   for (let at = 0; at < entries.length; at += ENTRY_BYTES) {
     if (tagHash === undefined || read(at, ENTRY.hash) === tagHash)
-      found.push([
+      matches.push([
         read(at, ENTRY.revision),
         read(at, ENTRY.wallMs),
         read(at, ENTRY.softSeconds),
         read(at, ENTRY.hash),
       ])
   }
-  return found
+  return matches
 }
 
 /** Returns the bucket with these entries added; undefined if none is new. An entry that it already has keeps its earlier time. */
@@ -55,11 +55,11 @@ export function withEntries(bucket: Bucket, added: readonly Entry[], quotaBytes:
   )
   if (newer.length === 0) return undefined
   for (const entry of newer) byHash.set(entry[ENTRY.hash], entry)
-  const kept = [...byHash.values()].toSorted((a, b) => b[ENTRY.revision] - a[ENTRY.revision])
-  const dropped = kept.splice(
+  const keptEntries = [...byHash.values()].toSorted((a, b) => b[ENTRY.revision] - a[ENTRY.revision])
+  const dropped = keptEntries.splice(
     Math.min(TABLE.entries, Math.ceil((quotaBytes * TABLE.share) / TABLE.buckets / ENTRY_BYTES)),
   )
-  const view = new DataView(new ArrayBuffer(kept.length * ENTRY_BYTES))
-  for (const [at, number] of kept.flat().entries()) view.setFloat64(8 * at, number, true)
+  const view = new DataView(new ArrayBuffer(keptEntries.length * ENTRY_BYTES))
+  for (const [at, number] of keptEntries.flat().entries()) view.setFloat64(8 * at, number, true)
   return { floor: dropped.reduce(later, bucket.floor), entries: new Uint8Array(view.buffer) }
 }

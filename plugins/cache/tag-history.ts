@@ -248,20 +248,20 @@ export class TagHistory {
    */
   #floorOf(state: State, head: Head | undefined, name: string): Moment {
     const { [STATE.epoch]: epoch, [STATE.tagFloor]: tagFloor } = state
-    const kept = head?.floors.get(name)
+    const storedFloor = head?.floors.get(name)
     // Find out whether invalidations may have been lost without a trace:
-    // - A cache with a history (`kept`) may have lost some if the epoch has changed.
+    // - A cache with a history (`storedFloor`) may have lost some if the epoch has changed.
     // - A cache without one may have lost some if a backup was restored, which empties the plugin's keys, or if the
     //   slice did not apply an invalidation (`MISSED_KEY`).
     const hasLostPast =
-      kept === undefined
+      storedFloor === undefined
         ? Reflect.get(this.#ctx.space, WAS_RESTORED) === true || this.#local.revision(MISSED_KEY) > 0
         : head!.epoch !== epoch
     // If so, raise the floor to the start of the epoch. The epoch is taken from the clock, so it serves as that time.
-    const floor = later(kept ?? NEVER, hasLostPast ? [0, epoch] : NEVER)
+    const floor = later(storedFloor ?? NEVER, hasLostPast ? [0, epoch] : NEVER)
     // The slice has forgotten the invalidations of tags up to the revision `tagFloor`. If the copying had not got that
     // far, raise the floor to `tagFloor`. The time of those invalidations is unknown, so use the current time.
-    return tagFloor > (kept === undefined ? 0 : head!.revision)
+    return tagFloor > (storedFloor === undefined ? 0 : head!.revision)
       ? later(floor, [tagFloor, this.#nowMs()])
       : floor
   }
@@ -273,26 +273,26 @@ export class TagHistory {
    * of one command share a revision, and have consecutive serial numbers. So this method walks on to the last
    * invalidation of the same revision, and reads the seconds from it. They are 0 if it is not a marker.
    *
-   * @param known the seconds found so far, by revision, so that each command is walked only once.
+   * @param secondsByRevision the seconds found so far, by revision, so that each command is walked only once.
    */
-  #entryOf(key: string, known: Map<Revision, number>): Entry {
+  #entryOf(key: string, secondsByRevision: Map<Revision, number>): Entry {
     const [revision, serial] = this.#local.get<Invalidation>(key)!
-    if (!known.has(revision)) {
+    if (!secondsByRevision.has(revision)) {
       let last = key
       for (const { value: next } of this.#invalidationsAfter(serial)) {
         if (this.#local.get<Invalidation>(next)![INVALIDATION.revision] !== revision) break
         last = next
       }
-      known.set(revision, softSecondsIn(tagIn(last)?.tag ?? ''))
+      secondsByRevision.set(revision, softSecondsIn(tagIn(last)?.tag ?? ''))
     }
-    return [revision, this.#nowMs(), known.get(revision)!, hashOf(key)]
+    return [revision, this.#nowMs(), secondsByRevision.get(revision)!, hashOf(key)]
   }
 
   /** Returns the invalidations of tags after this serial number, each with its record's key, its cache and its tag. */
   #tagsAfter(serial: number): Readonly<Record<'key' | 'name' | 'tag', string>>[] {
     return Array.from(this.#invalidationsAfter(serial)).flatMap(({ value: key }) => {
-      const found = tagIn(key)
-      return found === undefined ? [] : { key, ...found }
+      const nameAndTag = tagIn(key)
+      return nameAndTag === undefined ? [] : { key, ...nameAndTag }
     })
   }
 

@@ -23,8 +23,8 @@ export const compression = definePlugin({
   apiVersion: 1,
   options,
   callOptions: ['compress'],
-  setup(ctx: Context, given: GivenOptions): CompressionService {
-    const config = resolve(given)
+  setup(ctx: Context, rawConfig: GivenOptions): CompressionService {
+    const config = resolve(rawConfig)
     const threads = ctx.node.isSimulated === true ? undefined : sharedThreads
     const figures = { ...EMPTY_REPORT }
     const automatic = new Compressor(config, config.threshold, threads, figures)

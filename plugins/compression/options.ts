@@ -93,19 +93,19 @@ export function resolve({ algorithm, level, threshold }: GivenOptions): Compress
 export function methodOf(
   code: 'CONFIG_INVALID' | 'INVALID_OPTION',
   at: string,
-  given: { readonly algorithm?: Compression | undefined; readonly level?: number | undefined },
+  settings: { readonly algorithm?: Compression | undefined; readonly level?: number | undefined },
 ): Method {
-  const algorithm = given.algorithm ?? (hasZstd() ? 'zstd' : 'gzip')
+  const algorithm = settings.algorithm ?? (hasZstd() ? 'zstd' : 'gzip')
   if (!Object.hasOwn(ALGORITHMS, algorithm)) {
     const all = Object.keys(ALGORITHMS).join(', ')
     throw invalidArgument(`${at}algorithm`, algorithm, `one of ${all}`, { code, details: null })
   }
   if (algorithm === 'zstd' && !hasZstd()) {
-    const why = `${at}algorithm: zstd needs Node.js 22.15 or later, found ${process.version}; choose gzip`
-    throw new ConcordError(code, why)
+    const message = `${at}algorithm: zstd needs Node.js 22.15 or later, found ${process.version}; choose gzip`
+    throw new ConcordError(code, message)
   }
   const [min, max, defaultLevel] = ALGORITHMS[algorithm].levels
-  const { level = defaultLevel } = given
+  const { level = defaultLevel } = settings
   if (!Number.isInteger(level) || level < min || level > max) {
     const expected = `a whole number from ${min} to ${max} for ${algorithm}`
     throw invalidArgument(`${at}level`, level, expected, { code, details: null })

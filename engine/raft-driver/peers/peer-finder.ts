@@ -61,12 +61,12 @@ export class PeerFinder {
     const { addresses, clusterId, onRound } = this.#parts
     onRound?.()
     if (clusterId() === '' || addresses.missing.length === 0) return
-    const found = await this.#queryCandidates()
+    const addressById = await this.#queryCandidates()
     if (this.#stopped) return
     for (const { id, dialled, recorded, announced = recorded } of addresses.missing) {
       // If the member was not found, alternate between the address that it gave when it was last connected
       // (`announced`) and its address in the log (`recorded`). `dialled` is the address that is being tried now.
-      addresses.dialAt(id, found.get(id) ?? (dialled === announced ? recorded : announced))
+      addresses.dialAt(id, addressById.get(id) ?? (dialled === announced ? recorded : announced))
     }
   }
 

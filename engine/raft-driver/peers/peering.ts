@@ -306,8 +306,8 @@ export class Peering implements Network, TransportHandlers {
       return denial('WRONG_CLUSTER', `expected cluster ${clusterName}, found ${hello.clusterName}`)
     }
     if (clusterId !== '' && hello.clusterId !== '' && hello.clusterId !== clusterId) {
-      const why = `${OTHER_CLUSTER}: expected id ${clusterId}, found ${hello.clusterId}`
-      return { refuse: 'WRONG_CLUSTER', detail: 'otherClusterId', message: why }
+      const message = `${OTHER_CLUSTER}: expected id ${clusterId}, found ${hello.clusterId}`
+      return { refuse: 'WRONG_CLUSTER', detail: 'otherClusterId', message }
     }
     if (expected !== undefined && expected !== id)
       return denial('WRONG_NODE', `expected ${expected}, found ${id}`)
@@ -494,8 +494,8 @@ export class Peering implements Network, TransportHandlers {
   }
 }
 
-const denyOlderCopy = (why: string): AdmissionResult =>
-  denial('REGRESSED', `${why}: its data is an older copy. Start it on an empty directory`)
+const denyOlderCopy = (reason: string): AdmissionResult =>
+  denial('REGRESSED', `${reason}: its data is an older copy. Start it on an empty directory`)
 
 const denial = (
   reason: Exclude<AdmissionResult, { readonly accept: unknown }>['refuse'],

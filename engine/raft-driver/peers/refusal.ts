@@ -25,8 +25,8 @@ export function refusalOf(error: unknown): Refusal {
 
 /** The error for the caller. A later version may have codes that are unknown here. */
 export function errorOf({ code, message, outcome, retryable }: Refusal): ConcordError {
-  const known = Object.hasOwn(ERROR_CODES, code) ? (code as ErrorCode) : 'INTERNAL'
-  return new ConcordError(known, message, { outcome, retryable })
+  const errorCode = Object.hasOwn(ERROR_CODES, code) ? (code as ErrorCode) : 'INTERNAL'
+  return new ConcordError(errorCode, message, { outcome, retryable })
 }
 
 /** Whether a call has failed because its handshake was refused in this way. */

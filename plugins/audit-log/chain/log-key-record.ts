@@ -46,8 +46,8 @@ export class LogKeyRecord {
   /** All recorded keys, oldest first. */
   async all(): Promise<readonly KeyUse[]> {
     // All logs of one place that lack an id write to the same record, so none of them can take it for its own.
-    const own = this.#identity.id === undefined ? undefined : await this.#space.get<KeyUse[]>(this.#key)
-    return own ?? (this.#keyId === undefined ? [] : this.#inherited())
+    const ownUses = this.#identity.id === undefined ? undefined : await this.#space.get<KeyUse[]>(this.#key)
+    return ownUses ?? (this.#keyId === undefined ? [] : this.#inherited())
   }
 
   /**
@@ -73,9 +73,9 @@ export class LogKeyRecord {
     const records = [...local.scan<KeyUse[]>({ prefix: `${this.#keyOfNode}/` })]
     const start = (uses: KeyUse[]): number => withKey(uses, this.#keyId, Number.MAX_VALUE).at(-1)!.from
     records.sort((a, b) => start(a.value) - start(b.value) || local.revision(b.key) - local.revision(a.key))
-    const found =
+    const record =
       records.find(({ key }) => key.includes(`/${place}/`)) ??
       records.find(({ key }) => key.endsWith(`/${id}`))
-    return found?.value ?? ofNode ?? []
+    return record?.value ?? ofNode ?? []
   }
 }

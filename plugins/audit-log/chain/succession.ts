@@ -59,8 +59,8 @@ export class Succession {
     ])
     // Tells whether a record names another incarnation. The original format of the records has no such field. Such a
     // record may belong to the current incarnation, so it is kept.
-    const isOfOther = (found: { readonly incarnation?: string | undefined } | undefined): boolean =>
-      (found?.incarnation ?? incarnation) !== incarnation
+    const isOfOther = (record: { readonly incarnation?: string | undefined } | undefined): boolean =>
+      (record?.incarnation ?? incarnation) !== incarnation
     if (isOfOther(anchor) || isOfOther(uses?.at(-1))) {
       await written()
       const first = await this.#firstEntry()
@@ -86,9 +86,9 @@ export class Succession {
    * entry is an `audit.start`, which a node writes when it opens the log.
    */
   async #firstEntry(): Promise<{ readonly seq: number; readonly incarnation: unknown } | undefined> {
-    for await (const [found] of oldestFirst(this.#parts.dir, {})) {
-      if (found === undefined) continue
-      const { seq, operation, metadata } = found.entry
+    for await (const [firstLine] of oldestFirst(this.#parts.dir, {})) {
+      if (firstLine === undefined) continue
+      const { seq, operation, metadata } = firstLine.entry
       return { seq, incarnation: operation === 'audit.start' ? metadata?.['incarnation'] : undefined }
     }
     return undefined

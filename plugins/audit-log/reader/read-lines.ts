@@ -59,13 +59,13 @@ export async function* linesOf(path: string, from = 0): AsyncGenerator<Chunk & {
       const { bytesRead } = await file.read(buffer, 0, CHUNK_BYTES, at)
       if (bytesRead === 0) break
       at += bytesRead
-      const found = Buffer.concat([rest, buffer.subarray(0, bytesRead)])
+      const bytes = Buffer.concat([rest, buffer.subarray(0, bytesRead)])
       // The number of bytes that belong to complete lines.
-      const whole = found.lastIndexOf(NEWLINE) + 1
-      rest = found.subarray(whole)
+      const whole = bytes.lastIndexOf(NEWLINE) + 1
+      rest = bytes.subarray(whole)
       if (whole > 0) {
         end = at - rest.length
-        yield { lines: linesIn(found.subarray(0, whole)), rest: '', end }
+        yield { lines: linesIn(bytes.subarray(0, whole)), rest: '', end }
       }
       if (rest.length > MAX_LINE_BYTES) rest = rest.subarray(0, CHUNK_BYTES)
     }
@@ -93,19 +93,19 @@ export async function* linesFromEnd(path: string, to = Infinity): AsyncGenerator
       const chunk = Buffer.allocUnsafe(length)
       at -= length
       await file.read(chunk, 0, length, at)
-      let found = Buffer.concat([chunk, rest])
+      let bytes = Buffer.concat([chunk, rest])
       if (isAtEnd) {
-        found = found.subarray(0, found.lastIndexOf(NEWLINE) + 1)
-        isAtEnd = found.length === 0
+        bytes = bytes.subarray(0, bytes.lastIndexOf(NEWLINE) + 1)
+        isAtEnd = bytes.length === 0
       }
-      // Find the first line that is known to begin in `found`. The bytes before it are the end of a line that may begin
+      // Find the first line that is known to begin in `bytes`. The bytes before it are the end of a line that may begin
       // earlier in the file, so they are kept in `rest`.
-      const start = at === 0 ? 0 : found.indexOf(NEWLINE) + 1
-      // No line is known to begin in `found`, so keep all of it until the preceding chunk has been read.
-      if (start === 0 && at > 0) rest = found
+      const start = at === 0 ? 0 : bytes.indexOf(NEWLINE) + 1
+      // No line is known to begin in `bytes`, so keep all of it until the preceding chunk has been read.
+      if (start === 0 && at > 0) rest = bytes
       else {
-        if (start < found.length) yield linesIn(found.subarray(start)).reverse()
-        rest = found.subarray(0, start)
+        if (start < bytes.length) yield linesIn(bytes.subarray(start)).reverse()
+        rest = bytes.subarray(0, start)
       }
       if (rest.length > MAX_LINE_BYTES) rest = EMPTY
     }

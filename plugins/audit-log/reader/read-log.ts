@@ -65,12 +65,12 @@ export async function* oldestFirst(
     if (!selection.mayHave(file)) continue
     for await (const { lines } of linesOf(file.path)) {
       signal?.throwIfAborted()
-      const found = lines.flatMap((line) => {
+      const matches = lines.flatMap((line) => {
         const entry = selection.pick(line)
         return entry === undefined ? [] : [{ entry, line }]
       })
-      hasFound ||= found.length > 0
-      yield found
+      hasFound ||= matches.length > 0
+      yield matches
     }
   }
   if (!hasFound) selection.checkNoMatches()
@@ -126,7 +126,7 @@ export async function* exported(
   signal?: AbortSignal,
 ): AsyncGenerator<string> {
   if (format === 'csv') yield CSV_HEADER
-  for await (const found of oldestFirst(dir, filter, signal)) {
-    for (const { entry, line } of found) yield format === 'csv' ? csvOf(entry) : `${line}\n`
+  for await (const matches of oldestFirst(dir, filter, signal)) {
+    for (const { entry, line } of matches) yield format === 'csv' ? csvOf(entry) : `${line}\n`
   }
 }

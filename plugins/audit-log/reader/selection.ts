@@ -122,16 +122,16 @@ function hashesOf(text: string | undefined, pseudonyms: Pseudonyms | undefined):
 /**
  * Creates the `INVALID_ARGUMENT` error for a field. The audit log's errors have only the field's name in their details.
  *
- * @param found a description of the invalid value.
+ * @param description a description of the invalid value.
  */
-export const invalidField = (field: string, found: string, expected: string): ConcordError =>
-  invalidArgument(field, found, expected, { described: true, details: { field } })
+export const invalidField = (field: string, description: string, expected: string): ConcordError =>
+  invalidArgument(field, description, expected, { described: true, details: { field } })
 
 /** Parses a line of the log. Returns undefined if the line is not a JSON object. */
 export function entryIn(line: string): AuditEntry | undefined {
   try {
-    const found: unknown = JSON.parse(line)
-    return typeof found === 'object' && found !== null ? (found as AuditEntry) : undefined
+    const value: unknown = JSON.parse(line)
+    return typeof value === 'object' && value !== null ? (value as AuditEntry) : undefined
   } catch {
     return undefined
   }

@@ -79,7 +79,7 @@ function forksAt(file: LogFile, hash: string): boolean {
  * @param head the sequence number and hash of the log's newest entry.
  */
 export function ownFiles(files: readonly LogFile[], head: Head, node: string): Map<string, Span> {
-  const own = new Map<string, Span>()
+  const spans = new Map<string, Span>()
   const nodes = new Set<unknown>([node])
   // `next` is the start of the oldest file accepted so far. At first, it stands for the entry that will follow `head`.
   let next = { firstSeq: head.seq + 1, prev: head.hash }
@@ -90,11 +90,11 @@ export function ownFiles(files: readonly LogFile[], head: Head, node: string): M
       span.last.hash === next.prev ||
       (nodes.has(span.node) && (span.last.seq < next.firstSeq || forksAt(file, next.prev)))
     if (!isOwn) continue
-    own.set(file.name, span)
+    spans.set(file.name, span)
     nodes.add(span.node)
     next = span
   }
-  return own
+  return spans
 }
 
 export class Inventory {
@@ -108,9 +108,9 @@ export class Inventory {
 
   /** Notes that the entries from `firstSeq` to `lastSeq` were appended to the file. */
   add(name: string, firstSeq: number, lastSeq: number): void {
-    const known = this.#files.get(name)
-    if (known === undefined) this.#files.set(name, { firstSeq, lastSeq })
-    else known.lastSeq = lastSeq
+    const span = this.#files.get(name)
+    if (span === undefined) this.#files.set(name, { firstSeq, lastSeq })
+    else span.lastSeq = lastSeq
   }
 
   /** Forgets a file that the writer has removed on purpose, so that its entries do not count as lost. */
@@ -133,11 +133,11 @@ export class Inventory {
    * Notes that the file now ends at the entry `seq`, and counts its later entries as lost. 0 means that none is left.
    */
   #keepUpTo(name: string, seq: number): void {
-    const known = this.#files.get(name)
-    if (known === undefined || seq >= known.lastSeq) return
-    this.#lost += known.lastSeq - Math.max(seq, known.firstSeq - 1)
-    known.lastSeq = seq
-    if (seq < known.firstSeq) this.#files.delete(name)
+    const span = this.#files.get(name)
+    if (span === undefined || seq >= span.lastSeq) return
+    this.#lost += span.lastSeq - Math.max(seq, span.firstSeq - 1)
+    span.lastSeq = seq
+    if (seq < span.firstSeq) this.#files.delete(name)
   }
 
   /** Returns the number of entries that were found missing since the last call. */

@@ -214,8 +214,8 @@ export class LogQueue {
   /** The error for calls that need the log. */
   refusal(): ConcordError {
     const { dir } = this.#options.start
-    const why = this.#failure?.message ?? 'the writer did not respond in time'
-    return new ConcordError('NOT_READY', `the audit log in ${dir} cannot be written: ${why}`, {
+    const reason = this.#failure?.message ?? 'the writer did not respond in time'
+    return new ConcordError('NOT_READY', `the audit log in ${dir} cannot be written: ${reason}`, {
       details: { dir },
     })
   }

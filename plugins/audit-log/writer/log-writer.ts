@@ -338,8 +338,8 @@ export class LogWriter {
   /** The files of this log except the current one, oldest first. */
   #closedFiles(): LogFile[] {
     const all = this.#files()
-    const own = ownFiles(all, this.#head, this.#options.node)
-    return all.filter(({ name }) => own.has(name) && name !== this.#last?.name)
+    const ownSpans = ownFiles(all, this.#head, this.#options.node)
+    return all.filter(({ name }) => ownSpans.has(name) && name !== this.#last?.name)
   }
 
   close(): void {

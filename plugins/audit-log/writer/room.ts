@@ -133,7 +133,7 @@ export class Room {
     if (store === undefined || statSync(store.dataDir).dev === statSync(this.#dir).dev) return store
     // Subvolumes and overlays have different device numbers although they share their space. So also treat the two as
     // one volume if their total and free block counts are equal.
-    const other = statfsSync(store.dataDir)
-    return other.blocks === blocks && other.bavail === bavail ? store : undefined
+    const storeVolume = statfsSync(store.dataDir)
+    return storeVolume.blocks === blocks && storeVolume.bavail === bavail ? store : undefined
   }
 }

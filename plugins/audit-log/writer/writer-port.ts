@@ -34,8 +34,8 @@ interface WriterCallbacks {
 
 export function openWriter(start: WriterStart, callbacks: WriterCallbacks): WriterPort {
   const file = threadFile()
-  const why = file === undefined ? 'the file of the writer thread is missing' : obstacleToThread()
-  return why === undefined ? inThread(file!, start, callbacks) : onThisThread(start, callbacks, why)
+  const obstacle = file === undefined ? 'the file of the writer thread is missing' : obstacleToThread()
+  return obstacle === undefined ? inThread(file!, start, callbacks) : onThisThread(start, callbacks, obstacle)
 }
 
 /**

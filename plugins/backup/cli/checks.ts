@@ -21,10 +21,10 @@ import { Spool } from '../spool.ts'
 
 const NEXT = 'check the destination in plugins.backup, and the credentials and permissions of the node for it'
 
-const destination = (result: CheckResult['result'], found: string): CheckResult => ({
+const destination = (result: CheckResult['result'], finding: string): CheckResult => ({
   check: 'destination',
   result,
-  found,
+  found: finding,
   expected: 'a file can be written, listed, read and deleted',
   next: NEXT,
 })
@@ -43,11 +43,11 @@ async function checkFork({
   signal,
 }: ChecksCall<BackupConfig, BackupService>): Promise<CheckResult[]> {
   // Ignore a failure to read the destination, because `checkDestination` reports a destination that fails.
-  const found = await service?.unreported.forks.check(signal).catch(() => undefined)
-  if (found === undefined) return []
+  const fork = await service?.unreported.forks.check(signal).catch(() => undefined)
+  if (fork === undefined) return []
   const next =
     'choose the cluster that continues, unless you have; stop the others, and move their data directories aside'
-  return [{ check: 'history', result: 'failed', found, expected: 'one history in the backups', next }]
+  return [{ check: 'history', result: 'failed', found: fork, expected: 'one history in the backups', next }]
 }
 
 /** Checks that files can be written, listed, read and deleted at the destination. */

@@ -38,7 +38,7 @@ export const pause = (ms: number): Promise<void> => setTimeout(ms)
  */
 export async function downloadTo(
   store: Store,
-  { name, sizeBytes: known }: { readonly name: string; readonly sizeBytes?: number },
+  { name, sizeBytes: knownBytes }: { readonly name: string; readonly sizeBytes?: number },
   path: string,
   report: Progress,
 ): Promise<Moved> {
@@ -47,12 +47,12 @@ export async function downloadTo(
   const file = await opened(part, 'wx')
   let sizeBytes = 0
   try {
-    let total = known ?? Infinity
+    let total = knownBytes ?? Infinity
     // If the caller does not know the backup's size, look it up in the background. Only the progress bar needs the
     // size, so the download does not wait for it.
-    if (known === undefined)
+    if (knownBytes === undefined)
       void store.backup.list().then(
-        (all) => (total = all.find((one) => one.name === name)?.sizeBytes ?? Infinity),
+        (all) => (total = all.find((backup) => backup.name === name)?.sizeBytes ?? Infinity),
         () => undefined,
       )
     for await (const bytes of store.backup.download({ name })) {
@@ -86,9 +86,9 @@ export async function uploadFrom(
   const file = await opened(path, 'r')
   try {
     const name = target.name ?? ownNameOf(path)
-    const found = await file.stat()
-    if (!found.isFile()) throw wrongFile(path, 'it is not a regular file, expected a backup')
-    const { size } = found
+    const stats = await file.stat()
+    if (!stats.isFile()) throw wrongFile(path, 'it is not a regular file, expected a backup')
+    const { size } = stats
     let at = 0
     do {
       const { bytesRead, buffer } = await file.read(Buffer.allocUnsafeSlow(PART_BYTES), 0, PART_BYTES, at)
@@ -111,10 +111,10 @@ async function opened(path: string, flags: 'r' | 'wx'): Promise<FileHandle> {
 }
 
 async function mustBeNew(path: string): Promise<void> {
-  const found = await stat(path).catch(() => undefined)
-  if (found?.isDirectory() === true)
+  const stats = await stat(path).catch(() => undefined)
+  if (stats?.isDirectory() === true)
     throw wrongFile(path, 'it is a directory, expected the path of a new file')
-  if (found !== undefined) throw wrongFile(path, 'it exists already, and is not overwritten')
+  if (stats !== undefined) throw wrongFile(path, 'it exists already, and is not overwritten')
 }
 
 /** Returns the file's name without its directory. Throws if that is not a valid name for a backup. */
@@ -125,8 +125,8 @@ function ownNameOf(path: string): string {
   throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'name' } })
 }
 
-const wrongFile = (path: string, why: string): ConcordError =>
-  new ConcordError('INVALID_ARGUMENT', `file: ${path}: ${why}`, { details: { field: 'file' } })
+const wrongFile = (path: string, reason: string): ConcordError =>
+  new ConcordError('INVALID_ARGUMENT', `file: ${path}: ${reason}`, { details: { field: 'file' } })
 
 export const fileCommands: readonly PluginCommand[] = [
   {

@@ -25,16 +25,16 @@ export interface LocalBackup {
   readonly file: KeptFile
 }
 
-export const invalid = (field: string, why: string): ConcordError =>
-  new ConcordError('INVALID_ARGUMENT', `${field}: ${why}`, { details: { field } })
+export const invalid = (field: string, reason: string): ConcordError =>
+  new ConcordError('INVALID_ARGUMENT', `${field}: ${reason}`, { details: { field } })
 
 /** Returns the absolute path of `--path`, or undefined without that flag. The directory need not exist. */
 export async function pathOf({ options }: Call): Promise<string | undefined> {
   const path = options['path'] as string | undefined
   if (path === undefined) return undefined
   if (path === '') throw invalid('path', 'found an empty text, expected a directory')
-  const found = await stat(path).catch(() => undefined)
-  if (found?.isDirectory() === false) throw invalid('path', `found the file ${path}, expected a directory`)
+  const stats = await stat(path).catch(() => undefined)
+  if (stats?.isDirectory() === false) throw invalid('path', `found the file ${path}, expected a directory`)
   return resolve(path)
 }
 
@@ -88,7 +88,7 @@ const LIST_MS = 10_000
 async function isOnNode(call: Call, name: string): Promise<boolean> {
   try {
     const { store } = await call.connect()
-    return (await store.backup.list({ timeoutMs: LIST_MS })).some((one) => one.name === name)
+    return (await store.backup.list({ timeoutMs: LIST_MS })).some((backup) => backup.name === name)
   } catch (error) {
     if (!ConcordError.is(error)) throw error
     if (error.code === 'STORAGE_FAILED' || error.code === 'TIMEOUT')
@@ -100,13 +100,13 @@ async function isOnNode(call: Call, name: string): Promise<boolean> {
 
 /** Presents a local file as a backup whose place is the file's directory. Throws unless it is a readable file. */
 async function fileAt(path: string): Promise<LocalBackup> {
-  const found = await access(path, constants.R_OK)
+  const stats = await access(path, constants.R_OK)
     .then(() => stat(path))
     .catch((error: Error) => {
       throw invalid('file', `${path}: ${error.message}`)
     })
-  if (!found.isFile()) throw invalid('file', `${path}: it is not a regular file, expected a backup`)
-  const file = { name: basename(path), sizeBytes: found.size, modifiedMs: found.mtimeMs }
+  if (!stats.isFile()) throw invalid('file', `${path}: it is not a regular file, expected a backup`)
+  const file = { name: basename(path), sizeBytes: stats.size, modifiedMs: stats.mtimeMs }
   return { place: directoryPlace(dirname(resolve(path))), file }
 }
 
@@ -132,8 +132,8 @@ async function localConfig(call: Call): Promise<Partial<BackupConfig>> {
  */
 export async function catalogueOf(call: Call, place: BackupPlace): Promise<Catalogue> {
   const keyFile = call.options['key-file'] as string | undefined
-  const given = keyFile === undefined ? await localConfig(call) : { keyFile }
+  const config = keyFile === undefined ? await localConfig(call) : { keyFile }
   const log = { warn: (text: unknown) => call.hint(String(text)) }
-  const keys = await withKey({ oldKeys: [], ...given } as BackupConfig, log)
+  const keys = await withKey({ oldKeys: [], ...config } as BackupConfig, log)
   return new Catalogue(place, new Keyring(keys), call.clock)
 }

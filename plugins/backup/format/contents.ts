@@ -31,26 +31,26 @@ const STEP_RECORDS = 512
  * Yields the records of users' keys, in key order. At the end it throws `CORRUPTED` if the state stops in the middle of
  * a record, or if the number of keys is not the number in the backup's header.
  *
- * @param other called with each record that is not a user's key.
+ * @param onOtherRecord called with each record that is not a user's key.
  */
 export async function* usersKeys(
   { keys }: Pick<Header, 'keys'>,
   state: AsyncIterable<Uint8Array>,
-  other?: (record: StateRecord) => void,
+  onOtherRecord?: (record: StateRecord) => void,
 ): AsyncGenerator<StateRecord, void, undefined> {
   const parser = new StateParser()
-  let found = 0
+  let keyCount = 0
   for await (const chunk of state) {
     for (const record of recordsIn(parser, chunk)) {
       if (record.space !== 'users') {
-        other?.(record)
+        onOtherRecord?.(record)
         continue
       }
-      found++
+      keyCount++
       yield record
     }
   }
-  if (parser.isCut || found !== keys) throw damaged(`it has ${found} keys, but its header says ${keys}`)
+  if (parser.isCut || keyCount !== keys) throw damaged(`it has ${keyCount} keys, but its header says ${keys}`)
 }
 
 /** Yields the records that this chunk completes. Any error but `UNSUPPORTED` is reported as damage of the backup. */

@@ -99,10 +99,10 @@ async function* blocksIn(
   // Check the tag at the end. It is an encrypted empty block that depends on the number of blocks, so this throws if
   // blocks were removed from the end. The trailer cannot prove that, because anyone can compute a new hash.
   cipher?.decrypt(await bytes.take(END_TAG_BYTES), blocks, true)
-  const found = bytes.digest()
+  const checksum = bytes.digest()
   const trailer = trailerOf((await bytes.line()).toString())
   if (trailer === undefined || trailer.blocks !== blocks) throw damaged('its last line is invalid')
-  if (trailer.sha256 !== found) throw damaged('its checksum does not match')
+  if (trailer.sha256 !== checksum) throw damaged('its checksum does not match')
   if (!(await bytes.isAtEnd())) throw damaged('there are bytes after its last line')
 }
 

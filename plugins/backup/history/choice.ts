@@ -32,8 +32,8 @@ export function choiceOf(
 ): Choice | { readonly field: 'cluster' | 'over'; readonly expected: string } {
   const idsOf = (files: readonly Reached[]): string[] => [...new Set(files.map(({ cluster }) => cluster))]
   const named = evidence.backups.filter(({ clusterName }) => typeof clusterName === 'string')
-  const found = named.find(({ cluster }) => cluster === (over ?? chosen))
-  if (found === undefined) {
+  const namedBackup = named.find(({ cluster }) => cluster === (over ?? chosen))
+  if (namedBackup === undefined) {
     const expected = `the id of a cluster with backups: ${idsOf(named).join(', ') || 'there is none'}`
     return { field: over === undefined ? 'cluster' : 'over', expected }
   }
@@ -41,15 +41,15 @@ export function choiceOf(
   // - `counted`: the backups in `own` that no operator has given up.
   // - `lineage`: tells which cluster continues which, and whether one backup comes after another.
   // - `choice`: the earlier choice that is in force, if any.
-  const { own, counted, lineage, records, choice } = historyOf(evidence, found.clusterName ?? undefined)
+  const { own, counted, lineage, records, choice } = historyOf(evidence, namedBackup.clusterName ?? undefined)
   const others = own.filter(({ cluster }) => cluster !== chosen)
   // Look for a successor of the chosen cluster. `next` is a backup of another cluster that has made writes of its own,
   // and whose history includes every backup of the chosen cluster.
   const next = counted.find(
-    (other) =>
-      other.cluster !== chosen &&
-      other.isUnchanged !== true &&
-      own.every((one) => one.cluster !== chosen || lineage.isAfter(other, one)),
+    (successor) =>
+      successor.cluster !== chosen &&
+      successor.isUnchanged !== true &&
+      own.every((backup) => backup.cluster !== chosen || lineage.isAfter(successor, backup)),
   )
   if (over === undefined && next !== undefined)
     return {
@@ -60,7 +60,7 @@ export function choiceOf(
   // `next`. C may have no backup yet, and is then known only by its record, whose revision is at least that of `next`.
   // Give up C too. Otherwise its first backup would count, and bring B's writes back.
   const founded = records.filter(
-    (one) => one.cluster !== chosen && one.revision >= (next?.revision ?? Infinity),
+    (record) => record.cluster !== chosen && record.revision >= (next?.revision ?? Infinity),
   )
   // If the same cluster is chosen again, the clusters that were given up before stay on the list. They may still be
   // running, even if none of their files is left.
@@ -100,20 +100,20 @@ export function lossesOf(evidence: Evidence, { chosen, over, exists, clusterName
     )
   const { own, lineage, choice: earlier } = historyOf(evidence, name)
   // An id is known if its cluster has a backup, or if a cluster with a backup continues it.
-  const known = new Set(own.flatMap(({ cluster }) => lineage.lineOf(cluster)))
-  if (exists !== true && !known.has(chosen))
+  const knownIds = new Set(own.flatMap(({ cluster }) => lineage.lineOf(cluster)))
+  if (exists !== true && !knownIds.has(chosen))
     refuse(
       'cluster',
       'an id that a waiting node has printed. No backup mentions this id. If it is right, run the command on a node that has its data, or add --force',
       'unknownCluster',
     )
-  const kept = own.filter(({ cluster }) => cluster === chosen)
+  const keptBackups = own.filter(({ cluster }) => cluster === chosen)
   // This choice replaces an earlier one, so the cluster chosen then is given up too, even if it has no backups.
   const others = new Set([...choice.givenUp, earlier?.chosen ?? chosen])
   others.delete(chosen)
   return [...others].map((cluster) => {
     const lost = own.filter(
-      (one) => one.cluster === cluster && !kept.some((state) => lineage.contains(state, one)),
+      (backup) => backup.cluster === cluster && !keptBackups.some((state) => lineage.contains(state, backup)),
     )
     const [newest] = lost
     return newest === undefined

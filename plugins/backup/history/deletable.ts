@@ -27,7 +27,9 @@ export function inheritedBy(heir: Omit<Descent, 'createdMs'>, evidence: Evidence
   const isPast = (backup: Backup): boolean => lineage.isAfter(farFutureOf(heir.cluster), backup)
   const names = new Set<string>()
   // `saved` is a backup of the latest cluster in the line that has any. A founder would go by that cluster.
-  const [saved] = lineage.lineOf(heir.cluster).flatMap((id) => backups.find((it) => it.cluster === id) ?? [])
+  const [saved] = lineage
+    .lineOf(heir.cluster)
+    .flatMap((id) => backups.find((backup) => backup.cluster === id) ?? [])
   const isOurs = (id: string): boolean => id === heir.cluster || id === saved?.cluster
   const choice = choices.findLast(({ chosen, givenUp }) => [chosen, ...givenUp].some(isOurs))
   // Inherit nothing if an operator has given up this cluster, or that of `saved`, and has not chosen `heir`. A founder
@@ -44,7 +46,7 @@ export function inheritedBy(heir: Omit<Descent, 'createdMs'>, evidence: Evidence
     if (all.some((backup) => !isPast(backup) && !lineage.hasPassedOver(heir.cluster, backup))) return names
     for (const backup of all) if (isPast(backup) && !isAwaited(backup)) names.add(backup.name)
   }
-  const givenUp = new Set(choices.flatMap((one) => one.givenUp))
+  const givenUp = new Set(choices.flatMap((anyChoice) => anyChoice.givenUp))
   for (const backup of backups)
     if (!givenUp.has(backup.cluster) && lineage.isDistantPast(heir.cluster, backup)) names.add(backup.name)
   return names
@@ -60,7 +62,7 @@ export function fallbackOf(cluster: string, { backups, choices }: Evidence): num
   if (choice === undefined || choice.chosen === cluster) return undefined
   const lineage = new Lineage(backups)
   const passed = backups.filter(
-    (one) => one.cluster === cluster && lineage.isAfter(farFutureOf(choice.chosen), one),
+    (backup) => backup.cluster === cluster && lineage.isAfter(farFutureOf(choice.chosen), backup),
   )
   return passed.toSorted((a, b) => b.createdMs - a.createdMs)[0]?.createdMs
 }
@@ -71,9 +73,13 @@ export function spentRecords({ records, backups }: Evidence, running: string): S
   // Keep an `empty` record while a backup of its cluster fails to say that the cluster started empty for lack of a
   // backup. COMPAT(data, 37fcb066): a member of that build leaves this out of its backups.
   const explains = ({ kind, cluster }: StoredRecord): boolean =>
-    kind === 'empty' && backups.some((one) => one.cluster === cluster && one.ancestry?.isUnasked !== true)
+    kind === 'empty' &&
+    backups.some((backup) => backup.cluster === cluster && backup.ancestry?.isUnasked !== true)
   return records.filter(
-    (one) =>
-      one.tag === ours?.tag && one.cluster !== running && one.revision <= ours.revision && !explains(one),
+    (record) =>
+      record.tag === ours?.tag &&
+      record.cluster !== running &&
+      record.revision <= ours.revision &&
+      !explains(record),
   )
 }

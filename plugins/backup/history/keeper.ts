@@ -209,7 +209,7 @@ export class Keeper implements EndKeeper {
       // The `founder`, a new cluster that picks a backup to restore, reads the headers of all backups. For the other
       // roles, those of the newest backups are enough.
       const evidence = await parts.read(signal, asker().role === 'founder' ? undefined : parts.clusterName)
-      for (const one of evidence.damaged) damaged.set(one.name, one)
+      for (const backup of evidence.damaged) damaged.set(backup.name, backup)
       const question = { ...asker(), clusterName: parts.clusterName, written, verified }
       const decision = decide({ ...evidence, damaged: [...damaged.values()] }, question)
       if (decision.action === 'verify')

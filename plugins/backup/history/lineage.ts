@@ -54,10 +54,10 @@ export function pointOf({ cluster, createdMs, revision, clusterTime, isUnchanged
  * the cluster's clock, and the revision only breaks a tie. The revision alone could mislead: a cluster that went on
  * from an outdated disk issues some revisions a second time.
  */
-const isAtOrBefore = (point: Point, other: Point): boolean =>
-  point.revision === other.revision ||
-  point.clusterTime < other.clusterTime ||
-  (point.clusterTime === other.clusterTime && point.revision < other.revision)
+const isAtOrBefore = (point: Point, otherPoint: Point): boolean =>
+  point.revision === otherPoint.revision ||
+  point.clusterTime < otherPoint.clusterTime ||
+  (point.clusterTime === otherPoint.clusterTime && point.revision < otherPoint.revision)
 
 export class Lineage {
   /** Maps a cluster's id to its `Descent`, which is merged from all descents of that cluster. */
@@ -72,17 +72,19 @@ export class Lineage {
   constructor(descents: readonly Descent[], unasked: readonly string[] = []) {
     this.#descents = descents
     this.#unasked = new Set(unasked)
-    for (const one of descents) {
-      if (one.ancestry?.isUnasked === true) this.#unasked.add(one.cluster)
-      const known = this.#clusters.get(one.cluster) ?? one
-      this.#clusters.set(one.cluster, {
-        cluster: one.cluster,
-        createdMs: Math.min(known.createdMs, one.createdMs),
-        formerClusters: known.formerClusters ?? one.formerClusters,
+    for (const descent of descents) {
+      if (descent.ancestry?.isUnasked === true) this.#unasked.add(descent.cluster)
+      const summary = this.#clusters.get(descent.cluster) ?? descent
+      this.#clusters.set(descent.cluster, {
+        cluster: descent.cluster,
+        createdMs: Math.min(summary.createdMs, descent.createdMs),
+        formerClusters: summary.formerClusters ?? descent.formerClusters,
         // Prefer an ancestry that has `restoredMs`. The descent from a node's disk may lack it, because the node has
         // not yet applied the restore from its Raft log. The cluster's backups know more in that case.
         ancestry:
-          known.ancestry?.restoredMs === undefined ? (one.ancestry ?? known.ancestry) : known.ancestry,
+          summary.ancestry?.restoredMs === undefined
+            ? (descent.ancestry ?? summary.ancestry)
+            : summary.ancestry,
       })
     }
   }
@@ -208,14 +210,17 @@ export class Lineage {
     // `endTerm` shows that this is the last backup of an orderly stop. Such a stop promises to lose nothing, so only an
     // operator may give up the backup.
     if (backup.endTerm !== undefined) return false
-    const branch = this.#branchesOf(cluster).find((one) => one.cluster === backup.cluster)
+    const branch = this.#branchesOf(cluster).find((point) => point.cluster === backup.cluster)
     if (branch?.restoredMs === undefined) return false
     const ageMs = branch.restoredMs - backup.createdMs
     if (ageMs < 0 || ageMs > LATE_UPLOAD_MS) return false
     // Count the old cluster's backups that are newer than the restored one. A descent whose `createdMs` is Infinity
     // describes a node's disk and not a backup, so it does not count.
     const later = this.#descents.filter(
-      (one) => one.cluster === backup.cluster && one.createdMs > branch.createdMs && one.createdMs < Infinity,
+      (descent) =>
+        descent.cluster === backup.cluster &&
+        descent.createdMs > branch.createdMs &&
+        descent.createdMs < Infinity,
     )
     return later.length <= MAX_LATE_UPLOADS
   }
@@ -237,15 +242,15 @@ export class Lineage {
   ancestryAfter(backup: Point, damagedMs: readonly number[]): Ancestry {
     const { cluster } = backup
     const { passedOver = [] } = this.#clusters.get(cluster)?.ancestry ?? {}
-    const kept = [pointOf(backup), ...this.#branchesOf(cluster)].slice(0, MAX_LISTED)
+    const branches = [pointOf(backup), ...this.#branchesOf(cluster)].slice(0, MAX_LISTED)
     // If the line is too long, its oldest cluster drops out. `beganMs` then moves up to the oldest branch that is kept,
     // so that `isDistantPast` recognizes the backups of the dropped clusters by their time.
     const isCut = this.lineOf(cluster).length > MAX_LISTED
     return {
-      beganMs: isCut ? kept.at(-1)!.createdMs : this.#beganMs(cluster),
+      beganMs: isCut ? branches.at(-1)!.createdMs : this.#beganMs(cluster),
       root: this.#rootOf(cluster),
       ...(this.#isUnasked(cluster) && { isUnasked: true }),
-      branches: kept,
+      branches,
       passedOver: [...new Set([...passedOver, ...damagedMs])].slice(-MAX_LISTED),
     }
   }
@@ -255,7 +260,7 @@ export class Lineage {
    * the line's clusters.
    */
   #beganMs(cluster: string): number {
-    const known = this.lineOf(cluster).flatMap((id) => this.#clusters.get(id) ?? [])
-    return known[0]?.ancestry?.beganMs ?? Math.min(...known.map(({ createdMs }) => createdMs))
+    const descents = this.lineOf(cluster).flatMap((id) => this.#clusters.get(id) ?? [])
+    return descents[0]?.ancestry?.beganMs ?? Math.min(...descents.map(({ createdMs }) => createdMs))
   }
 }

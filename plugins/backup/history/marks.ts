@@ -48,9 +48,9 @@ export const includes = (marks: readonly Mark[], { clusterId, term, kind }: Mark
 
 /** The marks of the cluster's last stop. */
 export function newestOf<T extends Mark>(all: readonly T[], clusterId: string): T[] {
-  const own = all.filter((mark) => mark.clusterId === clusterId)
-  const newestTerm = own.reduce((highest, { term }) => Math.max(highest, term), 0)
-  return own.filter(({ term }) => term === newestTerm)
+  const ownMarks = all.filter((mark) => mark.clusterId === clusterId)
+  const newestTerm = ownMarks.reduce((highest, { term }) => Math.max(highest, term), 0)
+  return ownMarks.filter(({ term }) => term === newestTerm)
 }
 
 /** The mark of an end that the last voter has not taken back. */
@@ -68,9 +68,11 @@ export function spentMarks(
 ): StoredMark[] {
   return [clusterId, ...formerClusters].flatMap((id) => {
     const newest = newestOf(all, id)
-    const kept = find(newest, id === clusterId ? 'resumed' : 'replaced')
+    const keptMark = find(newest, id === clusterId ? 'resumed' : 'replaced')
     const isSpent = (mark: StoredMark): boolean =>
-      kept === undefined ? !newest.includes(mark) : mark.kind !== kept.kind || mark.term < kept.term
+      keptMark === undefined
+        ? !newest.includes(mark)
+        : mark.kind !== keptMark.kind || mark.term < keptMark.term
     return all.filter((mark) => mark.clusterId === id && isSpent(mark))
   })
 }

@@ -9,12 +9,12 @@ const METHODS = ['list', 'read', 'write', 'remove'] as const
 export async function customPlace(make: unknown): Promise<BackupPlace> {
   if (typeof make !== 'function')
     throw invalidOption('place', `expected a function that returns a place, found ${typeof make}`)
-  const made = Object(await (make as () => unknown)()) as Partial<BackupPlace>
-  const missing = METHODS.find((method) => typeof made[method] !== 'function')
+  const place = Object(await (make as () => unknown)()) as Partial<BackupPlace>
+  const missing = METHODS.find((method) => typeof place[method] !== 'function')
   if (missing !== undefined)
     throw invalidOption('place', `expected a place with the method ${missing}, found none`)
-  if (typeof made.name !== 'string') throw invalidOption('place', 'expected a place with a name, found none')
-  return named(made as BackupPlace)
+  if (typeof place.name !== 'string') throw invalidOption('place', 'expected a place with a name, found none')
+  return named(place as BackupPlace)
 }
 
 function named(place: BackupPlace): BackupPlace {
@@ -48,8 +48,8 @@ function checked(place: string, files: readonly KeptFile[]): readonly KeptFile[]
   for (const { name, sizeBytes, modifiedMs } of files) {
     const isSound = typeof name === 'string' && Number.isFinite(sizeBytes) && Number.isFinite(modifiedMs)
     if (isSound) continue
-    const found = JSON.stringify({ name, sizeBytes, modifiedMs })
-    const text = `${place}: list() returned a file ${found}, expected name, sizeBytes and modifiedMs`
+    const fileText = JSON.stringify({ name, sizeBytes, modifiedMs })
+    const text = `${place}: list() returned a file ${fileText}, expected name, sizeBytes and modifiedMs`
     throw new ConcordError('STORAGE_FAILED', text, { outcome: 'not-applied' })
   }
   return files
@@ -59,8 +59,8 @@ function checked(place: string, files: readonly KeptFile[]): readonly KeptFile[]
 function failed(place: string, error: unknown): unknown {
   if (!(error instanceof Error) || error.name === 'AbortError' || ConcordError.is(error)) return error
   const { message, cause } = error
-  const why = cause instanceof Error && cause.message !== '' ? `: ${cause.message}` : ''
-  return new ConcordError('STORAGE_FAILED', `${place}: ${message}${why}`, {
+  const causeText = cause instanceof Error && cause.message !== '' ? `: ${cause.message}` : ''
+  return new ConcordError('STORAGE_FAILED', `${place}: ${message}${causeText}`, {
     outcome: 'not-applied',
     retryable: true,
     cause: error,

@@ -48,16 +48,16 @@ export const picked = (fields: Fields, names: readonly string[]): Fields =>
 
 function checked(
   option: string,
-  given: object | undefined,
-  own: RegExp,
+  fields: object | undefined,
+  reservedNames: RegExp,
   advice: (field: string) => string,
 ): Fields {
-  if (given === undefined) return {}
-  if (!isPlain(given))
+  if (fields === undefined) return {}
+  if (!isPlain(fields))
     throw invalidOption(`s3.${option}`, 'expected a plain object of options, found an instance')
-  const field = Object.keys(given).find((name) => own.test(name))
+  const field = Object.keys(fields).find((name) => reservedNames.test(name))
   if (field !== undefined) throw invalidOption(`s3.${option}.${field}`, advice(field))
-  return writableCopy(given) as Fields
+  return writableCopy(fields) as Fields
 }
 
 /** A config is frozen, and the SDK writes to some of its options, such as `credentials`. Keeps instances and functions. */

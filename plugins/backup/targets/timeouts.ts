@@ -57,16 +57,16 @@ export class PlaceTimeouts {
    * Runs `work`, and resolves with its result. When `limitMs` has passed, `signal` aborts or the node closes, it aborts
    * the signal that `work` was given. It then rejects at once, even if `work` ignores that signal.
    *
-   * @param what names the work in the message of a timeout, such as "listing the files".
+   * @param action names the work in the message of a timeout, such as "listing the files".
    * @throws `STORAGE_FAILED` - `work` has not finished within `limitMs`.
    */
   run<T>(
-    what: string,
+    action: string,
     limitMs: number,
     work: (signal: AbortSignal) => Promise<T>,
     signal?: AbortSignal,
   ): Promise<T> {
-    return this.#race(limitMs, `${what} did not finish within ${Math.round(limitMs)} ms`, work, signal)
+    return this.#race(limitMs, `${action} did not finish within ${Math.round(limitMs)} ms`, work, signal)
   }
 
   /**
@@ -151,7 +151,12 @@ export function withTimeouts(place: BackupPlace, lifetime: Lifetime): BackupPlac
     },
     async write(name, file, signal) {
       const limitMs = CALL_MS + ((await stat(file)).size / MIB) * WRITE_MS_PER_MIB
-      await timeouts.run(`writing ${name}`, limitMs, (own) => place.write(name, file, own), signal)
+      await timeouts.run(
+        `writing ${name}`,
+        limitMs,
+        (callSignal) => place.write(name, file, callSignal),
+        signal,
+      )
     },
     remove: (name) => timeouts.run(`deleting ${name}`, CALL_MS, () => place.remove(name)),
     ...(place.removeUnfinished !== undefined && {
@@ -159,7 +164,7 @@ export function withTimeouts(place: BackupPlace, lifetime: Lifetime): BackupPlac
         timeouts.run(
           `deleting parts of ${name}`,
           CALL_MS,
-          (own) => place.removeUnfinished!(name, own),
+          (callSignal) => place.removeUnfinished!(name, callSignal),
           signal,
         ),
     }),

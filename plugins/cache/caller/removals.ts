@@ -72,8 +72,8 @@ export class Removals {
    */
   staleTest({ name, key }: Input): ((ticket: string) => boolean) | undefined {
     if (this.#ofProcess.size === 0) return undefined
-    const owners = [...this.#ofProcess].filter((one) =>
-      one.#backlogsOf(name).some((each) => each.concerns(key)),
+    const owners = [...this.#ofProcess].filter((removals) =>
+      removals.#backlogsOf(name).some((backlog) => backlog.concerns(key)),
     )
     return (ticket) => owners.some(({ lastTicket }) => ticket.startsWith(lastTicket.split('.')[0]!))
   }
@@ -102,7 +102,7 @@ export class Removals {
     const sent = backlog.add(removal)
     // If all backlogs together take too much memory, replace this backlog's keys and tags with a clear of its cache.
     let bytes = 0
-    for (const each of this.#pending.values()) bytes += each.backlog.bytes
+    for (const entry of this.#pending.values()) bytes += entry.backlog.bytes
     return bytes > BACKLOG.bytes ? backlog.add(CLEAR) : sent
   }
 
