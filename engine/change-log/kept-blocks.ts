@@ -123,10 +123,10 @@ export class KeptBlocks {
 
   /** Begins a block after a leader's snapshot. The revisions that the snapshot has skipped become the gap. */
   beginAfter(snapshot: BlockStart): void {
-    const known = this.#blocks.at(-1)?.revision ?? 0
+    const lastRevision = this.#blocks.at(-1)?.revision ?? 0
     this.begin(snapshot)
     const { revision, index, term } = snapshot
-    if (revision > known) this.#gap = { through: revision, index, term, next: this.open }
+    if (revision > lastRevision) this.#gap = { through: revision, index, term, next: this.open }
   }
 
   /** Counts bytes that were written to the open block. */
@@ -266,13 +266,13 @@ export class KeptBlocks {
     if (this.#gap !== gap) return
     const isCut = block.index > gap.index
     const unwanted = this.#unwantedThrough
-    const known = Math.max(unwanted, this.#blocks[this.#blocks.indexOf(gap.next) - 1]?.revision ?? 0)
-    // Cut off the changes up to `known`, which this node has already or has compacted. Raising `after` is not enough: a
-    // compaction looks only at a block's range of revisions, so it would overlook older changes that remained in the
-    // bytes.
-    const bytes = block.after < known ? recordedAfter(received, known) : received
+    const coveredThrough = Math.max(unwanted, this.#blocks[this.#blocks.indexOf(gap.next) - 1]?.revision ?? 0)
+    // Cut off the changes up to `coveredThrough`, which this node has already or has compacted. Raising `after` is not
+    // enough: a compaction looks only at a block's range of revisions, so it would overlook older changes that remained
+    // in the bytes.
+    const bytes = block.after < coveredThrough ? recordedAfter(received, coveredThrough) : received
     const filled: ChangeBlock = {
-      after: Math.max(known, block.after),
+      after: Math.max(coveredThrough, block.after),
       revision: gap.through,
       index: isCut ? gap.index : block.index,
       term: isCut ? gap.term : block.term,
@@ -286,7 +286,7 @@ export class KeptBlocks {
     this.#blocks.splice(this.#blocks.indexOf(gap.next), 0, next)
     this.#bytes += next.sizeBytes
     const { after, index, term } = filled
-    this.#gap = after > known ? { through: after, index: index - 1, term, next } : undefined
+    this.#gap = after > coveredThrough ? { through: after, index: index - 1, term, next } : undefined
     this.retain()
   }
 

@@ -365,12 +365,13 @@ export class ChangeReader implements ChangeReading, PrefixReader {
    * still before that revision fails.
    */
   #findBlock(): Block | undefined {
-    const held = this.#block
+    const lastBlock = this.#block
     const after = this.#after
     const isCompacted = after < this.#compactedBefore || after < this.#log.compaction.endedThrough
-    if (!isCompacted && held !== undefined && held.after <= after && after < held.revision) return held
+    if (!isCompacted && lastBlock !== undefined && lastBlock.after <= after && after < lastBlock.revision)
+      return lastBlock
     const block = this.#log.find(after, isCompacted)
-    if (block !== undefined && block !== held) {
+    if (block !== undefined && block !== lastBlock) {
       this.#releaseBytes()
       this.#block = block
       this.#place = undefined

@@ -50,19 +50,19 @@ export async function recoverBlocks(
   const isWrong = ({ index, term }: ChangeBlock): boolean =>
     index > lastIndex || (termOf(index) ?? term) !== term
   // The store lists the blocks in the order of their writing. `cut` drops a block and all that were written later.
-  let found = await store.recover()
-  const wrong = found.findIndex(isWrong)
+  let storedBlocks = await store.recover()
+  const wrong = storedBlocks.findIndex(isWrong)
   if (wrong >= 0) {
-    await store.cut(found[wrong]!)
-    found = found.slice(0, wrong)
+    await store.cut(storedBlocks[wrong]!)
+    storedBlocks = storedBlocks.slice(0, wrong)
   }
-  const ordered = found.toSorted((a, b) => a.revision - b.revision || a.index - b.index)
+  const ordered = storedBlocks.toSorted((a, b) => a.revision - b.revision || a.index - b.index)
   const last = ordered.at(-1)
   // Drop all blocks unless the newest one ends at the snapshot or later. The node replays only the entries after the
   // snapshot. So if the blocks end at entry 400 and the snapshot is at 500, the changes of the entries 401 to 500 are
   // never recorded, even if the Raft log still has those entries.
   if (last === undefined || last.index < snapshot.index || termOf(last.index) === undefined) {
-    if (found.length > 0) await store.cut(found[0]!)
+    if (storedBlocks.length > 0) await store.cut(storedBlocks[0]!)
     return undefined
   }
   // A gap before a block may not be real, if the block begins with the restore of a backup. Correct such blocks first.
@@ -70,9 +70,9 @@ export async function recoverBlocks(
     if (block.after !== (ordered[at - 1]?.revision ?? 0)) ordered[at] = await withRestore(store, block)
   const chain = chainTo(ordered)
   const older = ordered.filter(({ revision }) => revision < chain[0]!.after)
-  const kept = new Set([...(older.length === 0 ? [] : chainTo(older)), ...chain])
-  await store.drop(ordered.filter((block) => !kept.has(block)))
-  return { blocks: [...kept], joined: kept.size - chain.length }
+  const keptBlocks = new Set([...(older.length === 0 ? [] : chainTo(older)), ...chain])
+  await store.drop(ordered.filter((block) => !keptBlocks.has(block)))
+  return { blocks: [...keptBlocks], joined: keptBlocks.size - chain.length }
 }
 
 /**

@@ -14,21 +14,21 @@ export async function changesOfKey(
   { after, through }: { readonly after: number; readonly through: number },
   slice: TimeSlice,
 ): Promise<ChangeBatch[]> {
-  const found: ChangeBatch[] = []
+  const batches: ChangeBatch[] = []
   // Most blocks do not have the key, and searching their bytes is much faster than decoding them.
-  if (!bytes.includes(asRecorded(key))) return found
+  if (!bytes.includes(asRecorded(key))) return batches
   const reader = new RecordedReader(bytes)
   let unchecked = 0
   for (let batch = reader.next(); batch !== undefined && batch.revision <= through; batch = reader.next()) {
     const changes = batch.changes.filter((change) => change.key === key)
     if (changes.length > 0 && batch.revision > after)
-      found.push(Object.freeze({ ...batch, changes: Object.freeze(changes) }))
+      batches.push(Object.freeze({ ...batch, changes: Object.freeze(changes) }))
     unchecked += batch.changes.length
     if (unchecked < CHANGES_PER_CHECK) continue
     unchecked = 0
     if (slice.isOver) await slice.next()
   }
-  return found.reverse()
+  return batches.reverse()
 }
 
 /** The last batch after the revision `after`, up to `through`. */

@@ -32,17 +32,17 @@ export const wrongFile = (field: string, message: string, cause?: unknown): Conc
  */
 export function checkedCertificate(option: string, files: Parts, { ca, cert, key }: Parts): X509Certificate {
   if (ca !== undefined) certificatesIn(ca, `${option}.ca`, files.ca!)
-  const [own] = certificatesIn(cert, `${option}.cert`, files.cert)
-  if (own!.checkPrivateKey(privateKeyIn(key, `${option}.key`, files.key))) return own!
+  const [certificate] = certificatesIn(cert, `${option}.cert`, files.cert)
+  if (certificate!.checkPrivateKey(privateKeyIn(key, `${option}.key`, files.key))) return certificate!
   throw wrongFile(`${option}.key`, `${files.key} is not the key of the certificate in ${files.cert}`)
 }
 
 /** Returns at least one. */
 function certificatesIn(text: string, field: string, file: string): X509Certificate[] {
-  const found = text.match(PEM) ?? []
-  if (found.length === 0) throw wrongFile(field, `${file} holds no certificate, expected one in PEM`)
+  const pemBlocks = text.match(PEM) ?? []
+  if (pemBlocks.length === 0) throw wrongFile(field, `${file} holds no certificate, expected one in PEM`)
   try {
-    return found.map((one) => new X509Certificate(one))
+    return pemBlocks.map((pem) => new X509Certificate(pem))
   } catch (error) {
     throw wrongFile(field, `${file} holds a certificate that cannot be read: ${messageOf(error)}`, error)
   }
@@ -52,10 +52,10 @@ function privateKeyIn(text: string, field: string, file: string): KeyObject {
   try {
     return createPrivateKey(text)
   } catch (error) {
-    const why = /ENCRYPTED/.test(text)
+    const reason = /ENCRYPTED/.test(text)
       ? 'it needs a passphrase, which Concord does not take'
       : messageOf(error)
-    throw wrongFile(field, `${file} holds no private key that can be used: ${why}`, error)
+    throw wrongFile(field, `${file} holds no private key that can be used: ${reason}`, error)
   }
 }
 
@@ -81,18 +81,18 @@ export async function followCertificates<Loaded extends CertificateDates>(
   renewal: Renewal<Loaded>,
 ): Promise<() => void> {
   const { clock } = renewal
-  let known = await stampOf(renewal)
+  let lastStamp = await stampOf(renewal)
   renewal.use(await renewal.read(false), false)
   let reported: string | undefined
   let isStopped = false
   // Refused files are read again at each check: a certificate may become valid, or readable, without a change.
   const renewIfChanged = async (): Promise<void> => {
     const stamp = await stampOf(renewal)
-    if (stamp === known) return
+    if (stamp === lastStamp) return
     const renewed = await renewal.read(true)
     if (renewed.notNow !== undefined) throw new Error(renewed.notNow)
     if (!isStopped) renewal.use(renewed, true)
-    known = stamp
+    lastStamp = stamp
   }
   const check = async (): Promise<void> => {
     const problem = await renewIfChanged().then(() => undefined, messageOf)
@@ -112,5 +112,7 @@ export async function followCertificates<Loaded extends CertificateDates>(
 async function stampOf({ files: { ca, cert, key }, stat }: Renewal<unknown>): Promise<string> {
   const paths = [ca, cert, key].filter((file) => file !== undefined)
   const stats = await Promise.all(paths.map((file) => stat(file).catch(() => undefined)))
-  return stats.map((found) => found && `${found.ino}.${found.mtimeMs}.${found.size}`).join(' ')
+  return stats
+    .map((fileStats) => fileStats && `${fileStats.ino}.${fileStats.mtimeMs}.${fileStats.size}`)
+    .join(' ')
 }

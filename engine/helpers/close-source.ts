@@ -5,8 +5,8 @@ export const DONE = { done: true, value: undefined } as const
 type NodeStream = { on(event: 'error', listener: () => void): unknown; destroy(): unknown }
 
 /** Also recognizes the streams of libraries such as readable-stream. */
-const isNodeStream = (found: object): found is NodeStream =>
-  ['pipe', 'on', 'destroy'].every((name) => name in found)
+const isNodeStream = (source: object): source is NodeStream =>
+  ['pipe', 'on', 'destroy'].every((name) => name in source)
 
 /**
  * Wraps a stream of Node.js so that `return()` always closes it. Returns any other source as it is.

@@ -3,7 +3,7 @@ import type { Clock, Timer } from '../../core/base/time.ts'
 
 const RENEW_MS = 2 ** 31 - 1
 
-const known = new WeakMap<Clock, KeepAlive>()
+const keepAlives = new WeakMap<Clock, KeepAlive>()
 
 export class KeepAlive {
   readonly #clock: Clock
@@ -17,8 +17,8 @@ export class KeepAlive {
   }
 
   static of(clock: Clock): KeepAlive {
-    const shared = known.get(clock) ?? new KeepAlive(clock)
-    known.set(clock, shared)
+    const shared = keepAlives.get(clock) ?? new KeepAlive(clock)
+    keepAlives.set(clock, shared)
     return shared
   }
 

@@ -96,8 +96,8 @@ export async function compileRegex(
   if (isRegExp(regex)) {
     // Remove the flags `g` and `y`. With them, `test` starts at the position where the match in the previous key ended,
     // and so would miss keys that match.
-    const own = new RegExp(regex.source, regex.flags.replace(/[gy]/g, ''))
-    return { steps: 0, matches: (key) => own.test(key) }
+    const statelessRegex = new RegExp(regex.source, regex.flags.replace(/[gy]/g, ''))
+    return { steps: 0, matches: (key) => statelessRegex.test(key) }
   }
   const { regexLength, regexSteps } = SELECTOR_LIMITS
   if (typeof regex !== 'string' || regex === '') return refuse('a regular expression as text, or a RegExp')

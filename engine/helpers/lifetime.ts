@@ -15,16 +15,16 @@ interface Opener {
 
 /**
  * Returns a controller that aborts when the object has to end, which may be at once. If the store has closed, the
- * reason is the store's error. If `own` or the signal from `db.with` has aborted, the reason is an `AbortError`.
+ * reason is the store's error. If `callSignal` or the signal from `db.with` has aborted, the reason is an `AbortError`.
  *
  * Abort the controller when the object ends in any other way. That removes the listeners from those signals, which may
  * live as long as the application.
  *
- * @param own the method's option `signal`.
+ * @param callSignal the method's option `signal`.
  */
-export function lifetimeOf({ store, signal: closed }: Opener, own?: AbortSignal): AbortController {
+export function lifetimeOf({ store, signal: closed }: Opener, callSignal?: AbortSignal): AbortController {
   const lifetime = new AbortController()
-  const signals = [closed, own, limitsOf(store).signal]
+  const signals = [closed, callSignal, limitsOf(store).signal]
   const follow = (): void => {
     const aborted = signals.find((signal) => signal?.aborted)
     if (aborted === closed) lifetime.abort(closed.reason)

@@ -37,6 +37,6 @@ export async function makeDirectory(dir: string, fs: DirectoryFunctions): Promis
 
 export const isDirectory = (path: string, { stat }: Pick<DirectoryFunctions, 'stat'>): Promise<boolean> =>
   stat(path).then(
-    (found) => found.isDirectory(),
+    (stats) => stats.isDirectory(),
     () => false,
   )

@@ -21,7 +21,7 @@ const NOT_FOUND = new Set<unknown>(['ERR_MODULE_NOT_FOUND', 'MODULE_NOT_FOUND'])
  * @param packages All that `user` needs, as `npm install` takes them: a name, or `name@version`.
  */
 export function missingPackage(error: unknown, user: string, ...packages: readonly string[]): unknown {
-  const name = packages.map(withoutVersion).find((each) => isMissing(error, each))
+  const name = packages.map(withoutVersion).find((packageName) => isMissing(error, packageName))
   if (name === undefined) return error
   const text = `${user} needs ${name}: npm install ${packages.join(' ')}`
   return new ConcordError('PLUGIN_FAILED', text, { cause: error })

@@ -23,8 +23,8 @@ function isDate(text: string): boolean {
   return !Number.isNaN(date.getTime()) && date.toISOString().startsWith(text)
 }
 
-const isInteger = (bits: number) => (found: number) =>
-  Number.isInteger(found) && Math.abs(found) <= 2 ** (bits - 1)
+const isInteger = (bits: number) => (number: number) =>
+  Number.isInteger(number) && Math.abs(number) <= 2 ** (bits - 1)
 
 /**
  * What `format` means in the schemas of routes: the formats that are checked, and those that only describe a value.

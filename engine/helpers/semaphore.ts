@@ -14,7 +14,7 @@ export class Semaphore {
   async withPermit<R>(job: () => Promise<R>, rank = 0): Promise<R> {
     if (this.running < this.#permits) this.running++
     else {
-      const at = this.#waiting.findLastIndex((other) => other.rank <= rank) + 1
+      const at = this.#waiting.findLastIndex((waiter) => waiter.rank <= rank) + 1
       await new Promise<void>((resume) => this.#waiting.splice(at, 0, { rank, resume }))
     }
     try {

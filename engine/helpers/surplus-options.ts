@@ -4,8 +4,8 @@
  * `db.deleteWhere({ prefix }, { dryRun: true })` would delete the keys. These functions join the two objects.
  */
 
-const isOptions = (found: unknown): found is Readonly<Record<string, unknown>> =>
-  typeof found === 'object' && found !== null && !Array.isArray(found)
+const isOptions = (argument: unknown): argument is Readonly<Record<string, unknown>> =>
+  typeof argument === 'object' && argument !== null && !Array.isArray(argument)
 
 /** Adds the fields of `surplus` to a copy of `input`. A field that `input` has already wins, unless it is undefined. */
 export function joined(input: unknown, surplus: unknown): unknown {
@@ -20,9 +20,9 @@ export function joined(input: unknown, surplus: unknown): unknown {
  *
  * @param at the position of the method's last parameter, counted from 0 after its context.
  */
-export function withInputAt<F extends (ctx: never, ...given: never[]) => unknown>(at: number, method: F): F {
-  return ((ctx, ...given) => {
-    given[at] = joined(given[at], given[at + 1]) as never
-    return method(ctx, ...given)
+export function withInputAt<F extends (ctx: never, ...args: never[]) => unknown>(at: number, method: F): F {
+  return ((ctx, ...args) => {
+    args[at] = joined(args[at], args[at + 1]) as never
+    return method(ctx, ...args)
   }) as F
 }

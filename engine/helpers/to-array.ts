@@ -27,9 +27,9 @@ export async function toArray<T>(records: AsyncIterable<T>): Promise<T[]> {
 }
 
 /** Like `decodedBytes`, for an argument that is not checked yet. A cycle has no size, and is refused when it is encoded. */
-export function heldBytes(held: unknown): number {
+export function heldBytes(argument: unknown): number {
   try {
-    return held === undefined ? 0 : decodedBytes(held)
+    return argument === undefined ? 0 : decodedBytes(argument)
   } catch {
     return 0
   }

@@ -118,12 +118,12 @@ function memberNamed({ members }: Membership, name: string): NodeId {
   if (Object.hasOwn(members, name)) return name
   const ids = Object.keys(members).filter((id) => members[id]!.name === name)
   if (ids.length === 1) return ids[0]!
-  const found = Object.entries(members).map(([id, info]) => (ids.includes(id) ? id : info.name))
-  const why =
+  const candidates = Object.entries(members).map(([id, info]) => (ids.includes(id) ? id : info.name))
+  const message =
     ids.length === 0
-      ? `no member is named ${abridge(name)}; the members are ${found.join(', ')}`
+      ? `no member is named ${abridge(name)}; the members are ${candidates.join(', ')}`
       : `${ids.length} members are named ${name}: give one of the ids ${ids.join(', ')}`
-  throw new ConcordError('INVALID_ARGUMENT', why, { details: { field: 'member', found: abridge(name) } })
+  throw new ConcordError('INVALID_ARGUMENT', message, { details: { field: 'member', found: abridge(name) } })
 }
 
 /** Checks a request from a peer; undefined when it is invalid. */

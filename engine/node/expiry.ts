@@ -147,13 +147,13 @@ export class Expiry {
     return awaited.gone.promise
   }
 
-  /** Stops waiting for these keys. Calls `how` for each key that reads were waiting for, to settle its promise. */
-  #answer(ids: Iterable<string>, how: (awaited: Awaited) => void): void {
+  /** Stops waiting for these keys. Calls `settle` for each key that reads were waiting for, to settle its promise. */
+  #answer(ids: Iterable<string>, settle: (awaited: Awaited) => void): void {
     for (const id of ids) {
       const awaited = this.#awaited.get(id)
       if (awaited === undefined) continue
       this.#awaited.delete(id)
-      how(awaited)
+      settle(awaited)
     }
   }
 

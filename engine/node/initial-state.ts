@@ -42,12 +42,12 @@ export const foundingOf = ({ clusterId, founding }: IdentityStore): Founding | n
  * @throws `IDENTITY_MISMATCH` when it has accepted to found another cluster: nothing is changed.
  */
 export async function alone(identity: IdentityStore, clock: Clock, entropy: Entropy): Promise<Founding> {
-  const { name, incarnation, clusterId, founding: held } = identity
-  if (held !== null && clusterId !== '') return held
-  if (held !== null) {
-    const others = held.members.map((member) => member.name).join(', ')
-    const why = `this node has accepted to found a cluster of ${others}; start it with the same cluster section, or on an empty directory`
-    throw new ConcordError('IDENTITY_MISMATCH', why, { details: { field: 'cluster', expected: others } })
+  const { name, incarnation, clusterId, founding: storedFounding } = identity
+  if (storedFounding !== null && clusterId !== '') return storedFounding
+  if (storedFounding !== null) {
+    const others = storedFounding.members.map((member) => member.name).join(', ')
+    const message = `this node has accepted to found a cluster of ${others}; start it with the same cluster section, or on an empty directory`
+    throw new ConcordError('IDENTITY_MISMATCH', message, { details: { field: 'cluster', expected: others } })
   }
   const founding = {
     id: entropy.id(),

@@ -116,12 +116,12 @@ export class MemoryQuota {
 
   constructor(
     node: NodeState,
-    own: MemoryLimits,
+    ownLimits: MemoryLimits,
     onLevel: (level: MemoryLevel, status: MemoryStatus) => void,
   ) {
     this.#node = node
     this.#reserves = new PluginReserves(node)
-    this.own = this.#local = this.#ofMemory = this.#smallest = own
+    this.own = this.#local = this.#ofMemory = this.#smallest = ownLimits
     this.#onLevel = onLevel
     this.#followVolume()
   }
@@ -161,8 +161,8 @@ export class MemoryQuota {
     const use = memoryUse(machine)
     const used = { usedBytes: use.bytes + heapBytes, heapUsedBytes: use.heapBytes + heapBytes }
     if (usedShare(used, this.#ofMemory) <= 1) return undefined
-    const own = { ...used, ...this.#ofMemory, limitedBy: id.split('/')[0]! }
-    const after = withLimitsOfHost(own, usesOfPluginSpaces(machine).values())
+    const ownStatus = { ...used, ...this.#ofMemory, limitedBy: id.split('/')[0]! }
+    const after = withLimitsOfHost(ownStatus, usesOfPluginSpaces(machine).values())
     return usedShare(used, after) > 1 ? memoryFull('this index', after) : undefined
   }
 
@@ -323,10 +323,10 @@ export function memoryQuotaWarning(status: MemoryStatus): string | undefined {
   return `${isOfVolume(status) ? 'volume' : 'memory'}: the store uses ${describeMemory(status)}. Writes that add data ${when}: ${remedyFor(status)}`
 }
 
-/** @param after the use if `what` were carried out. */
-function memoryFull(what: string, after: MemoryStatus): ConcordError {
+/** @param after the use if `subject` were carried out. */
+function memoryFull(subject: string, after: MemoryStatus): ConcordError {
   const { limitedBy: member, ...details } = after
-  const text = `${isOfVolume(after) ? 'volume' : 'memory'} quota exceeded: with ${what}, the store would use ${describeMemory(after)}; ${remedyFor(after)}`
+  const text = `${isOfVolume(after) ? 'volume' : 'memory'} quota exceeded: with ${subject}, the store would use ${describeMemory(after)}; ${remedyFor(after)}`
   return new ConcordError('MEMORY_FULL', text, { details: { member, ...details } })
 }
 
@@ -363,17 +363,17 @@ export function withLimitsOfHost(status: MemoryStatus, ofPlugins: Iterable<Memor
 /**
  * Checks that a change fits whose size `reserve` cannot tell from its command, such as a restore or a new index.
  *
- * @param what names the change in the error.
+ * @param subject names the change in the error.
  * @param after the use when the change is complete.
  * @param peak the use while it runs, which may exceed a configured quota as long as the process can hold it.
  * @throws `MEMORY_FULL`
  */
-export function checkFits(what: string, status: MemoryStatus, after: MemoryUse, peak: MemoryUse): void {
+export function checkFits(subject: string, status: MemoryStatus, after: MemoryUse, peak: MemoryUse): void {
   const final = { ...status, usedBytes: after.bytes, heapUsedBytes: after.heapBytes }
-  if (usedShare(final, status) > 1) throw memoryFull(what, final)
+  if (usedShare(final, status) > 1) throw memoryFull(subject, final)
   const { capacityBytes: quotaBytes } = status
   const meanwhile = { ...status, usedBytes: peak.bytes, heapUsedBytes: peak.heapBytes, quotaBytes }
-  if (usedShare(meanwhile, meanwhile) > 1) throw memoryFull(`${what} in progress`, meanwhile)
+  if (usedShare(meanwhile, meanwhile) > 1) throw memoryFull(`${subject} in progress`, meanwhile)
 }
 
 /**

@@ -113,10 +113,10 @@ export class ReadWaiters {
   async during(work: Promise<void>, deadline: CallDeadline, isReached?: () => boolean): Promise<void> {
     const id = this.#nextId++
     const read = this.#wait(id, deadline, { point: NEVER, isReached })
-    const end = (how: (read: Waiting) => void): void => {
+    const end = (settle: (read: Waiting) => void): void => {
       const waiting = this.#waiting.get(id)
       this.#waiting.delete(id)
-      if (waiting !== undefined) how(waiting)
+      if (waiting !== undefined) settle(waiting)
     }
     work.then(
       () => end(({ resolve }) => resolve(NEVER)),
@@ -165,9 +165,9 @@ export class ReadWaiters {
   /** Returns the ids of the held reads, and stops holding them. The caller must now request their confirmation. */
   takeHeld(): readonly number[] {
     if (this.#held.size === 0) return NONE
-    const held = [...this.#held]
+    const ids = [...this.#held]
     this.#held.clear()
-    return held
+    return ids
   }
 
   /** Resolves the reads for which this node's state is now recent enough. */

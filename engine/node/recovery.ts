@@ -67,8 +67,8 @@ export async function recover(
   const snapshot = startOfLog(reader?.meta, founding)
   const durationMs = ports.clock.monotonicMs() - startedMs
   const loaded = reader && { index: snapshot.index, sizeBytes: reader.sizeBytes, durationMs }
-  const log = await ports.log.recover(snapshot.index, snapshot.term, (found) =>
-    inSteps(checkEntries(found, snapshot.index), ports.clock),
+  const log = await ports.log.recover(snapshot.index, snapshot.term, (entries) =>
+    inSteps(checkEntries(entries, snapshot.index), ports.clock),
   )
   await ports.changeLog?.recover({ machine, snapshot, entries: log.entries })
   // A crash may have left an older snapshot behind. Delete it, because the next snapshot needs the space.

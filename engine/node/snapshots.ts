@@ -407,9 +407,9 @@ export class Snapshots {
   async take(): Promise<{ readonly index: number; readonly revision: number }> {
     if (this.inDoubt) throw new ConcordError('NOT_READY', 'no snapshot: the voters have different states')
     if (this.#running === undefined && this.#isBehind) {
-      const why =
+      const message =
         'no snapshot yet: this node has a newer snapshot, and is still loading it or applying a restore'
-      throw new ConcordError('NOT_READY', why, { retryable: true })
+      throw new ConcordError('NOT_READY', message, { retryable: true })
     }
     const { machine } = this.#node
     // A restore is running, and has taken data out of the machine. The node took a snapshot just before the restore

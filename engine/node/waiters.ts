@@ -254,12 +254,12 @@ export interface LeaderSearch {
 export const LOST_MAJORITY =
   'If most voters are lost for good, stop all instances, so that new ones found a cluster from the newest backup, if they have one; or keep the data of a survivor with "npx concord-kv recover"'
 
-/** Builds the error `NO_LEADER`. Its message begins with "no leader", followed by `what`. */
-export function noLeader(what: string, search: LeaderSearch): ConcordError {
+/** Builds the error `NO_LEADER`. Its message begins with "no leader", followed by `circumstance`. */
+export function noLeader(circumstance: string, search: LeaderSearch): ConcordError {
   const { role, term, voters, outgoing, waitsFor, dataRefusal } = search
   if (waitsFor !== undefined) {
     const standing = voters.length === 0 ? 'belongs to no cluster yet, and ' : ''
-    const text = `no leader ${what}; this node ${standing}waits for ${waitsFor}`
+    const text = `no leader ${circumstance}; this node ${standing}waits for ${waitsFor}`
     return new ConcordError('NO_LEADER', text, { details: { role, term, voters } })
   }
   const needed = voters.length > 1 ? ', of which a majority must be running' : ''
@@ -270,14 +270,15 @@ export function noLeader(what: string, search: LeaderSearch): ConcordError {
       : `. An unfinished membership change also needs a majority of the old voters: ${outgoing.join(', ')}`
   const refused = dataRefusal === undefined ? '' : `. A member has refused this node with ${dataRefusal}`
   const remedy = search.hasAutopilot === true && voters.length > 1 ? `. ${LOST_MAJORITY}` : ''
-  const text = `no leader ${what}; this node is a ${role} in term ${term}, ${among}${change}${refused}${remedy}`
+  const text = `no leader ${circumstance}; this node is a ${role} in term ${term}, ${among}${change}${refused}${remedy}`
   return new ConcordError('NO_LEADER', text, { details: { role, term, voters } })
 }
 
 /** The error for a command whose result this node will never learn, because it has caught up from a snapshot. */
 export function skippedBySnapshot(hasRequestId: boolean): ConcordError {
-  const why = 'this node was disconnected and has caught up from a snapshot; the write may have taken effect'
-  return new ConcordError('CONNECTION_LOST', why, { retryable: hasRequestId })
+  const message =
+    'this node was disconnected and has caught up from a snapshot; the write may have taken effect'
+  return new ConcordError('CONNECTION_LOST', message, { retryable: hasRequestId })
 }
 
 /** The error for a command whose entry was dropped from the log by a new leader, if it cannot be sent again. */

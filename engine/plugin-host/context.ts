@@ -278,8 +278,10 @@ function memberReportOf(plugin: string, fn: () => object, { guard }: ContextHost
     if (discardPromise(report)) throw returnedPromise()
     const json = JSON.stringify(report) as string | undefined
     if (json?.[0] === '{' && json.length <= MAX_REPORT_LENGTH) return JSON.parse(json) as object
-    const found = json?.[0] === '{' ? `${json.length} characters` : 'no object'
-    throw new Error(`found ${found}, expected an object of at most ${MAX_REPORT_LENGTH} characters as JSON`)
+    const description = json?.[0] === '{' ? `${json.length} characters` : 'no object'
+    throw new Error(
+      `found ${description}, expected an object of at most ${MAX_REPORT_LENGTH} characters as JSON`,
+    )
   })
 }
 
@@ -385,10 +387,10 @@ function telemetryOf({ definition: { name }, unsubscribe }: Installed, host: Con
   })
 }
 
-function calledTooLate(plugin: string, what: string, when: string): ConcordError {
+function calledTooLate(plugin: string, method: string, when: string): ConcordError {
   return new ConcordError(
     'PLUGIN_INVALID',
-    `plugin "${plugin}": ctx.${what} was called too late; call it ${when}`,
+    `plugin "${plugin}": ctx.${method} was called too late; call it ${when}`,
   )
 }
 
@@ -396,8 +398,8 @@ const MIN_RETAIN_BYTES = 4096
 
 /** Validates the retention that a plugin requests. */
 function checkRetention(plugin: string, { retainBytes, retainMs = 0 }: ChangeRetention): void {
-  const invalidRetention = (field: string, found: unknown, expected: string): ConcordError =>
-    invalidArgument(field, found, expected, {
+  const invalidRetention = (field: string, value: unknown, expected: string): ConcordError =>
+    invalidArgument(field, value, expected, {
       code: 'PLUGIN_INVALID',
       prefix: `plugin "${plugin}": ctx.keepChanges`,
       details: { plugin, field },

@@ -3,18 +3,23 @@ import { didYouMean } from '../../core/base/hints.ts'
 import { invalidArgument } from '../../core/base/arguments.ts'
 import { ConcordError } from '../../core/errors.ts'
 
-export function checkFields(plugin: string, path: string, record: object, known: readonly string[]): void {
+export function checkFields(
+  plugin: string,
+  path: string,
+  record: object,
+  knownFields: readonly string[],
+): void {
   for (const field of Object.keys(record)) {
-    if (known.includes(field)) continue
-    const hint = didYouMean(field, known)
+    if (knownFields.includes(field)) continue
+    const hint = didYouMean(field, knownFields)
     throw new ConcordError('PLUGIN_INVALID', `plugin "${plugin}": unknown field ${path}${field}.${hint}`, {
       details: { plugin, field: `${path}${field}` },
     })
   }
 }
 
-export const invalid = (plugin: string, field: string, found: unknown, expected: string): ConcordError =>
-  invalidArgument(field, found, expected, {
+export const invalid = (plugin: string, field: string, value: unknown, expected: string): ConcordError =>
+  invalidArgument(field, value, expected, {
     code: 'PLUGIN_INVALID',
     prefix: `plugin "${plugin}"`,
     details: { plugin, field, expected },

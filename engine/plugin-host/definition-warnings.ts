@@ -33,7 +33,7 @@ function* unknownInItems(path: string, fields: Fields = {}): Generator<string> {
   }
 }
 
-const unknownFields = (path: string, found: object, known: readonly string[]): string[] =>
-  Object.keys(found)
-    .filter((name) => !known.includes(name))
-    .map((name) => `${path}.${name} is ignored by the store: expected one of ${known.join(', ')}`)
+const unknownFields = (path: string, record: object, knownFields: readonly string[]): string[] =>
+  Object.keys(record)
+    .filter((name) => !knownFields.includes(name))
+    .map((name) => `${path}.${name} is ignored by the store: expected one of ${knownFields.join(', ')}`)

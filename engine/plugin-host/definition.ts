@@ -119,8 +119,8 @@ export function checkDefinition<N extends string, O, S, Ops>(definition: object)
   if (packages !== undefined && typeof packages !== 'function')
     throw invalid(name, 'packages', packages, 'a function of the options')
   for (const flag of ['everyMember', 'managesMembers', 'isTransient']) {
-    const found = definition[flag]
-    if (found !== undefined && typeof found !== 'boolean') throw invalid(name, flag, found, 'true or false')
+    const value = definition[flag]
+    if (value !== undefined && typeof value !== 'boolean') throw invalid(name, flag, value, 'true or false')
   }
   checkOptions(name, definition['options'])
   checkNames(name, 'requires', definition['requires'])
@@ -161,11 +161,11 @@ function checkOptions(plugin: string, options: unknown): void {
 function checkNames(plugin: string, field: string, names: unknown): void {
   if (names === undefined) return
   if (!Array.isArray(names)) throw invalid(plugin, field, names, 'an array of names of plugins')
-  for (const [at, other] of names.entries()) {
-    if (typeof other !== 'string' || !NAME.test(other)) {
-      throw invalid(plugin, `${field}[${at}]`, other, 'the name of a plugin')
+  for (const [at, name] of names.entries()) {
+    if (typeof name !== 'string' || !NAME.test(name)) {
+      throw invalid(plugin, `${field}[${at}]`, name, 'the name of a plugin')
     }
-    if (other === plugin) throw invalid(plugin, `${field}[${at}]`, other, 'the name of another plugin')
+    if (name === plugin) throw invalid(plugin, `${field}[${at}]`, name, 'the name of another plugin')
   }
 }
 
@@ -236,7 +236,7 @@ function checkSlice(plugin: string, slice: unknown): void {
     throw invalid(plugin, 'slice.storedValues', storedValues, 'a boolean')
   if (prefix === undefined) return
   const prefixes = [prefix].flat()
-  if (prefixes.length === 0 || prefixes.some((one) => typeof one !== 'string'))
+  if (prefixes.length === 0 || prefixes.some((keyPrefix) => typeof keyPrefix !== 'string'))
     throw invalid(plugin, 'slice.prefix', prefix, 'a prefix of keys, or an array of at least one')
   if (change === undefined)
     throw invalid(plugin, 'slice.prefix', prefix, 'no prefix in a slice without `change`')
@@ -272,9 +272,9 @@ function checkCommands(plugin: string, commands: unknown): void {
       throw invalid(plugin, `${field}.summary`, summary, 'a sentence for the help')
     if (typeof run !== 'function') throw invalid(plugin, `${field}.run`, run, 'a function')
     for (const optional of ['runHere', 'runAtClient', 'runStandalone', 'text', 'progress', 'exitCode']) {
-      const found = command[optional]
-      if (found !== undefined && typeof found !== 'function')
-        throw invalid(plugin, `${field}.${optional}`, found, 'a function')
+      const callback = command[optional]
+      if (callback !== undefined && typeof callback !== 'function')
+        throw invalid(plugin, `${field}.${optional}`, callback, 'a function')
     }
     const takesCommand = command['takesCommand']
     if (takesCommand !== undefined && (takesCommand !== true || command['runStandalone'] === undefined)) {

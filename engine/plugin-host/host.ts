@@ -311,7 +311,7 @@ export class PluginHost {
       knownOperations: this.#knownOperations,
       phase: () => this.#phase,
       keepChanges: (retention) => (this.retention = widerRetention(this.retention, retention)),
-      dependency: (asking, other, optional) => this.#dependency(asking, other, optional),
+      dependency: (asking, name, optional) => this.#dependency(asking, name, optional),
     })
     for (const warning of definitionWarnings(definition)) context.log.warn(warning)
     try {
@@ -341,8 +341,8 @@ export class PluginHost {
   #find(name: string, where: string): Installed {
     const plugin = this.#installed.get(name)
     if (plugin !== undefined) return plugin
-    const known = new Set([...(this.#options.known ?? []), ...this.names])
-    if (!known.has(name)) throw unknownPlugin(name, known, where)
+    const knownNames = new Set([...(this.#options.known ?? []), ...this.names])
+    if (!knownNames.has(name)) throw unknownPlugin(name, knownNames, where)
     throw new ConcordError(
       'PLUGIN_NOT_ENABLED',
       `${where}: the plugin "${name}" is not on here. Turn it on: plugins: { ${JSON.stringify(name)}: true }`,
@@ -417,9 +417,9 @@ function ownersOfCallOptions(plugins: HostOptions['plugins']): Map<string, strin
   const owners = new Map<string, string>()
   for (const { definition } of plugins) {
     for (const option of definition.callOptions ?? []) {
-      const other = owners.get(option)
-      if (other !== undefined) {
-        const text = `the plugins "${other}" and "${definition.name}" both declare the call option "${option}"`
+      const owner = owners.get(option)
+      if (owner !== undefined) {
+        const text = `the plugins "${owner}" and "${definition.name}" both declare the call option "${option}"`
         throw new ConcordError('PLUGIN_INVALID', text, { details: { plugin: definition.name, option } })
       }
       owners.set(option, definition.name)

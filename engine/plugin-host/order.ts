@@ -21,13 +21,16 @@ interface Ordered {
  * Returns the plugins in the order of their setup.
  *
  * @param plugins the plugins that are on, in the order of the config.
- * @param known the names of all available plugins, to tell a plugin that is off from one that does not exist.
+ * @param knownNames the names of all available plugins, to tell a plugin that is off from one that does not exist.
  * @throws `PLUGIN_NOT_ENABLED`, `PLUGIN_UNKNOWN` - a required plugin is off, or does not exist. `PLUGIN_INVALID` - the
  *   dependencies form a cycle. Each message shows the chain of plugins that leads to the problem.
  */
-export function sortPlugins<P extends Ordered>(plugins: readonly P[], known: Iterable<string> = []): P[] {
+export function sortPlugins<P extends Ordered>(
+  plugins: readonly P[],
+  knownNames: Iterable<string> = [],
+): P[] {
   const byName = new Map(plugins.map((plugin) => [plugin.definition.name, plugin]))
-  checkRequired(plugins, byName, new Set(known))
+  checkRequired(plugins, byName, new Set(knownNames))
   const placed = new Set<string>()
   const sorted: P[] = []
   while (sorted.length < plugins.length) {
@@ -58,7 +61,7 @@ function dependenciesOf({ requires = [], after = [] }: AnyDefinition): Dependenc
 function checkRequired(
   plugins: readonly Ordered[],
   byName: ReadonlyMap<string, Ordered>,
-  known: ReadonlySet<string>,
+  knownNames: ReadonlySet<string>,
 ): void {
   for (const { definition } of plugins) {
     for (const name of definition.requires ?? []) {
@@ -66,7 +69,7 @@ function checkRequired(
       const chain = [...requirersOf(definition.name, plugins), name]
         .map((link) => `"${link}"`)
         .join(' requires ')
-      if (!known.has(name)) throw unknownPlugin(name, [...known, ...byName.keys()], chain)
+      if (!knownNames.has(name)) throw unknownPlugin(name, [...knownNames, ...byName.keys()], chain)
       throw new ConcordError(
         'PLUGIN_NOT_ENABLED',
         `${chain}, which is not on. Turn it on: plugins: { ${JSON.stringify(name)}: true }`,
@@ -123,8 +126,8 @@ function cycle(stuck: readonly Ordered[]): ConcordError {
  *
  * @param where says where the name was found: a path in the config, a plugin that requires it, or a call.
  */
-export function unknownPlugin(name: string, known: Iterable<string>, where: string): ConcordError {
-  const names = [...new Set(known)].sort()
+export function unknownPlugin(name: string, knownNames: Iterable<string>, where: string): ConcordError {
+  const names = [...new Set(knownNames)].sort()
   const all =
     names.length === 0 ? 'No plugin is built in, and `use` has none' : `There are ${names.join(', ')}`
   return new ConcordError(

@@ -105,14 +105,16 @@ export class Divergence implements DivergenceCheck {
   }
 
   #compare({ index, voters, hashes }: HashTable): void {
-    const own = this.#own.get(index)
-    if (own === undefined) return
+    const ownHash = this.#own.get(index)
+    if (ownHash === undefined) return
     const counts = new Map<string, number>()
     for (const [, hash] of hashes) counts.set(hash, (counts.get(hash) ?? 0) + 1)
     const agreed = [...counts].find(([, count]) => 2 * count > voters)
-    if (agreed !== undefined && agreed[0] !== own) throw diverged(index, own, agreed[0], agreed[1], voters)
-    this.#node.snapshots.inDoubt = agreed === undefined && [...counts.keys()].some((hash) => hash !== own)
-    if ([...counts.keys()].some((hash) => hash !== own)) this.#node.events.differing({ index, hashes, own })
+    if (agreed !== undefined && agreed[0] !== ownHash)
+      throw diverged(index, ownHash, agreed[0], agreed[1], voters)
+    this.#node.snapshots.inDoubt = agreed === undefined && [...counts.keys()].some((hash) => hash !== ownHash)
+    if ([...counts.keys()].some((hash) => hash !== ownHash))
+      this.#node.events.differing({ index, hashes, own: ownHash })
   }
 
   /** All voters. During a change of the membership, this includes the `outgoing` voters of the old membership. */
@@ -129,8 +131,8 @@ export class Divergence implements DivergenceCheck {
 export function causeOfEnd(error: unknown): Error {
   if (!(error instanceof CommittedConflict)) return error as Error
   const { index, leader } = error
-  const why = `the leader ${leader} has another history than this node: their logs differ at entry ${index}, and acknowledged writes may exist only here. Usually a member was started on an older copy of its data directory. This directory keeps those writes, and no node starts on it again. To continue with the leader's history, move it aside and start the node on an empty directory. To continue with this one, stop all members and run "npx concord-kv recover" on it`
-  return new ConcordError('DIVERGED', why, { cause: error, details: { index, leader } })
+  const message = `the leader ${leader} has another history than this node: their logs differ at entry ${index}, and acknowledged writes may exist only here. Usually a member was started on an older copy of its data directory. This directory keeps those writes, and no node starts on it again. To continue with the leader's history, move it aside and start the node on an empty directory. To continue with this one, stop all members and run "npx concord-kv recover" on it`
+  return new ConcordError('DIVERGED', message, { cause: error, details: { index, leader } })
 }
 
 /** Whether a node has stopped because the leader's log contradicts its history. The node's own data is intact then. */
@@ -139,7 +141,15 @@ export const isOtherHistory = (error: Error): boolean => error.cause instanceof 
 const SET_ASIDE =
   'The data directory is marked as unusable: keep a copy of it, and start the node on an empty directory'
 
-function diverged(index: Index, own: string, theirs: string, count: number, voters: number): ConcordError {
-  const why = `at index ${index} this node has a state (hash ${own}) other than ${count} of ${voters} voters (hash ${theirs}). ${SET_ASIDE}`
-  return new ConcordError('DIVERGED', why, { details: { index, own, agreed: theirs, count, voters } })
+function diverged(
+  index: Index,
+  ownHash: string,
+  agreedHash: string,
+  count: number,
+  voters: number,
+): ConcordError {
+  const message = `at index ${index} this node has a state (hash ${ownHash}) other than ${count} of ${voters} voters (hash ${agreedHash}). ${SET_ASIDE}`
+  return new ConcordError('DIVERGED', message, {
+    details: { index, own: ownHash, agreed: agreedHash, count, voters },
+  })
 }

@@ -37,7 +37,7 @@ export class CommitTimes {
     if (this.#appended.length === 0) return
     // Drop the listed entries before this index, because no call for them will come any more. For example, a snapshot
     // from a later leader may have covered them.
-    const reached = this.#appended.findIndex((each) => each.index >= index)
+    const reached = this.#appended.findIndex((entry) => entry.index >= index)
     if (reached < 0) this.#appended = []
     else if (reached > 0) this.#appended.splice(0, reached)
     const [first] = this.#appended

@@ -9,26 +9,26 @@ const ROLES: readonly unknown[] = ['follower', 'preCandidate', 'candidate', 'lea
 
 /** Throws `MalformedError`. */
 export function memberStateOf(value: unknown): MemberState {
-  const found = (typeof value === 'object' && value !== null ? value : {}) as MemberState
-  const { stateHash } = found
+  const state = (typeof value === 'object' && value !== null ? value : {}) as MemberState
+  const { stateHash } = state
   const isState =
-    NUMBERS.every((name) => Number.isSafeInteger(found[name])) &&
-    ROLES.includes(found.role) &&
-    typeof found.ready === 'boolean' &&
-    typeof found.version === 'string' &&
-    Number.isSafeInteger(found.maxApplyVersion ?? 0) &&
-    Number.isSafeInteger(found.compactedRevision ?? 0) &&
+    NUMBERS.every((name) => Number.isSafeInteger(state[name])) &&
+    ROLES.includes(state.role) &&
+    typeof state.ready === 'boolean' &&
+    typeof state.version === 'string' &&
+    Number.isSafeInteger(state.maxApplyVersion ?? 0) &&
+    Number.isSafeInteger(state.compactedRevision ?? 0) &&
     typeof stateHash?.hash === 'string' &&
     Number.isSafeInteger(stateHash.index) &&
-    Number.isFinite(found.wallMs) &&
-    areTexts(found.urls ?? {}) &&
-    [found.plugins ?? [], found.valuePlugins ?? []].every(
+    Number.isFinite(state.wallMs) &&
+    areTexts(state.urls ?? {}) &&
+    [state.plugins ?? [], state.valuePlugins ?? []].every(
       (names) => Array.isArray(names) && areTexts(names),
     ) &&
-    typeof (found.reports ?? {}) === 'object' &&
-    (found.memory === undefined || isMemoryLimits(found.memory))
+    typeof (state.reports ?? {}) === 'object' &&
+    (state.memory === undefined || isMemoryLimits(state.memory))
   if (!isState) throw new MalformedError('expected the state of a member', 0)
-  return found
+  return state
 }
 
 export const isMemoryLimits = (limits: MemberState['memory']): boolean =>
@@ -53,7 +53,7 @@ export type SettingValues = Readonly<Record<string, number>>
 /** Throws `MalformedError`. */
 export function settingValuesOf(value: unknown): SettingValues {
   const isRecord = typeof value === 'object' && value !== null && !Array.isArray(value)
-  const isSound = isRecord && Object.values(value).every((each) => typeof each === 'number')
+  const isSound = isRecord && Object.values(value).every((setting) => typeof setting === 'number')
   if (!isSound) throw new MalformedError('expected values of settings', 0)
   return value as SettingValues
 }

@@ -194,8 +194,8 @@ export class SliceAgreement {
       )
       const failure = await this.#attempt.catch((error: unknown) => error)
       if (!this.#isUndecided(name)) return
-      const why = this.#reported.get(name) ?? messageOf(failure)
-      const text = `plugin "${name}" would change this write, but is not active yet: ${why}`
+      const reason = this.#reported.get(name) ?? messageOf(failure)
+      const text = `plugin "${name}" would change this write, but is not active yet: ${reason}`
       throw new ConcordError('NOT_READY', text, { details: { plugin: name } })
     }
     await retry(
@@ -218,8 +218,8 @@ export class SliceAgreement {
   }
 
   /** Throws if a member objects to the first activation of a plugin that every member must run. */
-  #checkEveryMember(name: string, found: readonly Objection[]): void {
-    const objection = found.find(({ isAnswer }) => isAnswer) ?? found[0]
+  #checkEveryMember(name: string, objections: readonly Objection[]): void {
+    const objection = objections.find(({ isAnswer }) => isAnswer) ?? objections[0]
     if (objection === undefined || !this.#isInactive(name)) return
     const { member, reason, isAnswer } = objection
     if (isAnswer) this.#lacked.add(name)
@@ -249,16 +249,16 @@ export class SliceAgreement {
     const lacking = await this.#others.objections({ kind: 'slice', name, version }, deadline)
     this.#checkEveryMember(name, lacking)
     throwIfSliceMissing(name, version, lacking)
-    const found = await this.#others.objections(
+    const objections = await this.#others.objections(
       { kind: 'sliceSettings', name, settings, isForCommand },
       deadline,
     )
-    this.#checkEveryMember(name, found)
-    const objection = found.find(({ isAnswer }) => isAnswer) ?? found[0]
+    this.#checkEveryMember(name, objections)
+    const objection = objections.find(({ isAnswer }) => isAnswer) ?? objections[0]
     if (objection !== undefined) {
       const { member, reason, isAnswer } = objection
-      const why = `plugin "${name}": every member has to confirm its replicated options; ${member}: ${reason}`
-      throw new ConcordError(isAnswer ? 'SLICE_MISSING' : 'NOT_READY', why, {
+      const message = `plugin "${name}": every member has to confirm its replicated options; ${member}: ${reason}`
+      throw new ConcordError(isAnswer ? 'SLICE_MISSING' : 'NOT_READY', message, {
         details: { plugin: name, version, member },
       })
     }
@@ -334,10 +334,10 @@ export class SliceAgreement {
     if (node.status().ready) for (const name of differing) this.#report(name, NOT_YET)
   }
 
-  #report(name: string, why: string): void {
-    if (why === this.#reported.get(name)) return
-    if (this.#isInactive(name)) this.#node.events.pluginInactive?.(name, why)
-    else this.#node.events.sliceDisagreed?.(name, why)
-    this.#reported.set(name, why)
+  #report(name: string, reason: string): void {
+    if (reason === this.#reported.get(name)) return
+    if (this.#isInactive(name)) this.#node.events.pluginInactive?.(name, reason)
+    else this.#node.events.sliceDisagreed?.(name, reason)
+    this.#reported.set(name, reason)
   }
 }

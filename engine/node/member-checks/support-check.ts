@@ -48,8 +48,8 @@ export type Question =
 export interface OtherMembers {
   /** The objections of all other members, learners included. */
   objections(question: Question, deadline: CallDeadline): Promise<Objection[]>
-  /** The status of all members, including this node, whose state is `own`. */
-  statuses(own: MemberState, deadline: CallDeadline): Promise<MemberStatus[]>
+  /** The status of all members, including this node, whose state is `ownState`. */
+  statuses(ownState: MemberState, deadline: CallDeadline): Promise<MemberStatus[]>
 }
 
 /** What the code of a member supports, and what its config requests. */
@@ -91,8 +91,12 @@ export function objectionTo(support: Support, question: SupportQuestion): string
 function objectionToSettings({ bounds, settings }: Support, values: SettingValues): string {
   const lack = checkSettings(values, bounds)
   if (lack !== undefined) return lack.message
-  const other = Object.keys(values).find((name) => name !== 'applyVersion' && settings[name] !== values[name])
-  return other === undefined ? '' : `its config has ${other} ${String(settings[other] ?? 'not set')}`
+  const differingName = Object.keys(values).find(
+    (name) => name !== 'applyVersion' && settings[name] !== values[name],
+  )
+  return differingName === undefined
+    ? ''
+    : `its config has ${differingName} ${String(settings[differingName] ?? 'not set')}`
 }
 
 /**
@@ -113,8 +117,8 @@ export function isConfirmedBy(versions: ConfirmedVersions, question: Question): 
  *
  * @throws `SLICE_MISSING`, `NOT_READY` - a member has objected, or could not be asked. Nothing was done.
  */
-export function throwIfSliceMissing(name: string, version: number, found: readonly Objection[]): void {
-  const objection = found.find(({ isAnswer }) => isAnswer) ?? found[0]
+export function throwIfSliceMissing(name: string, version: number, objections: readonly Objection[]): void {
+  const objection = objections.find(({ isAnswer }) => isAnswer) ?? objections[0]
   if (objection === undefined) return
   const { member, reason, isAnswer } = objection
   const details = { plugin: name, version, member }

@@ -14,7 +14,7 @@ import type { ConcordError } from '../../../core/errors.ts'
 import type { MetricDescriptor } from './types.ts'
 
 type MetricType = MetricDescriptor['type']
-type Invalid = (field: string, found: unknown, expected: string) => ConcordError
+type Invalid = (field: string, value: unknown, expected: string) => ConcordError
 
 const COMMON_FIELDS = ['name', 'help', 'unit', 'labels', 'maxSeries']
 const FIELDS: Record<MetricType, readonly string[]> = {
@@ -38,8 +38,8 @@ const MAX_SERIES = 10_000
 const MAX_BUCKETS = 32
 const DEFAULT_BUCKETS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10]
 
-const isName = (found: unknown): found is string =>
-  typeof found === 'string' && found.length <= MAX_NAME_LENGTH && NAME.test(found)
+const isName = (value: unknown): value is string =>
+  typeof value === 'string' && value.length <= MAX_NAME_LENGTH && NAME.test(value)
 
 const withoutSuffix = (name: string, suffix: string): string =>
   name.endsWith(suffix) ? name.slice(0, -suffix.length) : name
@@ -51,14 +51,14 @@ const withoutSuffix = (name: string, suffix: string): string =>
  */
 export function checkDeclaration(plugin: string, type: MetricType, options: unknown): MetricDescriptor {
   const where = { code: 'PLUGIN_INVALID', prefix: `plugin "${plugin}": ctx.metrics.${type}` } as const
-  const invalid: Invalid = (field, found, expected) =>
-    invalidArgument(field, found, expected, { ...where, details: { plugin, field } })
+  const invalid: Invalid = (field, value, expected) =>
+    invalidArgument(field, value, expected, { ...where, details: { plugin, field } })
   if (typeof options !== 'object' || options === null) {
     throw invalid('options', options, 'an object with name and help')
   }
   checkFields(options, FIELDS[type], 'options', { ...where, details: (field) => ({ plugin, field }) })
-  const given = options as Readonly<Record<string, unknown>>
-  const { name, help, unit, labels = [], maxSeries = DEFAULT_MAX_SERIES, buckets = DEFAULT_BUCKETS } = given
+  const fields = options as Readonly<Record<string, unknown>>
+  const { name, help, unit, labels = [], maxSeries = DEFAULT_MAX_SERIES, buckets = DEFAULT_BUCKETS } = fields
   if (!isName(name)) throw invalid('name', name, EXPECTED_NAME)
   if (type !== 'counter' && name.endsWith('_total')) {
     throw invalid('name', name, 'a name without _total, which marks a counter')
@@ -82,8 +82,8 @@ export function checkDeclaration(plugin: string, type: MetricType, options: unkn
   ) {
     throw invalid('maxSeries', maxSeries, `an integer from 1 to ${MAX_SERIES}`)
   }
-  if (given['collect'] !== undefined && typeof given['collect'] !== 'function') {
-    throw invalid('collect', given['collect'], 'a function')
+  if (fields['collect'] !== undefined && typeof fields['collect'] !== 'function') {
+    throw invalid('collect', fields['collect'], 'a function')
   }
   const unitSuffix = unit === undefined ? '' : `_${unit}`
   // The declared name may already end with the unit or `_total`. Remove these, so that `fullName` has each only once.

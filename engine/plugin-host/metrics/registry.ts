@@ -121,18 +121,20 @@ export class MetricRegistry {
    */
   #add(descriptor: MetricDescriptor, read: DeclaredMetric['read']): DeclaredMetric {
     const { plugin, type, fullName } = descriptor
-    const invalid = (why: string): ConcordError =>
-      new ConcordError('PLUGIN_INVALID', `plugin "${plugin}": ctx.metrics.${type}: ${why}`, {
+    const invalid = (reason: string): ConcordError =>
+      new ConcordError('PLUGIN_INVALID', `plugin "${plugin}": ctx.metrics.${type}: ${reason}`, {
         details: { plugin, metric: fullName },
       })
     if (this.#all.filter((metric) => metric.plugin === plugin).length >= MAX_METRICS_PER_PLUGIN) {
       throw invalid(`a plugin can have at most ${MAX_METRICS_PER_PLUGIN} metrics; use labels`)
     }
     const names = occupiedNames(descriptor)
-    const other = names.map((name) => this.#byOccupiedName.get(name)).find((found) => found !== undefined)
-    if (other !== undefined) {
+    const rival = names
+      .map((name) => this.#byOccupiedName.get(name))
+      .find((occupant) => occupant !== undefined)
+    if (rival !== undefined) {
       throw invalid(
-        `${fullName} collides with the ${other.type} ${other.fullName} of plugin "${other.plugin}"`,
+        `${fullName} collides with the ${rival.type} ${rival.fullName} of plugin "${rival.plugin}"`,
       )
     }
     for (const name of names) this.#byOccupiedName.set(name, descriptor)

@@ -86,8 +86,8 @@ export class SeriesTable {
     const { labels: names, maxSeries, type } = this.#metric
     const texts = this.#texts(labels)
     const key = texts.join(SEPARATOR)
-    const known = this.#series.get(key)
-    if (known !== undefined) return known
+    const knownSeries = this.#series.get(key)
+    if (knownSeries !== undefined) return knownSeries
     if (this.#series.size >= maxSeries) {
       this.#onFull()
       return type === 'gauge' ? undefined : (this.#overflow ??= this.#create({ overflow: 'true' }))

@@ -368,10 +368,10 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   #memory(): ReadMemory {
     const { memory, reads, store } = this.#checked
     if (memory !== undefined) return memory
-    const own = (this.#ownMemory = new ReadMemory(reads, store.caller, false))
-    this.#setDeadlineOf(own)
-    if (this.#isMemoryDetached) own.detach()
-    return own
+    const ownMemory = (this.#ownMemory = new ReadMemory(reads, store.caller, false))
+    this.#setDeadlineOf(ownMemory)
+    if (this.#isMemoryDetached) ownMemory.detach()
+    return ownMemory
   }
 
   #setDeadlineOf(memory: ReadMemory): void {

@@ -37,13 +37,13 @@ import type { OperationTurn } from './operation-turn.ts'
  * @param turn the call's place in its caller's queue. Undefined if the call does not wait for earlier calls.
  */
 export function authorize(
-  one: Registered,
+  registration: Registered,
   store: CalledStore,
   access: readonly Access[],
   call: Call,
   turn?: OperationTurn,
 ): Admitted | Promise<Admitted> {
-  const { name, operation } = one
+  const { name, operation } = registration
   const { log, admission } = store
   // This node's data may not yet show that a token was revoked.
   // - With `isStoreOnly`, that is harmless. The operation changes nothing except through the store, which can still
@@ -65,7 +65,7 @@ export function authorize(
     // `authorize` would refuse it too, but only after a round trip to the leader. The caller's later writes wait for
     // this call, so each refused call in a burst would delay them by one round trip.
     admission.reauthorize({ ...call, operation: name, access })
-    return authorize(one, store, access, call)
+    return authorize(registration, store, access, call)
   })
 }
 

@@ -36,11 +36,11 @@ import type { Route } from '../routes/routes.ts'
 export function operationCalledBy(
   { operations }: Pick<AnyDefinition, 'operations'>,
   { name: words }: Pick<PluginCommand, 'name'>,
-  { actor, arguments: given }: Pick<CommandCall, 'actor'> & { readonly arguments: Record<string, unknown> },
+  { actor, arguments: args }: Pick<CommandCall, 'actor'> & { readonly arguments: Record<string, unknown> },
 ): CalledVerb {
   const name = words.replaceAll(' ', '.')
   const { effect = 'cluster', target = [] } = operations?.[name] ?? {}
-  return { name, effect, actor, target: targetIn(target, given) }
+  return { name, effect, actor, target: targetIn(target, args) }
 }
 
 /** The argument `call` of `Context.asOperation`. */
@@ -62,9 +62,9 @@ type Begin = (called: CalledVerb) => BegunCall | undefined
  */
 async function endReported(
   begun: BegunCall | undefined,
-  how: Parameters<BegunCall['ended']>[0],
+  outcome: Parameters<BegunCall['ended']>[0],
 ): Promise<void> {
-  begun?.ended(how)
+  begun?.ended(outcome)
   await begun?.hold?.(Promise.resolve())
 }
 
@@ -103,13 +103,13 @@ export async function runAsOperation<R>(
 }
 
 /** Checks the input of a service's method as the operation checks its own. @throws `INVALID_ARGUMENT` */
-function checkGiven(name: string, operation: Pick<Operation, 'input' | 'strict'>, given: unknown): void {
-  if (!isNonArrayObject(given)) throw invalidArgument(name, given, 'an object')
-  checkInput(name, remoteFields(operation.input), given)
+function checkGiven(name: string, operation: Pick<Operation, 'input' | 'strict'>, input: unknown): void {
+  if (!isNonArrayObject(input)) throw invalidArgument(name, input, 'an object')
+  checkInput(name, remoteFields(operation.input), input)
   // A field that is undefined normally counts as omitted. An operation that declares `strict` refuses it instead,
   // unless it is listed in `tolerated`. For other operations `tolerated` is undefined, and nothing is checked.
   const tolerated = toleratedFields(operation)
-  for (const field in given) if (tolerated?.includes(field) === false) checkDefined(name, field, given[field])
+  for (const field in input) if (tolerated?.includes(field) === false) checkDefined(name, field, input[field])
 }
 
 /**

@@ -8,20 +8,25 @@ import { commandsOf, verbName } from '../verbs/operation-verb.ts'
 export function withoutReplaced(definition: AnyDefinition, all: readonly AnyDefinition[]): AnyDefinition {
   const declared = Object.entries(definition.operations ?? {})
   if (!declared.some(([, { isFallback }]) => isFallback === true)) return definition
-  const others = all.filter((other) => other !== definition)
+  const others = all.filter((plugin) => plugin !== definition)
   const names = others.flatMap(({ operations, methods }) => Object.keys({ ...operations, ...methods }))
-  const verbs = others.flatMap((other) => commandsOf(other).map(({ name }) => name))
-  const kept = declared.flatMap(([name, operation]): [string, Operation][] => {
+  const verbs = others.flatMap((plugin) => commandsOf(plugin).map(({ name }) => name))
+  const keptOperations = declared.flatMap(([name, operation]): [string, Operation][] => {
     if (operation.isFallback !== true) return [[name, operation]]
-    if (names.some((other) => overlap(name, other, '.'))) return []
+    if (names.some((takenName) => overlap(name, takenName, '.'))) return []
     const verb = verbName(name, operation)
-    const isVerbTaken = verb !== undefined && verbs.some((other) => overlap(verb, other, ' '))
+    const isVerbTaken = verb !== undefined && verbs.some((takenVerb) => overlap(verb, takenVerb, ' '))
     return [[name, isVerbTaken ? { ...operation, verb: false } : operation]]
   })
   const methods = Object.entries(definition.methods ?? {}).filter(
-    ([name, method]) => !isFallbackMethod(method) || !names.some((other) => overlap(name, other, '.')),
+    ([name, method]) =>
+      !isFallbackMethod(method) || !names.some((takenName) => overlap(name, takenName, '.')),
   )
-  return { ...definition, operations: Object.fromEntries(kept), methods: Object.fromEntries(methods) }
+  return {
+    ...definition,
+    operations: Object.fromEntries(keptOperations),
+    methods: Object.fromEntries(methods),
+  }
 }
 
 /** Whether the names are equal, or one is the group of the other, such as `history` and `history.list`. */

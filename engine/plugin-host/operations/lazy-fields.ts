@@ -28,8 +28,8 @@ class LazyTraps<T extends object> implements ProxyHandler<T> {
 
   get(target: T, name: string | symbol): unknown {
     const fields = target as Record<string | symbol, unknown>
-    const found = fields[name]
-    return found === LAZY ? (fields[name] = this.#maker.makeField(name as keyof T)) : found
+    const value = fields[name]
+    return value === LAZY ? (fields[name] = this.#maker.makeField(name as keyof T)) : value
   }
 
   getOwnPropertyDescriptor(target: T, name: string | symbol): PropertyDescriptor | undefined {

@@ -16,8 +16,8 @@
  * An operation that returns a stream takes another path, `#stream`. It is admitted only when its reader starts it, and
  * it has no deadline.
  *
- * In this file, `given` is the caller's argument, which holds both call options and input fields, and `one` is the
- * operation that is called. The caller is the `application` in this process, a `client` in another process, or a
+ * In this file, `given` is the caller's argument, which holds both call options and input fields, and `registration`
+ * is the operation that is called. The caller is the `application` in this process, a `client` in another process, or a
  * `plugin`. A guard is a call option that lets writes apply only while a condition holds, such as that a lock is held.
  */
 import { firstBatchMs } from '../../helpers/first-batch.ts'
@@ -149,14 +149,14 @@ export class OperationCalls implements PluginCalls {
    * Calls the operation `name`, and returns a promise or a stream. It never throws: an error, also the one that says
    * that the plugin is off, arrives through the promise or the stream.
    */
-  invoke(name: string, method: PluginMethod, given: unknown, store: CalledStore): unknown {
+  invoke(name: string, method: PluginMethod, argument: unknown, store: CalledStore): unknown {
     const registered = this.#operations.get(name)
     if (registered === undefined ? method.isStream : registered.operation.stream === true) {
-      return this.#stream(name, registered ?? pluginIsOff(name, method), given, store)
+      return this.#stream(name, registered ?? pluginIsOff(name, method), argument, store)
     }
     const followed = this.#events.startSpan(name, store.caller, store.within)
-    if (followed === undefined) return this.#answer(name, method, registered, given, store, undefined)
-    return followed.run(() => this.#answer(name, method, registered, given, store, followed))
+    if (followed === undefined) return this.#answer(name, method, registered, argument, store, undefined)
+    return followed.run(() => this.#answer(name, method, registered, argument, store, followed))
   }
 
   /**
@@ -166,7 +166,7 @@ export class OperationCalls implements PluginCalls {
     name: string,
     method: PluginMethod,
     registered: Registered | undefined,
-    given: unknown,
+    argument: unknown,
     store: CalledStore,
     followed: FollowedCall | undefined,
   ): Promise<unknown> {
@@ -176,7 +176,7 @@ export class OperationCalls implements PluginCalls {
       registered === undefined
         ? Promise.reject(pluginIsOff(name, method))
         : this.#run(registered, {
-            given,
+            given: argument,
             store,
             record,
             isReported: begun !== undefined,
@@ -205,27 +205,27 @@ export class OperationCalls implements PluginCalls {
 
   /** Reports the start of a call. Returns undefined if the call is not traced and its events have no listener. */
   #beginEvents(
-    one: Registered | undefined,
+    registration: Registered | undefined,
     record: CallRecord,
     followed: FollowedCall | undefined,
   ): BegunCall | undefined {
-    const own = one?.operation.stream === true ? this.#events.opened : undefined
-    if (followed === undefined && !this.#events.isWanted(own)) return undefined
+    const openedEvent = registration?.operation.stream === true ? this.#events.opened : undefined
+    if (followed === undefined && !this.#events.isWanted(openedEvent)) return undefined
     return this.#events.begin(record, followed)
   }
 
-  async #run(one: Registered, called: Called): Promise<unknown> {
+  async #run(registration: Registered, called: Called): Promise<unknown> {
     const { store } = called
     const calledAt = store.revision()
-    const running = new RunningCall(one.name)
+    const running = new RunningCall(registration.name)
     const startedMs = this.#clock.monotonicMs()
-    const unfinished = counterFor(one.operation, store)
+    const unfinished = counterFor(registration.operation, store)
     unfinished?.begin()
     let admitted: AdmittedCall
     try {
-      const asStep = waitAsStep(one.operation, store)
+      const asStep = waitAsStep(registration.operation, store)
       // Await even if the call is admitted at once, so that `run` never starts synchronously inside the caller's code.
-      admitted = await this.#admit(one, called, running, startedMs)
+      admitted = await this.#admit(registration, called, running, startedMs)
       const waiting = called.turn?.waitToStart() ?? asStep
       if (waiting !== undefined) {
         await waiting
@@ -250,7 +250,7 @@ export class OperationCalls implements PluginCalls {
       // If an outer operation has made this call, `store.changed` tells it that something may have been written.
       // Only a read has its permissions checked once more here. A call that writes is checked with each of its writes,
       // and it may have revoked its own token, which must not turn its success into an error.
-      if (one.operation.effect !== 'read') store.changed?.()
+      if (registration.operation.effect !== 'read') store.changed?.()
       else
         admitted.permissions.checkResult(
           (pending === undefined ? returnedMs : this.#clock.monotonicMs()) - startedMs,
@@ -261,7 +261,7 @@ export class OperationCalls implements PluginCalls {
       const error = (failure = checking === undefined ? thrown : await checking)
       const { closedBy } = this.#running
       const isClosed = closedBy !== undefined && error instanceof AbortError && error.cause === closedBy
-      const shown = toCallerError(one, isClosed ? closedBy : error, admitted.hasChanged(error))
+      const shown = toCallerError(registration, isClosed ? closedBy : error, admitted.hasChanged(error))
       if ((shown as ConcordError).outcome === 'unknown') store.changed?.()
       throw shown
     } finally {
@@ -272,30 +272,35 @@ export class OperationCalls implements PluginCalls {
     }
   }
 
-  #stream(name: string, one: Registered | ConcordError, given: unknown, store: CalledStore): OperationStream {
+  #stream(
+    name: string,
+    registrationOrError: Registered | ConcordError,
+    argument: unknown,
+    store: CalledStore,
+  ): OperationStream {
     let begun: BegunCall | undefined
     let monitoring: Monitoring | undefined
     const calledAt = store.revision()
     const { replay } = store.admission
     const isDuringReplay = replay?.isOver === false
-    const known = one instanceof Error ? undefined : one
-    const record = recordOf(name, known, store)
+    const registration = registrationOrError instanceof Error ? undefined : registrationOrError
+    const record = recordOf(name, registration, store)
     // The stream calls `open` when its reader starts it, normally by requesting the first record. Until then nothing
     // runs, and no resources are held.
     const open = async (signal: AbortSignal): Promise<Opened> => {
       // Do not trace a `resumable` stream, such as a watch. It may run for ever, and its span would then never end.
-      const isFollowed = known !== undefined && known.operation.resumable !== true
+      const isFollowed = registration !== undefined && registration.operation.resumable !== true
       const followed = isFollowed ? this.#events.startSpan(name, store.caller, store.within) : undefined
-      begun = this.#beginEvents(known, record, followed)
-      if (one instanceof Error) throw one
+      begun = this.#beginEvents(registration, record, followed)
+      if (registrationOrError instanceof Error) throw registrationOrError
       if (this.#running.closedBy !== undefined) throw this.#running.closedBy
       const source = new StreamSource(begun?.ended)
       this.#streams.add(record, stream, store.caller, source.dropped)
       monitoring = store.monitor.start(stream)
-      const asStep = waitAsStep(one.operation, store)
+      const asStep = waitAsStep(registrationOrError.operation, store)
       const admitted = await this.#admit(
-        one,
-        { given, store, record, isReported: true, monitoring, turn: undefined },
+        registrationOrError,
+        { given: argument, store, record, isReported: true, monitoring, turn: undefined },
         { real: signal, light: signal },
         this.#clock.monotonicMs(),
       )
@@ -305,7 +310,7 @@ export class OperationCalls implements PluginCalls {
       // Limit the wait for the first batch of a watch's snapshot. A client applies this limit itself: it sends a
       // timeout even if its caller has given none, so the node cannot tell whether a limit is wanted.
       if (store.caller !== 'client') stream.limitFirstBatch(firstBatchMs(name, input, call.options))
-      const beginsNow = one.operation.resumable === true && beginsAtCall(input)
+      const beginsNow = registrationOrError.operation.resumable === true && beginsAtCall(input)
       let isOpened = false
       return {
         source: async (revision) => {
@@ -326,7 +331,7 @@ export class OperationCalls implements PluginCalls {
         },
         pause: newStreamPause(this.#clock),
         takeHasRunTaps: store.admission.hasReadHooks ? () => admitted.takeHasRunTaps() : undefined,
-        toCallerError: (error) => toCallerError(one, error, admitted.hasChanged(error)),
+        toCallerError: (error) => toCallerError(registrationOrError, error, admitted.hasChanged(error)),
       }
     }
     const ended = ({ error, records }: StreamEnd): void => {
@@ -346,13 +351,13 @@ export class OperationCalls implements PluginCalls {
    * @param signals the signals that belong to this call alone, not the signal that the caller has passed.
    */
   #admit(
-    one: Registered,
+    registration: Registered,
     called: Called,
     signals: CallSignals,
     nowMs: number,
   ): AdmittedCall | Promise<AdmittedCall> {
     const { given, store, record, isReported, monitoring } = called
-    const { name, operation } = one
+    const { name, operation } = registration
     const { options, input: fields } = splitGiven(
       name,
       store.rules,
@@ -396,9 +401,9 @@ export class OperationCalls implements PluginCalls {
       record,
       isDryRun: (input as { readonly dryRun?: unknown }).dryRun === true,
     }
-    const access = accessOf(one, input)
+    const access = accessOf(registration, input)
     if (store.order !== undefined && takesTurn(operation))
-      called.turn = new OperationTurn(store.order, one, call, input, this.#warnings)
+      called.turn = new OperationTurn(store.order, registration, call, input, this.#warnings)
     const waitedMs = (given as { readonly [WAITED_MS]?: number } | undefined)?.[WAITED_MS]
     if (waitedMs !== undefined) called.turn?.joinBacklog(waitedMs)
     // If the operation declares no permissions, the call is not authorized here. Its events should still name its
@@ -407,9 +412,9 @@ export class OperationCalls implements PluginCalls {
     const admitting =
       access === undefined
         ? undefined
-        : authorize(one, store, withGuardAccess(access, guard), call, called.turn)
+        : authorize(registration, store, withGuardAccess(access, guard), call, called.turn)
     const valid: CheckedCall = {
-      registered: one,
+      registered: registration,
       store,
       call,
       input,
@@ -453,11 +458,11 @@ async function admittedLater(checked: CheckedCall, admitting: Promise<Admitted>)
 }
 
 /**
- * Creates the record that collects the data for the call's events. `one` is undefined if the plugin is off. The call
- * then does nothing, and so counts as a read.
+ * Creates the record that collects the data for the call's events. `registration` is undefined if the plugin is off.
+ * The call then does nothing, and so counts as a read.
  */
-const recordOf = (name: string, one: Registered | undefined, store: CalledStore): CallRecord =>
-  callRecord({ name, effect: one?.operation.effect ?? 'read' }, store.caller, store.within)
+const recordOf = (name: string, registration: Registered | undefined, store: CalledStore): CallRecord =>
+  callRecord({ name, effect: registration?.operation.effect ?? 'read' }, store.caller, store.within)
 
 /** Asks the operation whether its result has this mark. The call has succeeded, so a failure here is only reported. */
 function isMarked(
@@ -504,18 +509,21 @@ function accessOf(
 export function splitGiven(
   name: string,
   rules: CallRules,
-  given: unknown,
+  argument: unknown,
   tolerated: readonly string[] | undefined,
   declared?: Fields,
 ): { readonly options: Record<string, unknown>; readonly input: Record<string, unknown> } {
-  if (given !== undefined && (typeof given !== 'object' || given === null || Array.isArray(given))) {
-    const text = `${name}: found ${describe(given)}, expected an object`
+  if (
+    argument !== undefined &&
+    (typeof argument !== 'object' || argument === null || Array.isArray(argument))
+  ) {
+    const text = `${name}: found ${describe(argument)}, expected an object`
     throw new ConcordError('INVALID_ARGUMENT', text)
   }
   const options: Record<string, unknown> = {}
   const input: Record<string, unknown> = {}
-  for (const field of Object.keys(given ?? {})) {
-    const value = (given as Record<string, unknown>)[field]
+  for (const field of Object.keys(argument ?? {})) {
+    const value = (argument as Record<string, unknown>)[field]
     const isDeclared = declared !== undefined && Object.hasOwn(declared, field)
     const isOption =
       BESIDE_INPUT.has(field) ||
@@ -537,13 +545,13 @@ export function splitGiven(
   return { options, input }
 }
 
-function iterableOf(found: unknown): AsyncIterable<unknown> {
-  if (typeof found === 'object' && found !== null && Symbol.asyncIterator in found) {
-    return found as AsyncIterable<unknown>
+function iterableOf(result: unknown): AsyncIterable<unknown> {
+  if (typeof result === 'object' && result !== null && Symbol.asyncIterator in result) {
+    return result as AsyncIterable<unknown>
   }
   // The promise is discarded, so handle its rejection here. An unhandled rejection would end the process.
-  if (found instanceof Promise) found.catch(() => undefined)
-  throw new TypeError(`run returned ${describe(found)}, expected an async iterable`)
+  if (result instanceof Promise) result.catch(() => undefined)
+  throw new TypeError(`run returned ${describe(result)}, expected an async iterable`)
 }
 
 /**

@@ -298,9 +298,9 @@ function checkVerb(plugin: string, at: string, operation: string, verb: unknown,
     throw invalid(plugin, `${at}.verb`, verb, '{ name, arguments } or false')
   checkFields(plugin, `${at}.verb.`, verb ?? {}, VERB_FIELDS)
   for (const field of ['text', 'exitCode']) {
-    const found = verb?.[field]
-    if (found !== undefined && typeof found !== 'function')
-      throw invalid(plugin, `${at}.verb.${field}`, found, 'a function')
+    const callback = verb?.[field]
+    if (callback !== undefined && typeof callback !== 'function')
+      throw invalid(plugin, `${at}.verb.${field}`, callback, 'a function')
   }
   const required = Object.keys(input).filter((field) => isRequired(input[field]!))
   const { name = operation.toLowerCase(), arguments: placed = required } = (verb ?? {}) as {
@@ -314,21 +314,21 @@ function checkVerb(plugin: string, at: string, operation: string, verb: unknown,
   if (CORE_VERBS.includes(name.split(/[ .]/)[0]!)) {
     throw invalid(plugin, `${at}.verb`, name, 'a first word that no verb of Concord has, or false')
   }
-  const places = placed.map((one) => {
-    const field = Object.keys(input).find((known) =>
-      typeof one === 'string' ? known === one : kebab(known) === one.name,
+  const places = placed.map((argument) => {
+    const field = Object.keys(input).find((fieldName) =>
+      typeof argument === 'string' ? fieldName === argument : kebab(fieldName) === argument.name,
     )
-    if (field === undefined) throw invalid(plugin, `${at}.verb.arguments`, one, FIELDS_OF_INPUT)
+    if (field === undefined) throw invalid(plugin, `${at}.verb.arguments`, argument, FIELDS_OF_INPUT)
     return {
       field,
-      isOptional: typeof one === 'string' ? !isRequired(input[field]!) : one.required === false,
+      isOptional: typeof argument === 'string' ? !isRequired(input[field]!) : argument.required === false,
     }
   })
   for (const [place, { field, isOptional }] of places.entries()) {
     const before = places.slice(0, place)
-    if (before.some((other) => other.field === field))
+    if (before.some((earlierPlace) => earlierPlace.field === field))
       throw invalid(plugin, `${at}.verb.arguments`, field, 'each field once')
-    if (!isOptional && before.some((other) => other.isOptional))
+    if (!isOptional && before.some((earlierPlace) => earlierPlace.isOptional))
       throw invalid(plugin, `${at}.verb.arguments`, field, 'optional arguments last')
   }
   for (const field of Object.keys(input)) {

@@ -38,7 +38,7 @@ export function operationsOf(
   guard: ObserverGuard,
 ): ReadonlyMap<string, Registered> {
   const definitions = plugins.map(({ definition }) => definition)
-  const found = new Map<string, Registered>()
+  const registry = new Map<string, Registered>()
   // Maps each subcommand to its plugin. It begins with the subcommands that plugins declare directly, in `commands`.
   const verbs = new Map(
     definitions.flatMap(({ name, commands = [] }) => commands.map((command) => [command.name, name])),
@@ -46,17 +46,19 @@ export function operationsOf(
   for (const { definition, options } of plugins) {
     const { name: plugin, operations = {} } = definition
     for (const [name, operation] of Object.entries(operations)) {
-      const invalid = (why: string): ConcordError =>
-        new ConcordError('PLUGIN_INVALID', `plugin "${plugin}": operation ${name}: ${why}`, {
+      const invalid = (reason: string): ConcordError =>
+        new ConcordError('PLUGIN_INVALID', `plugin "${plugin}": operation ${name}: ${reason}`, {
           details: { plugin, operation: name },
         })
-      const other = found.get(name)
-      if (other !== undefined) throw invalid(`the plugin "${other.plugin}" has one of that name`)
+      const namesake = registry.get(name)
+      if (namesake !== undefined) throw invalid(`the plugin "${namesake.plugin}" has one of that name`)
       const [first] = name.split('.') as [string]
       // `ownNames` has the names that the store reserves for itself, such as `get` and `close`.
       if (ownNames.has(first)) throw invalid('the store has a member of its own of that name')
       // Look for `tokens.create` if this name is `tokens`, and for `tokens` if this name is `tokens.create`.
-      const within = [...found.keys()].find((known) => known.startsWith(`${name}.`)) ?? found.get(first)?.name
+      const within =
+        [...registry.keys()].find((takenName) => takenName.startsWith(`${name}.`)) ??
+        registry.get(first)?.name
       if (within !== undefined)
         throw invalid(`"${first}" would be a method and an object with methods, by ${within}`)
       for (const field of Object.keys(operation.input ?? {})) {
@@ -68,7 +70,7 @@ export function operationsOf(
       const owner = verb === undefined ? undefined : verbs.get(verb)
       if (owner !== undefined) throw invalid(`the plugin "${owner}" has the verb "${verb}"`)
       if (verb !== undefined) verbs.set(verb, plugin)
-      found.set(name, {
+      registry.set(name, {
         plugin,
         name,
         operation,
@@ -79,11 +81,11 @@ export function operationsOf(
       })
     }
   }
-  checkMethodNames(definitions, found)
-  for (const { name, plugin, operation } of found.values()) {
+  checkMethodNames(definitions, registry)
+  for (const { name, plugin, operation } of registry.values()) {
     addPluginMethod(name, { plugin, isStream: operation.stream === true })
   }
-  return found
+  return registry
 }
 
 /** Refuses a plugin's method whose name collides with an operation, another method or a property of the store. */
@@ -95,11 +97,13 @@ function checkMethodNames(
   for (const { name: plugin, methods = {} } of definitions) {
     for (const name of Object.keys(methods)) {
       const [first] = name.split('.') as [string]
-      const other = ownNames.has(first)
+      const collidingName = ownNames.has(first)
         ? first
-        : taken.find((known) => known === name || known === first || known.startsWith(`${name}.`))
-      if (other !== undefined) {
-        const text = `plugin "${plugin}": method ${name}: the store has db.${other} already`
+        : taken.find(
+            (takenName) => takenName === name || takenName === first || takenName.startsWith(`${name}.`),
+          )
+      if (collidingName !== undefined) {
+        const text = `plugin "${plugin}": method ${name}: the store has db.${collidingName} already`
         throw new ConcordError('PLUGIN_INVALID', text, { details: { plugin, operation: name } })
       }
       taken.push(name)
@@ -141,5 +145,5 @@ export const routesOf = (
   { areFallbacks = false } = {},
 ): readonly Route[] =>
   [...operations.values()]
-    .filter((one) => one.plugin === plugin && (one.operation.isFallback === true) === areFallbacks)
-    .flatMap((one) => routeOf(one) ?? [])
+    .filter((entry) => entry.plugin === plugin && (entry.operation.isFallback === true) === areFallbacks)
+    .flatMap((entry) => routeOf(entry) ?? [])

@@ -72,13 +72,23 @@ export class OperationTurn implements Steps {
    *
    * @throws if the operation's function `touches` or `order` throws, or returns an invalid result.
    */
-  constructor(order: CallOrder, one: Registered, call: Call, input: object, warnings: OrderWarnings) {
+  constructor(
+    order: CallOrder,
+    registration: Registered,
+    call: Call,
+    input: object,
+    warnings: OrderWarnings,
+  ) {
     this.#order = order
-    this.#registered = one
+    this.#registered = registration
     this.#call = call
     this.#warnings = warnings
-    this.#declared = declaredTouches(one, input)
-    this.#turn = order.take(rulesOf(one, input, call), touchesOfCall(this.#declared, call), one.name)
+    this.#declared = declaredTouches(registration, input)
+    this.#turn = order.take(
+      rulesOf(registration, input, call),
+      touchesOfCall(this.#declared, call),
+      registration.name,
+    )
   }
 
   /**
@@ -173,10 +183,10 @@ export class OperationTurn implements Steps {
   check(touches: Touches, isRead: boolean): void {
     const mayRead = (this.#isListed ??= keyMatcherOf(this.#declared!))
     const mayWrite = (this.#isListedAsWritten ??= keyMatcherOf(
-      this.#declared!.filter((one) => one.isRead !== true),
+      this.#declared!.filter((touch) => touch.isRead !== true),
     ))
-    const isDeclared = (one: Key | Touched): boolean =>
-      typeof one === 'string' ? (isRead ? mayRead : mayWrite)(one) : mayRead(one.key!)
+    const isDeclared = (touch: Key | Touched): boolean =>
+      typeof touch === 'string' ? (isRead ? mayRead : mayWrite)(touch) : mayRead(touch.key!)
     if (touches?.every(isDeclared) === false) this.#warnings.undeclaredKey(this.#registered)
   }
 

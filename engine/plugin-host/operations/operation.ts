@@ -583,6 +583,6 @@ export function targetIn(
   fields: Readonly<Record<string, unknown>>,
 ): string | undefined {
   if (typeof target === 'function') return target(fields) || undefined
-  const found = target.map((name) => fields[name]).filter((field) => typeof field === 'string')
-  return found.length === 0 ? undefined : found.join(' ')
+  const parts = target.map((name) => fields[name]).filter((field) => typeof field === 'string')
+  return parts.length === 0 ? undefined : parts.join(' ')
 }

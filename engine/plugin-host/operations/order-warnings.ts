@@ -11,18 +11,18 @@ export class OrderWarnings {
     this.#log = log
   }
 
-  delayedWrites(one: Registered): void {
+  delayedWrites(registration: Registered): void {
     this.#warn(
-      one,
+      registration,
       'has delayed other writes, because it does not declare what it touches. Add "touches: (input) => [{ key: … }, { key: …, isRead: true }]" ' +
         'with every key that it writes or reads, and "call.nextWriteIsLast()" before its last write. ' +
         `If it begins with its only write, add "order: 'pipelined'" instead of that call. Read and write only through call`,
     )
   }
 
-  undeclaredKey(one: Registered): void {
+  undeclaredKey(registration: Registered): void {
     this.#warn(
-      one,
+      registration,
       'has used a key that its "touches" does not list, or has written one that it lists with isRead, so calls may miss earlier writes. Add the key or its prefix',
     )
   }

@@ -47,7 +47,7 @@ export class TappedMemory implements ResultMemory {
     return this.counted.keep(value, bytes)
   }
 
-  open(kept: unknown): unknown {
-    return this.counted.open(kept)
+  open(keptValue: unknown): unknown {
+    return this.counted.open(keptValue)
   }
 }

@@ -100,7 +100,7 @@ export async function* withinQuota(
   // `copied` is that amount. It is zero for a restore of all keys, which empties the transient spaces.
   const copied = scope.prefix === '' ? noUse() : transient
   const size = new RestoredSize(machine, scope, kinds, after, isFirst)
-  const kept = keptSpaces(machine, scope)
+  const keptSizes = keptSpaces(machine, scope)
   let stagedBytes = 0
   for await (const chunk of state) {
     stagedBytes = scope.stager?.storedBytes ?? stagedBytes + stagedSizeOf(chunk)
@@ -112,7 +112,10 @@ export async function* withinQuota(
       heapBytes: before.heapBytes + copied.heapBytes + Math.max(lasting.heapBytes, after.heapBytes),
     }
     const grows = after.bytes > lasting.bytes || after.heapBytes > lasting.heapBytes
-    const limits = (isFirst ? withLimitsOfHost : withReserves)(memory, [...kept, ...size.ofPlugins.values()])
+    const limits = (isFirst ? withLimitsOfHost : withReserves)(memory, [
+      ...keptSizes,
+      ...size.ofPlugins.values(),
+    ])
     // The peak must always fit into memory. The result is checked against the quota only if the data grows, so a store
     // that is already above its quota can still restore a backup of the same size.
     checkFits('this restore', limits, grows ? after : noUse(), peak)

@@ -170,14 +170,17 @@ export class StateOfCluster implements WholeState {
     // has happened.
     const emptied =
       prefix === '' ? [...transient.filter((name) => name !== this.#plugin), RESTORED_SPACE] : []
-    const why = (plugin: string): string =>
+    const reasonFor = (plugin: string): string =>
       transient.includes(plugin)
         ? 'the plugin of that name is transient in this cluster'
         : 'a plugin cannot restore its own keys'
     return {
       spaces,
       replaced: { ...spaces, ...Object.fromEntries(emptied.map((name, at) => [name, -1 - at])) },
-      ignored: skipped.map((plugin) => ({ plugin, message: `its keys are not restored: ${why(plugin)}` })),
+      ignored: skipped.map((plugin) => ({
+        plugin,
+        message: `its keys are not restored: ${reasonFor(plugin)}`,
+      })),
     }
   }
 

@@ -198,16 +198,18 @@ async function handle(
   const isLong = operation.stream === true || operation.timeoutMs !== undefined
   const signal = isLong ? call.signal : call.resultSignal
   const fromQuery = Object.entries(query).filter(([field]) => inQuery.has(field))
-  const found: Readonly<Record<string, unknown>> = {
+  const requestFields: Readonly<Record<string, unknown>> = {
     ...Object.fromEntries(fromQuery),
     ...(body as object | undefined),
     ...params,
   }
-  // `given` becomes the operation's argument, which has both the call's options and the input fields.
-  const given: Record<string, unknown> = { signal, ...call.memory.options }
-  if (operation.requestId === true) given['requestId'] = headers['idempotency-key']
+  // The operation's argument has both the call's options and the input fields.
+  const argument: Record<string, unknown> = { signal, ...call.memory.options }
+  if (operation.requestId === true) argument['requestId'] = headers['idempotency-key']
   if (acceptsGuard(operation))
-    given['guard'] = hasGuardInQuery ? parseGuard(query['guard'] as string | undefined) : found['guard']
+    argument['guard'] = hasGuardInQuery
+      ? parseGuard(query['guard'] as string | undefined)
+      : requestFields['guard']
   // Refuse a guard in the query that this route would ignore, so that the caller does not rely on it.
   if (
     query['guard'] !== undefined &&
@@ -221,18 +223,22 @@ async function handle(
   if (wantsDryRun && operation.effect !== 'read' && !inQuery.has('dryRun'))
     throw invalidOption('dryRun', query['dryRun'], 'none, because this route has no dry run')
   for (const [field, declared] of Object.entries(operation.input ?? {})) {
-    if (found[field] === undefined || (found[field] === null && mayBeNull(declared))) continue
+    if (requestFields[field] === undefined || (requestFields[field] === null && mayBeNull(declared))) continue
     // A field that can hold any value arrives as JSON with tags for types such as Date. `fromJson` decodes the tags.
     const hasValues =
       declared.type === 'value' || (declared.type === 'array' && declared.items.type === 'object')
-    given[field] = hasValues ? fromJson(found[field]) : found[field]
+    argument[field] = hasValues ? fromJson(requestFields[field]) : requestFields[field]
   }
   // With `wait: true`, some built-in operations are redirected to a method that waits for the work to end. For example,
   // `schedules.run` becomes `schedules.runAndWait`. All other calls go to the operation itself.
   const result =
-    (given['wait'] === true
-      ? callWaitingMethod(call.store, name, { ...given, signal: call.signal, timeoutMs: query['timeout_ms'] })
-      : undefined) ?? callPlugin(call.store, name, given, { plugin, isStream: operation.stream === true })
+    (argument['wait'] === true
+      ? callWaitingMethod(call.store, name, {
+          ...argument,
+          signal: call.signal,
+          timeoutMs: query['timeout_ms'],
+        })
+      : undefined) ?? callPlugin(call.store, name, argument, { plugin, isStream: operation.stream === true })
   if (operation.stream !== true) {
     const data = await result
     return answer(data === undefined ? {} : { data: toJson(withoutUndefined(data)) })

@@ -379,8 +379,8 @@ export class Routes {
   add(plugin: string, route: Route): void {
     const { method, path, permission, summary, tag, responses } = route
     const at = `${method} ${path}`
-    const invalid = (field: string, found: unknown, expected: string): ConcordError =>
-      invalidArgument(field, found, expected, {
+    const invalid = (field: string, value: unknown, expected: string): ConcordError =>
+      invalidArgument(field, value, expected, {
         code: 'PLUGIN_INVALID',
         prefix: `plugin "${plugin}": route ${at}`,
         details: { plugin, route: at, field, expected },

@@ -41,7 +41,7 @@ export const pluginIndexes = (
   },
   checkValues: async (name, definition) => {
     const [running, taps] = [log(), hooks().read]
-    if (!indexesOf(running.machine, plugin).some((one) => one.name === name))
+    if (!indexesOf(running.machine, plugin).some((index) => index.name === name))
       await checkSize(running, plugin, name, new FieldIndex(definition))
     if (!taps.concernsPrefix(definition.prefix)) return
     const index = indexOf(running.machine, plugin, name)
@@ -57,8 +57,8 @@ export const pluginIndexes = (
       if (verdict !== 'pending') {
         // A mask: the stored values are the true ones, and a scan finds out whether its caller may use the index.
         if (verdict.isByCaller && !tapsWrite(hooks(), verdict.plugin)) return
-        const why = `transforms values below ${quote(definition.prefix)}, so the index ${quote(name)} cannot find them by their fields, or keep them unique`
-        throw refusedFor(verdict.plugin, why, { index: name })
+        const reason = `transforms values below ${quote(definition.prefix)}, so the index ${quote(name)} cannot find them by their fields, or keep them unique`
+        throw refusedFor(verdict.plugin, reason, { index: name })
       }
       await running.pause()
     }

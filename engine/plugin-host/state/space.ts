@@ -202,9 +202,9 @@ export class PluginState implements PluginSpace {
     })
   }
 
-  put(key: Key, given: Value, options?: PutOptions): Promise<PutResult> {
+  put(key: Key, rawValue: Value, options?: PutOptions): Promise<PutResult> {
     return this.#write(async (step) => {
-      const value = copyArgument(given)
+      const value = copyArgument(rawValue)
       const call = this.#check(options, OPTIONS.put)
       checkKey(key)
       const ttlMs = checkTtl(call.options.ttl)
@@ -274,7 +274,7 @@ export class PluginState implements PluginSpace {
    * Proposes a command to the plugin's slice, and resolves with what the slice's `apply` returned. If necessary, it
    * first registers the slice, which makes the slice part of the replicated state.
    */
-  proposeSlice(given: unknown, options?: ProposeOptions): Promise<unknown> {
+  proposeSlice(command: unknown, options?: ProposeOptions): Promise<unknown> {
     const step = this.#authority?.steps?.beginWrite(false)
     // This does the job of `#write` with a single promise. It has to be fast, because rate limits and cached values,
     // among others, are written this way.
@@ -290,7 +290,7 @@ export class PluginState implements PluginSpace {
       }
       const refused = (error: unknown): void => failed(this.#explainIfRetired(error))
       try {
-        this.#proposeSlice(given, options, step, (result) => void result.then(done, refused))?.catch(failed)
+        this.#proposeSlice(command, options, step, (result) => void result.then(done, refused))?.catch(failed)
       } catch (error) {
         failed(error)
       }
@@ -309,7 +309,7 @@ export class PluginState implements PluginSpace {
    *   then be answered first.
    */
   #proposeSlice(
-    given: unknown,
+    rawCommand: unknown,
     options: ProposeOptions | undefined,
     step: WriteStep | undefined,
     proposed: (result: Promise<SliceDone>) => undefined,
@@ -319,7 +319,7 @@ export class PluginState implements PluginSpace {
     const call: Call & { freesMemory?: true } = this.#check(callOptionsOf(options), PROPOSE_OPTIONS)
     const version = options?.version === undefined ? this.#sliceVersion : this.#checkVersion(options.version)
     if (options?.freesMemory === true) call.freesMemory = true
-    const known = this.#unlessMustWait(this.#activeSlice(version))
+    const activeSpace = this.#unlessMustWait(this.#activeSlice(version))
     // Copy the command unless it is encoded at once and only once, because the plugin may change the object after this
     // call. Apart from the wait below, only these can delay or repeat the encoding: a request id, a guard (a condition
     // that the caller attaches to its writes), a check of permissions, or an earlier write that is postponed.
@@ -329,7 +329,7 @@ export class PluginState implements PluginSpace {
       call.guard === undefined &&
       admission?.authorizes === false &&
       admission.postponedWrites.isIdle
-    const command = known !== undefined && encodesOnce ? given : copyArgument(given)
+    const command = activeSpace !== undefined && encodesOnce ? rawCommand : copyArgument(rawCommand)
     const proposeTo = (space: number): undefined => {
       const encode: EncodeCommand = (writer, origin, maxBytes) =>
         encodeSlice(writer, headerOf(space, call, origin), version, command, maxBytes)
@@ -339,7 +339,7 @@ export class PluginState implements PluginSpace {
           : this.#proposals.propose(call, step, encode),
       )
     }
-    if (known !== undefined) return proposeTo(known)
+    if (activeSpace !== undefined) return proposeTo(activeSpace)
     return (async () => {
       const waiting = this.#authority?.steps?.waitToWrite()
       if (waiting !== undefined) await waiting
@@ -422,28 +422,28 @@ export class PluginState implements PluginSpace {
    */
   #inOrder(needed: number, space: number | Promise<number>): number | Promise<number> {
     const earlier = (this.#parent ?? this).#resumed?.get(needed)
-    const own = earlier === undefined ? space : Promise.all([space, earlier]).then(([id]) => id)
-    if (this.#parent !== undefined || typeof own === 'number') return own
+    const spaceInTurn = earlier === undefined ? space : Promise.all([space, earlier]).then(([id]) => id)
+    if (this.#parent !== undefined || typeof spaceInTurn === 'number') return spaceInTurn
     const all = (this.#resumed ??= new Map())
-    const resumed = Promise.allSettled([own, earlier]).then((): void => {
+    const resumed = Promise.allSettled([spaceInTurn, earlier]).then((): void => {
       if (all.get(needed) === resumed) all.delete(needed)
     })
     all.set(needed, resumed)
-    return own
+    return spaceInTurn
   }
 
   /** Gives the id of the plugin's space, and creates the space if it does not exist yet. */
   #ensureSpace(call: Call): number | Promise<number> {
-    const known = this.#parent === undefined ? this.#reads.keyspace()?.id : undefined
-    return this.#inOrder(SPACE, known ?? this.#findOrCreateSpace(call))
+    const spaceId = this.#parent === undefined ? this.#reads.keyspace()?.id : undefined
+    return this.#inOrder(SPACE, spaceId ?? this.#findOrCreateSpace(call))
   }
 
   async #findOrCreateSpace(call: Call): Promise<number> {
     // Wait for the caller's earlier calls before looking for the space, because one of them may create it.
     const waiting = this.#authority?.steps?.waitToWrite()
     if (waiting !== undefined) await waiting
-    const known = this.#reads.keyspace()
-    if (known !== undefined) return known.id
+    const keyspace = this.#reads.keyspace()
+    if (keyspace !== undefined) return keyspace.id
     const done = await this.#proposals.propose<SpaceDone>(call, undefined, (writer, origin) =>
       encodeSpace(writer, { space: USERS, ...origin }, this.#plugin),
     )
@@ -480,8 +480,8 @@ export class PluginState implements PluginSpace {
    */
   async #registerSlice(version: number, call: Call): Promise<number> {
     await this.#proposals.askMembers(this.#log().confirmSlice(this.#plugin, version, call))
-    const known = this.#activeSlice(version)
-    if (known !== undefined) return known
+    const activeSpace = this.#activeSlice(version)
+    if (activeSpace !== undefined) return activeSpace
     const done = await this.#proposals.propose<SpaceDone>(call, undefined, (writer, origin) =>
       encodeSliceRegister(writer, { space: USERS, ...origin }, this.#plugin, version),
     )

@@ -64,8 +64,8 @@ function verbOf(plugin: string, name: string, operation: Operation): PluginComma
   const fields = Object.entries(input)
   // The positional arguments. Each is either the name of a field, or a complete declaration of an argument.
   const first = verb.arguments ?? fields.filter(([, field]) => isRequired(field)).map(([field]) => field)
-  const placed = first.map((one, at) =>
-    typeof one === 'string' ? argumentOf(one, input[one]!, at === first.length - 1) : one,
+  const placed = first.map((argument, at) =>
+    typeof argument === 'string' ? argumentOf(argument, input[argument]!, at === first.length - 1) : argument,
   )
   const isPlaced = (field: string): boolean => placed.some((argument) => argument.name === kebab(field))
   // `convert` builds input fields in the plugin's own way, and `show` transforms the result or each record of a stream.
@@ -76,16 +76,16 @@ function verbOf(plugin: string, name: string, operation: Operation): PluginComma
     addPluginMethod(name, { plugin, isStream: stream })
     const converted = convert?.(call) ?? {}
     const others = fields.filter(([field]) => !Object.hasOwn(converted, field))
-    const given = { ...inputOf(others, call), ...converted }
+    const callInput = { ...inputOf(others, call), ...converted }
     const { store, signal, timeoutMs } = call
     // With `--wait`, some built-in operations are replaced by a method that also waits for the work to end.
     const result =
-      callWaitingMethod(store, name, { ...given, signal, timeoutMs }) ??
-      callPlugin(store, name, { ...given, signal })
+      callWaitingMethod(store, name, { ...callInput, signal, timeoutMs }) ??
+      callPlugin(store, name, { ...callInput, signal })
     if (show === undefined) return result
     return stream
-      ? shown(result as AsyncIterable<unknown>, (record) => show(record, given as never))
-      : (result as Promise<unknown>).then((done) => show(done as never, given as never))
+      ? shown(result as AsyncIterable<unknown>, (record) => show(record, callInput as never))
+      : (result as Promise<unknown>).then((done) => show(done as never, callInput as never))
   }
   return {
     ...shared,
@@ -160,14 +160,14 @@ async function* shown(
 
 /** Builds the operation's input from the arguments and flags that the user gave for these fields. */
 function inputOf(fields: readonly (readonly [string, Field])[], call: ClientCommandCall): object {
-  const given: Record<string, unknown> = { requestId: call.options['request-id'] }
+  const input: Record<string, unknown> = { requestId: call.options['request-id'] }
   for (const [name, field] of fields) {
-    const found = call.arguments[kebab(name)] ?? call.options[kebab(name)]
+    const rawValue = call.arguments[kebab(name)] ?? call.options[kebab(name)]
     // An argument that takes all remaining words is an empty list if there are none. That counts as not given.
-    const isGiven = Array.isArray(found) ? found.length > 0 : found !== undefined
-    if (isGiven) given[name] = read(kebab(name), field, found)
+    const isGiven = Array.isArray(rawValue) ? rawValue.length > 0 : rawValue !== undefined
+    if (isGiven) input[name] = read(kebab(name), field, rawValue)
   }
-  return given
+  return input
 }
 
 /**
@@ -179,19 +179,19 @@ function inputOf(fields: readonly (readonly [string, Field])[], call: ClientComm
  * @throws `INVALID_VALUE` - the text is JSON that Concord refuses, such as an integer that would be rounded.
  * @throws `INVALID_ARGUMENT` - the text is a JSON list that has lost its quotes (see `itemsIn`).
  */
-function read(name: string, field: Field, found: unknown): unknown {
+function read(name: string, field: Field, rawValue: unknown): unknown {
   if (field.type === 'array') {
-    const items = Array.isArray(found) ? (found as unknown[]) : itemsIn(name, String(found))
-    const each: Field = field.items.type === 'object' ? { type: 'value' } : field.items
-    return items.map((item) => read(name, each, item))
+    const items = Array.isArray(rawValue) ? (rawValue as unknown[]) : itemsIn(name, String(rawValue))
+    const itemField: Field = field.items.type === 'object' ? { type: 'value' } : field.items
+    return items.map((item) => read(name, itemField, item))
   }
-  if (typeof found !== 'string') return found
+  if (typeof rawValue !== 'string') return rawValue
   if (field.type === 'number' || field.type === 'integer' || field.type === 'duration') {
-    const seconds = field.type === 'duration' ? secondsIn(found, field.minimum) : undefined
-    return seconds ?? (found.trim() === '' ? found : Number(found))
+    const seconds = field.type === 'duration' ? secondsIn(rawValue, field.minimum) : undefined
+    return seconds ?? (rawValue.trim() === '' ? rawValue : Number(rawValue))
   }
-  if (field.type === 'boolean') return found === 'true' ? true : found === 'false' ? false : found
-  return field.type === 'value' ? parseJsonOrText(found) : found
+  if (field.type === 'boolean') return rawValue === 'true' ? true : rawValue === 'false' ? false : rawValue
+  return field.type === 'value' ? parseJsonOrText(rawValue) : rawValue
 }
 
 /** Matches `[a,b]`, which is what a shell makes of an unquoted `["a","b"]`. It does not match `[a],[b]`. */

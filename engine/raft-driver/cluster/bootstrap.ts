@@ -227,12 +227,14 @@ export class ClusterBootstrap {
       if (problem !== undefined) throw notReady(problem)
       const obstacle = this.#seesCluster ? 'the cluster that it has found to admit it' : this.#obstacle()
       if (obstacle !== undefined) throw notReady(`${self.name} waits for ${obstacle}`)
-      const held = identity.founding
-      if (held?.id === founding.id) return
-      const isLater = held === null || (isSame(held.by, founding.by) && held.attempt < founding.attempt)
+      const storedFounding = identity.founding
+      if (storedFounding?.id === founding.id) return
+      const isLater =
+        storedFounding === null ||
+        (isSame(storedFounding.by, founding.by) && storedFounding.attempt < founding.attempt)
       if (!isLater) {
         throw notReady(
-          `${self.name} has accepted to found a cluster with ${held.by.name}/${held.by.incarnation}`,
+          `${self.name} has accepted to found a cluster with ${storedFounding.by.name}/${storedFounding.by.incarnation}`,
         )
       }
       await identity.update({ founding })
@@ -295,14 +297,16 @@ export class ClusterBootstrap {
       const { clusterId: ours, founding } = identity
       // If this node has entered a cluster or accepted a founding during the search, the answers are out of date.
       if (this.#stopped || ours !== '' || founding?.id !== previous?.id) return
-      const own = this.#clusterOfFounder(founding, seen)
-      if (own !== undefined) return this.#enterCluster(own)
+      const ownCluster = this.#clusterOfFounder(founding, seen)
+      if (ownCluster !== undefined) return this.#enterCluster(ownCluster)
       if (!this.#seesCluster && founding !== null && !this.#isCoordinator(founding))
         return this.#awaitCoordinator(founding, search)
       const members = seen.filter((node) => this.#canAdmit(node))
       if (members.length > 0) return this.#join(members)
-      const other = seen.find(({ clusterId }) => clusterId !== null)
-      const obstacle = this.#obstacle() ?? (other && `a member of another cluster than that of ${other.name}`)
+      const foreignMember = seen.find(({ clusterId }) => clusterId !== null)
+      const obstacle =
+        this.#obstacle() ??
+        (foreignMember && `a member of another cluster than that of ${foreignMember.name}`)
       if (obstacle !== undefined) return this.#report(obstacle)
       await this.#tryToFound(founding, search)
     })
@@ -312,10 +316,12 @@ export class ClusterBootstrap {
    * Looks for an existing cluster of which this node is a founder, and returns its founding. A founder is a member from
    * the beginning, so it can enter without being admitted by a leader.
    */
-  #clusterOfFounder(held: Founding | null, seen: readonly NodeInfo[]): Founding | undefined {
+  #clusterOfFounder(storedFounding: Founding | null, seen: readonly NodeInfo[]): Founding | undefined {
     const { self, lookUp } = this.#parts
     if (lookUp === undefined)
-      return held !== null && seen.some(({ clusterId }) => clusterId === held.id) ? held : undefined
+      return storedFounding !== null && seen.some(({ clusterId }) => clusterId === storedFounding.id)
+        ? storedFounding
+        : undefined
     // Enter only if a majority of the founders is present. Otherwise, founders that are too few for an election would
     // keep each other in the cluster for ever: each one that steps back would see another, and enter again.
     const hasMajority = (founding: Founding): boolean =>
@@ -372,29 +378,29 @@ export class ClusterBootstrap {
   }
 
   /**
-   * Tries to found a cluster, if enough founders are there and this node is their coordinator. `held` is this node's
-   * own earlier attempt, which is continued if the founders are still the same.
+   * Tries to found a cluster, if enough founders are there and this node is their coordinator. `lastAttempt` is this
+   * node's own earlier attempt, which is continued if the founders are still the same.
    */
-  async #tryToFound(held: Founding | null, search: Search): Promise<void> {
+  async #tryToFound(lastAttempt: Founding | null, search: Search): Promise<void> {
     const { self, identity, entropy, clock } = this.#parts
     const members = this.#founders(search)
     if (members === undefined) return
     if (members[0]!.name !== self.name) {
       // Another node is to coordinate, so give up this node's attempt. The nodes that have accepted the attempt see
       // that in their next round, and withdraw their acceptances.
-      if (held !== null) await identity.update({ founding: null })
+      if (lastAttempt !== null) await identity.update({ founding: null })
       return this.#report(this.#search.cacheDoubt() ?? `${members[0]!.name} to found a cluster`)
     }
     const doubt = await this.#doubtBeforeFounding(search)
     if (this.#stopped) return
     if (doubt !== undefined) return this.#report(doubt)
-    const isHeld = held !== null && JSON.stringify(held.members) === JSON.stringify(members)
+    const isHeld = lastAttempt !== null && JSON.stringify(lastAttempt.members) === JSON.stringify(members)
     const founding = isHeld
-      ? held
+      ? lastAttempt
       : {
           id: entropy.id(),
           by: nameOf(self),
-          attempt: (held?.attempt ?? 0) + 1,
+          attempt: (lastAttempt?.attempt ?? 0) + 1,
           members,
           foundedAt: clock.wallMs(),
           ...(this.#rules.some(({ awaitsState }) => awaitsState) && { awaitsState: true as const }),
@@ -407,12 +413,12 @@ export class ClusterBootstrap {
         ? []
         : search.seen.filter((node) => node.canWitness && !isFounder(node, founding))
     const problems = await Promise.all([
-      ...others.map((other) => this.#requestAcceptance(other, { kind: 'accept', founding })),
+      ...others.map((founder) => this.#requestAcceptance(founder, { kind: 'accept', founding })),
       ...witnesses.map((node) =>
         this.#requestAcceptance(node, { kind: 'witness', founding, node: descriptorOf(node) }),
       ),
     ])
-    const problem = problems.find((each) => each !== undefined)
+    const problem = problems.find((answer) => answer !== undefined)
     if (problem !== undefined) return this.#report(problem)
     await this.#enterCluster(founding)
     for (const { address } of others) void this.#notify(address, { kind: 'founded', founding })
@@ -452,7 +458,7 @@ export class ClusterBootstrap {
         `one of the two nodes named ${duplicate.name} to stop: each needs a node.id of its own`,
       )
     if (plan.kind === 'members') {
-      const missing = plan.names.filter((name) => all.every((each) => each.name !== name))
+      const missing = plan.names.filter((name) => all.every((node) => node.name !== name))
       if (missing.length > 0) return this.#report(`${missing.join(', ')} to answer`, errors)
       return all.filter(({ name }) => plan.names.includes(name))
     }
@@ -554,11 +560,13 @@ type Named = Pick<NodeDescriptor, 'name' | 'incarnation'>
 
 const isSame = (a: Named, b: Named): boolean => a.name === b.name && a.incarnation === b.incarnation
 
-const isFounder = (node: Named, { members }: Founding): boolean => members.some((each) => isSame(each, node))
+const isFounder = (node: Named, { members }: Founding): boolean =>
+  members.some((member) => isSame(member, node))
 
 const nameOf = ({ name, incarnation }: NodeDescriptor): Named => ({ name, incarnation })
 
-const notReady = (why: string): ConcordError => new ConcordError('NOT_READY', why, { retryable: true })
+const notReady = (message: string): ConcordError =>
+  new ConcordError('NOT_READY', message, { retryable: true })
 
 /** Checks a founding against this node's name and plan. Returns why it does not fit, or undefined if it does. */
 function problemWith(

@@ -165,8 +165,8 @@ export class ClusterChanges implements Leader {
     const { machine, raft } = this.#node
     if (machine.appliedIndex < status(raft).commitIndex) return false
     if (permissionsHold(machine, permissions)) return true
-    const why = 'permissions have changed since the call was authorized'
-    throw new ConcordError('RIGHTS_CHANGED', why, { outcome, retryable: true })
+    const message = 'permissions have changed since the call was authorized'
+    throw new ConcordError('RIGHTS_CHANGED', message, { outcome, retryable: true })
   }
 
   // ------------------------------------------------------------------------------------ at the leader
@@ -230,13 +230,13 @@ export class ClusterChanges implements Leader {
   #advanceOne(pending: Pending): boolean {
     const outcome = pending.proposed ? 'unknown' : 'not-applied'
     if (!this.#node.leads) {
-      const why = 'this node does not lead any more'
-      pending.reject(new ConcordError('NOT_LEADER', why, { outcome, retryable: true }))
+      const message = 'this node does not lead any more'
+      pending.reject(new ConcordError('NOT_LEADER', message, { outcome, retryable: true }))
       return true
     }
     if (this.#node.time().monotonicMs >= pending.deadlineMs) {
-      const why = 'the membership did not change in time'
-      pending.reject(new ConcordError('TIMEOUT', why, { outcome, retryable: true }))
+      const message = 'the membership did not change in time'
+      pending.reject(new ConcordError('TIMEOUT', message, { outcome, retryable: true }))
       return true
     }
     if (!isMembershipSettled(this.#node.raft)) return false

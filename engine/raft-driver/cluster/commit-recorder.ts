@@ -67,5 +67,6 @@ export class CommitRecorder {
 }
 
 /** At the same index, a record changes only when older term starts have been learned from a leader. */
-const isSame = (record: CommitRecord, other: CommitRecord | undefined): boolean =>
-  record.entry.index === other?.entry.index && record.termStarts.length === other.termStarts.length
+const isSame = (record: CommitRecord, otherRecord: CommitRecord | undefined): boolean =>
+  record.entry.index === otherRecord?.entry.index &&
+  record.termStarts.length === otherRecord.termStarts.length

@@ -82,8 +82,8 @@ export class MemberAdmission {
       this.#network.call({ address }, encodeJoinRequest(request), deadline)
     const info = decodeNodeInfo(await ask({ kind: 'who' }))
     if (info.clusterId === null && info.founding !== null) {
-      const why = `${info.name} at ${address} has accepted to found another cluster`
-      throw new ConcordError('CHANGE_REFUSED', why, { details: { reason: 'otherCluster' } })
+      const message = `${info.name} at ${address} has accepted to found another cluster`
+      throw new ConcordError('CHANGE_REFUSED', message, { details: { reason: 'otherCluster' } })
     }
     await this.#addLearner(info, deadline, 0)
     if (info.clusterId === null) decodeConfirmation(await ask({ kind: 'welcome', founding }))
@@ -104,10 +104,10 @@ export class MemberAdmission {
     const { members } = this.#node.consensus.membership
     const namesakes = namesakesOf(node, members)
     if (!Object.hasOwn(members, idOf(node))) {
-      const answers = await Promise.all(namesakes.map((other) => this.#answers(other)))
+      const answers = await Promise.all(namesakes.map((namesake) => this.#answers(namesake)))
       const living = namesakes.find((_, at) => answers[at])
       if (living !== undefined) throw this.#nameTaken(node, living, members[living]!.address)
-      for (const other of namesakes) this.#checkSilent(node, other, silentMs)
+      for (const namesake of namesakes) this.#checkSilent(node, namesake, silentMs)
     }
     await this.#node.changes.change(requestToJoin(node, namesakes), deadline)
   }
@@ -177,7 +177,7 @@ function requestToJoin(node: NodeDescriptor, replaceable: readonly NodeId[]): Ch
   return (current) => {
     const { members, removed } = current.membership
     if (Object.hasOwn(members, id)) return undefined
-    const another = namesakesOf(node, members).find((other) => !replaceable.includes(other))
+    const another = namesakesOf(node, members).find((namesake) => !replaceable.includes(namesake))
     if (another !== undefined) {
       throw new ConcordError('NOT_READY', `${id} cannot join yet: ${another} has just joined under its name`)
     }

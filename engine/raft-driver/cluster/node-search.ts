@@ -114,10 +114,12 @@ export class NodeSearch {
     const errors: string[] = []
     const listed = lookUp && (await lookUp().catch((error: unknown) => void errors.push(messageOf(error))))
     if (listed !== undefined) this.#sinceMs ??= clock.monotonicMs()
-    const known = [...this.#occupants.keys(), ...this.#overlooked]
+    const knownAddresses = [...this.#occupants.keys(), ...this.#overlooked]
     this.#overlooked = []
     const isOther = (address: string): boolean => !this.#own.has(address)
-    const addresses = [...new Set([...(listed ?? []), ...candidates(), ...further, ...known])].filter(isOther)
+    const addresses = [
+      ...new Set([...(listed ?? []), ...candidates(), ...further, ...knownAddresses]),
+    ].filter(isOther)
     const answers = await this.#askAll(addresses, suffices, errors)
     if (lookUp !== undefined) this.#remember(answers)
     const nodes = addresses.flatMap((address) => answers.get(address) ?? [])
@@ -190,8 +192,8 @@ export class NodeSearch {
     const nowMs = this.#parts.clock.monotonicMs()
     const occupants = new Map<string, Occupant>()
     for (const [address, { incarnation, searchedMs = 0 }] of answers) {
-      const known = this.#occupants.get(address)
-      const knownMs = known?.incarnation === incarnation ? known.sinceMs : nowMs
+      const lastOccupant = this.#occupants.get(address)
+      const knownMs = lastOccupant?.incarnation === incarnation ? lastOccupant.sinceMs : nowMs
       occupants.set(address, { incarnation, sinceMs: Math.min(knownMs, nowMs - searchedMs) })
     }
     this.#occupants = occupants

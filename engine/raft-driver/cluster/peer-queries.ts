@@ -135,16 +135,16 @@ export class PeerQueries implements OtherMembers {
   }
 
   /**
-   * Returns the status of every member. `own` is the state of this node. The `lag` of a member is the number of entries
-   * that it must still apply to reach the highest commit index that any member reports. It is null if the member has
-   * not answered.
+   * Returns the status of every member. `ownState` is the state of this node. The `lag` of a member is the number of
+   * entries that it must still apply to reach the highest commit index that any member reports. It is null if the
+   * member has not answered.
    */
-  async statuses(own: MemberState, deadline: CallDeadline): Promise<MemberStatus[]> {
+  async statuses(ownState: MemberState, deadline: CallDeadline): Promise<MemberStatus[]> {
     const { members } = this.#node.status()
     const states = await Promise.all(
       members.map(async ({ id }) =>
         id === this.#node.id
-          ? own
+          ? ownState
           : this.#call(id, { kind: 'state' }, deadline)
               .then(decodeState)
               .catch(() => null),
@@ -201,14 +201,14 @@ export class PeerQueries implements OtherMembers {
    * version first, and for its base version if the member objects.
    */
   async #confirmedSlices(id: NodeId): Promise<ConfirmedVersions['slices']> {
-    const asked = [...this.#node.machine.slices].map(async ([name, slice]) => {
+    const confirmations = [...this.#node.machine.slices].map(async ([name, slice]) => {
       for (const version of new Set([slice.version, slice.baseVersion ?? slice.version])) {
         const answer = await this.#call(id, { kind: 'slice', name, version }, { deadlineMs: Infinity })
         if (decodeObjection(answer) === '') return [[name, version] as const]
       }
       return []
     })
-    return (await Promise.all(asked)).flat()
+    return (await Promise.all(confirmations)).flat()
   }
 
   #passQuotasOn(): void {

@@ -91,7 +91,7 @@ export class AutopilotMembers implements AutopilotMembership {
     const gone = this.#perhapsCrashed()
     const memberOf = (id: NodeId): ManagedMember => {
       const isSelf = id === node.id
-      const peer = peers.find((one) => one.id === id)
+      const peer = peers.find((peerStatus) => peerStatus.id === id)
       const presence = this.#presences.presenceOf(id)
       const { name, staysLearner } = membership.members[id]!
       const isChosen =
@@ -251,9 +251,12 @@ export class AutopilotMembers implements AutopilotMembership {
    * joining, leaving or out of reach.
    */
   get needsTicks(): boolean {
-    const own = this.#own
+    const ownPresence = this.#own
     return (
-      own.awaitsVerdict || own.isLeaving || this.#presences.isChanging || this.#unconnectedSinceMs.size > 0
+      ownPresence.awaitsVerdict ||
+      ownPresence.isLeaving ||
+      this.#presences.isChanging ||
+      this.#unconnectedSinceMs.size > 0
     )
   }
 
@@ -294,7 +297,7 @@ export class AutopilotMembers implements AutopilotMembership {
     const { voters, members } = this.#node.membership
     if (!this.#admitsMembers && change.learners.some((id) => !Object.hasOwn(members, id)))
       return refused('leaving', `the leader ${this.#node.id} is closing, and admits no further member`)
-    for (const id of change.voters.filter((one) => !voters.includes(one))) {
+    for (const id of change.voters.filter((voter) => !voters.includes(voter))) {
       if (!this.#admitsMembers)
         return refused('leaving', `the leader ${this.#node.id} is closing, and gives no further vote`)
       const presence = this.#presences.presenceOf(id)
@@ -312,10 +315,10 @@ export class AutopilotMembers implements AutopilotMembership {
       await promotion()
     } finally {
       // Record the choice even if the promotion has timed out, because the change may be in the log nevertheless.
-      const told = this.#node.leads ? this.#presences.choose([id]) : undefined
+      const announcement = this.#node.leads ? this.#presences.choose([id]) : undefined
       this.#promotedByOperator.splice(this.#promotedByOperator.indexOf(id), 1)
       this.#reportSoon()
-      await told
+      await announcement
     }
   }
 

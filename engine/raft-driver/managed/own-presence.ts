@@ -121,11 +121,11 @@ export class OwnPresence {
     const { promise } = (this.#departure ??= deferred())
     this.#announce(true)
     const late = (): Error => {
-      const why =
+      const reason =
         this.#answeredSequence === this.#sequence
           ? 'the cluster still needs its vote'
           : 'no leader has answered'
-      return new ConcordError('TIMEOUT', `this node may not leave yet: ${why}`, {
+      return new ConcordError('TIMEOUT', `this node may not leave yet: ${reason}`, {
         outcome: 'unknown',
         retryable: true,
       })

@@ -37,10 +37,10 @@ export class PeerAddresses {
   /** Addresses at which members are dialled instead of those in the log. */
   readonly #found = new Map<NodeId, string>()
 
-  /** @param own Where others reach this node. */
-  constructor(transport: PeerDialer, own: string) {
+  /** @param ownAddress Where others reach this node. */
+  constructor(transport: PeerDialer, ownAddress: string) {
     this.#transport = transport
-    this.#own = own
+    this.#own = ownAddress
   }
 
   /**
