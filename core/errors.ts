@@ -324,9 +324,9 @@ export const abridge = (text: string): string =>
  */
 export function boundMessage(message: string): string {
   if (message.length <= MAX_MESSAGE_LENGTH) return message
-  const kept = MAX_MESSAGE_LENGTH / 2 - 32
-  const gap = `… (${message.length - 2 * kept} more characters) …`
-  return `${message.slice(0, kept)}${gap}${message.slice(-kept)}`.toWellFormed()
+  const endLength = MAX_MESSAGE_LENGTH / 2 - 32
+  const gap = `… (${message.length - 2 * endLength} more characters) …`
+  return `${message.slice(0, endLength)}${gap}${message.slice(-endLength)}`.toWellFormed()
 }
 
 /**
@@ -334,10 +334,11 @@ export function boundMessage(message: string): string {
  * none.
  */
 function boundDetails(details: ErrorOptions['details']): ErrorOptions['details'] {
-  const isLong = (one: unknown): one is string => typeof one === 'string' && one.length > MAX_MESSAGE_LENGTH
+  const isLong = (detail: unknown): detail is string =>
+    typeof detail === 'string' && detail.length > MAX_MESSAGE_LENGTH
   if (!details || !Object.values(details).some(isLong)) return details
   return Object.fromEntries(
-    Object.entries(details).map(([name, one]) => [name, isLong(one) ? abridge(one) : one]),
+    Object.entries(details).map(([name, detail]) => [name, isLong(detail) ? abridge(detail) : detail]),
   )
 }
 

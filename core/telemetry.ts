@@ -406,7 +406,7 @@ class Emitter implements CoreEvent<object> {
     const entry: Listener = (payloads, atMs) => listener(payloads, atMs)
     this.#listeners = [...this.#listeners, entry]
     return () => {
-      this.#listeners = this.#listeners.filter((other) => other !== entry)
+      this.#listeners = this.#listeners.filter((otherEntry) => otherEntry !== entry)
     }
   }
 }

@@ -1,8 +1,8 @@
 /** Type guards that also hold for objects of other libraries and realms. */
 
 /** Whether a value is a promise of any implementation. */
-export const isThenable = (found: unknown): found is PromiseLike<unknown> =>
-  typeof found === 'object' && found !== null && typeof (found as { then?: unknown }).then === 'function'
+export const isThenable = (value: unknown): value is PromiseLike<unknown> =>
+  typeof value === 'object' && value !== null && typeof (value as { then?: unknown }).then === 'function'
 
 /**
  * For the result of a function that has to be synchronous: whether it is a promise. Nothing waits for that promise, so its
@@ -15,5 +15,5 @@ export function discardPromise(returned: unknown): boolean {
 }
 
 /** Whether `for await` can iterate a value asynchronously. */
-export const isAsyncIterable = (found: unknown): found is AsyncIterable<unknown> =>
-  typeof found === 'object' && found !== null && Symbol.asyncIterator in found
+export const isAsyncIterable = (value: unknown): value is AsyncIterable<unknown> =>
+  typeof value === 'object' && value !== null && Symbol.asyncIterator in value

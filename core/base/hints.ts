@@ -12,25 +12,25 @@
 /** A longer text gets no hint: it is neither a misspelt name nor a number, and comparing it would be slow. */
 const MAX_HINTED_LENGTH = 256
 
-/** Returns a hint such as ` Did you mean "port"?`, or an empty string if no candidate is close to `found`. */
-export function didYouMean(found: string, candidates: Iterable<string>): string {
-  const closest = closestTo(found, candidates)
+/** Returns a hint such as ` Did you mean "port"?`, or an empty string if no candidate is close to `word`. */
+export function didYouMean(word: string, candidates: Iterable<string>): string {
+  const closest = closestTo(word, candidates)
   return closest === undefined ? '' : ` Did you mean "${closest}"?`
 }
 
 /**
- * Returns the candidate that differs from `found` by the fewest typing errors, ignoring case. If several are equally
+ * Returns the candidate that differs from `word` by the fewest typing errors, ignoring case. If several are equally
  * close, returns the first. Returns undefined if every candidate has too many errors. One error is always allowed, and
- * a longer `found` may have one error per three characters.
+ * a longer `word` may have one error per three characters.
  */
-export function closestTo(found: string, candidates: Iterable<string>): string | undefined {
-  if (found.length > MAX_HINTED_LENGTH) return undefined
+export function closestTo(word: string, candidates: Iterable<string>): string | undefined {
+  if (word.length > MAX_HINTED_LENGTH) return undefined
   let best: string | undefined
-  let fewest = Math.max(1, Math.floor(found.length / 3)) + 1
+  let fewest = Math.max(1, Math.floor(word.length / 3)) + 1
   for (const candidate of candidates) {
     // Each character of difference in length is one error, so this candidate may be ruled out by its length alone.
-    if (Math.abs(found.length - candidate.length) >= fewest) continue
-    const distance = typingErrors(found.toLowerCase(), candidate.toLowerCase())
+    if (Math.abs(word.length - candidate.length) >= fewest) continue
+    const distance = typingErrors(word.toLowerCase(), candidate.toLowerCase())
     if (distance >= fewest) continue
     best = candidate
     fewest = distance
@@ -86,8 +86,8 @@ const plain = (name: string): string => name.toLowerCase().replaceAll(/[-_]/g, '
 /** Returns Concord's option for a name from another store, such as `ifAbsent` for `NX`. Undefined for other names. */
 export function optionElsewhere(name: string): string | undefined {
   if (name.length > MAX_HINTED_LENGTH) return undefined
-  const found = plain(name)
-  return Object.keys(OTHER_NAMES).find((option) => OTHER_NAMES[option]!.split(' ').includes(found))
+  const plainName = plain(name)
+  return Object.keys(OTHER_NAMES).find((option) => OTHER_NAMES[option]!.split(' ').includes(plainName))
 }
 
 /**
@@ -121,8 +121,8 @@ const UNITS: Readonly<Record<string, number>> = { ms: 0.001, s: 1, m: 60, h: 360
  */
 export function secondsIn(text: string, minimum?: 0): number | undefined {
   const [, number, unit = 's'] = /^(\d+(?:\.\d+)?)(ms|s|m|h|d)?$/.exec(text) ?? []
-  const found = Number(number) * UNITS[unit]!
-  return found > 0 || found === minimum ? found : undefined
+  const seconds = Number(number) * UNITS[unit]!
+  return seconds > 0 || seconds === minimum ? seconds : undefined
 }
 
 /**

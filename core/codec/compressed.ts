@@ -38,8 +38,8 @@ const ZSTD_WINDOW_LOG = 24
 /** The algorithms that every node can decompress: `zlib`, `gzip`, `zstd` and `brotli`. */
 export type Compression = keyof typeof FORMS
 
-export const isCompression = (found: unknown): found is Compression =>
-  typeof found === 'string' && Object.hasOwn(FORMS, found)
+export const isCompression = (value: unknown): value is Compression =>
+  typeof value === 'string' && Object.hasOwn(FORMS, value)
 
 /**
  * True for strings and containers; false for numbers, bigints, booleans and null, and for values that are compressed

@@ -23,13 +23,13 @@ type Fields = Record<string, unknown>
  * The function validates nothing and never throws. An invalid part, such as a cycle, stays invalid in the copy, so that
  * the call's own validation reports it later.
  */
-export function copyArgument<T>(given: T): T {
-  if (typeof given !== 'object' || given === null) return given
+export function copyArgument<T>(argument: T): T {
+  if (typeof argument !== 'object' || argument === null) return argument
   try {
-    return new Copier(given).copy(given, 0) as T
+    return new Copier(argument).copy(argument, 0) as T
   } catch {
     // A getter has thrown. Return the original, so that the call meets the error when it validates the argument.
-    return given
+    return argument
   }
 }
 
@@ -37,12 +37,12 @@ export function copyArgument<T>(given: T): T {
  * Like `copyArgument`, for an object of options. If the options are an instance of a class, their own fields are copied
  * to a plain object. Inherited fields are left out, because they do not count as options of a store call.
  */
-export function copyOptions<T>(given: T): T {
-  if (typeof given !== 'object' || given === null || Array.isArray(given)) return given
+export function copyOptions<T>(options: T): T {
+  if (typeof options !== 'object' || options === null || Array.isArray(options)) return options
   try {
-    return copyArgument(kindOf(given) === 'object' ? given : { ...given })
+    return copyArgument(kindOf(options) === 'object' ? options : { ...options })
   } catch {
-    return given
+    return options
   }
 }
 
@@ -61,8 +61,8 @@ class Copier {
 
   copy(value: unknown, depth: number): unknown {
     if (typeof value !== 'object' || value === null || depth > MAX_COPIED_DEPTH) return value
-    const known = value === this.#root ? this.#rootCopy : this.#copies?.get(value)
-    if (known !== undefined) return known
+    const earlierCopy = value === this.#root ? this.#rootCopy : this.#copies?.get(value)
+    if (earlierCopy !== undefined) return earlierCopy
     switch (kindOf(value)) {
       case 'object':
         return this.#object(value, depth)

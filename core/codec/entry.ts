@@ -29,12 +29,12 @@ const FORMAT = 1
 const ENTRY_KINDS: readonly EntryKind[] = ['noop', 'commands', 'membership']
 const NO_BYTES = new Uint8Array(0)
 
-/** Reads the format number, and throws if it is not `FORMAT`. `what` names the record in the error message. */
-function readFormat(reader: Reader, what: string): void {
+/** Reads the format number, and throws if it is not `FORMAT`. `recordName` names the record in the error message. */
+function readFormat(reader: Reader, recordName: string): void {
   const at = reader.offset
-  const found = reader.u8()
-  if (found !== FORMAT)
-    throw unknownFormat(`expected ${what} format ${FORMAT}, found ${found}`, at, found, FORMAT)
+  const format = reader.u8()
+  if (format !== FORMAT)
+    throw unknownFormat(`expected ${recordName} format ${FORMAT}, found ${format}`, at, format, FORMAT)
 }
 
 export function writeEntry(writer: Writer, entry: Entry): void {

@@ -64,9 +64,11 @@ function equalMaps(
   depth: number,
 ): boolean {
   if (a.size !== b.size) return false
-  const found = [...a].every(([key, item]) => isObject(key) || (b.has(key) && equal(item, b.get(key), depth)))
+  const hasSamePrimitives = [...a].every(
+    ([key, item]) => isObject(key) || (b.has(key) && equal(item, b.get(key), depth)),
+  )
   return (
-    found &&
+    hasSamePrimitives &&
     equalItems(
       [...a].filter(([key]) => isObject(key)),
       [...b].filter(([key]) => isObject(key)),
@@ -89,7 +91,7 @@ function equalItems<T>(a: readonly T[], b: readonly T[], same: (x: T, y: T) => b
   if (a.length !== b.length) return false
   const left = [...b]
   return a.every((item) => {
-    const at = left.findIndex((other) => same(item, other))
+    const at = left.findIndex((candidate) => same(item, candidate))
     if (at >= 0) left.splice(at, 1)
     return at >= 0
   })

@@ -7,15 +7,15 @@
  */
 export function jsonHint(text: string, message: string): string {
   const at = / at position (\d+)/.exec(message)?.[1]
-  const found = at === undefined ? /^Unexpected token '(.)'/su.exec(message)?.[1] : text[Number(at)]
-  if (found === undefined) return ''
-  if (found === "'" || found === '`') return ' Write double quotes.'
-  if (/[\u2018-\u201f\u00ab\u00bb]/.test(found)) return ' Write straight double quotes.'
-  if (found === '/' || found === '#') return ' JSON has no comments.'
-  if (/[}\]]/.test(found)) return /,\s*[}\]]/.test(text) ? ' Remove the comma before it.' : ''
+  const character = at === undefined ? /^Unexpected token '(.)'/su.exec(message)?.[1] : text[Number(at)]
+  if (character === undefined) return ''
+  if (character === "'" || character === '`') return ' Write double quotes.'
+  if (/[\u2018-\u201f\u00ab\u00bb]/.test(character)) return ' Write straight double quotes.'
+  if (character === '/' || character === '#') return ' JSON has no comments.'
+  if (/[}\]]/.test(character)) return /,\s*[}\]]/.test(text) ? ' Remove the comma before it.' : ''
   if (/^Expected (?:double-quoted )?property name/.test(message))
-    return /[\w$]/.test(found) ? ' Write field names in double quotes.' : ''
-  return /[TFN]/.test(found) ? ' Write true, false or null in small letters.' : ''
+    return /[\w$]/.test(character) ? ' Write field names in double quotes.' : ''
+  return /[TFN]/.test(character) ? ' Write true, false or null in small letters.' : ''
 }
 
 /** Returns the message of a `JSON.parse` error without the piece of input that it quotes, which may be secret. */

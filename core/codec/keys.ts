@@ -34,10 +34,10 @@ function invalid(message: string): ConcordError {
   return new ConcordError('INVALID_KEY', message)
 }
 
-function describe(found: unknown): string {
-  if (found === null) return 'null'
-  if (isThenable(found)) return 'a promise: await missing?'
-  return Array.isArray(found) ? 'an array: getMany and the like take several keys' : typeof found
+function describe(value: unknown): string {
+  if (value === null) return 'null'
+  if (isThenable(value)) return 'a promise: await missing?'
+  return Array.isArray(value) ? 'an array: getMany and the like take several keys' : typeof value
 }
 
 const FROM_SURROGATES = /[\ud800-\uffff]/

@@ -122,11 +122,11 @@ function isRoot(prototype: unknown): boolean {
 
 /** Returns the text of the error for a value that cannot be stored, with a hint at what the caller probably meant. */
 export function unsupportedValueReason(value: unknown): string {
-  const why = `${nameKind(value)} cannot be stored`
-  if (isThenable(value)) return `${why}: await missing?`
+  const reason = `${nameKind(value)} cannot be stored`
+  if (isThenable(value)) return `${reason}: await missing?`
   if (ArrayBuffer.isView(value) || types.isAnyArrayBuffer(value))
-    return `${why}; use a Uint8Array of the bytes`
-  return typeof value === 'object' && value !== null ? `${why}; use a plain object` : why
+    return `${reason}; use a Uint8Array of the bytes`
+  return typeof value === 'object' && value !== null ? `${reason}; use a plain object` : reason
 }
 
 /** Names a kind of value that cannot be stored: `functions`, `instances of Foo`. */

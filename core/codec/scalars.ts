@@ -172,9 +172,9 @@ function readNegative(reader: Reader): number {
 }
 
 /** Reads a varint, and refuses one below `least`, because so small a number should have been put into the tag. */
-function readLong(reader: Reader, least: number, what: string): number {
+function readLong(reader: Reader, least: number, subject: string): number {
   const value = reader.varint()
-  if (value < least) throw new MalformedError(`${what} that has a shorter form`, reader.offset)
+  if (value < least) throw new MalformedError(`${subject} that has a shorter form`, reader.offset)
   return value
 }
 

@@ -38,10 +38,10 @@ const byBytes = Array.from<Shape | undefined>({ length: SLOTS })
  * names as they were written, which is in the order of a plain object, even if a proxy has listed them otherwise.
  */
 export function writeNames(writer: Writer, listed: readonly string[]): readonly string[] {
-  const known = byNames[slotOfNames(listed)]
-  if (known !== undefined && sameNames(known.names, listed)) {
-    writer.varint(known.bytes.length)
-    writer.bytes(known.bytes)
+  const cachedShape = byNames[slotOfNames(listed)]
+  if (cachedShape !== undefined && sameNames(cachedShape.names, listed)) {
+    writer.varint(cachedShape.bytes.length)
+    writer.bytes(cachedShape.bytes)
     return listed
   }
   const names = mayBeOutOfOrder(listed) ? inPlainOrder(listed) : listed
@@ -62,8 +62,8 @@ export function readNames(reader: Reader): Shape {
   const from = reader.skip(bytes)
   const { buffer } = reader
   const slot = slotOfBytes(buffer, from, bytes)
-  const known = byBytes[slot]
-  if (known !== undefined && sameBytes(known.bytes, buffer, from, bytes)) return known
+  const cachedShape = byBytes[slot]
+  if (cachedShape !== undefined && sameBytes(cachedShape.bytes, buffer, from, bytes)) return cachedShape
   const names = parseNames(new Reader(buffer, from, from + bytes))
   const ordered = inPlainOrder(names)
   if (ordered.length < names.length) throw new MalformedError('a duplicate field', from)
@@ -163,8 +163,8 @@ function sameNames(a: readonly string[], b: readonly string[]): boolean {
   return true
 }
 
-function sameBytes(known: Uint8Array, buffer: Buffer, from: number, bytes: number): boolean {
-  if (known.length !== bytes) return false
-  for (let i = 0; i < bytes; i++) if (known[i] !== buffer[from + i]) return false
+function sameBytes(shapeBytes: Uint8Array, buffer: Buffer, from: number, bytes: number): boolean {
+  if (shapeBytes.length !== bytes) return false
+  for (let i = 0; i < bytes; i++) if (shapeBytes[i] !== buffer[from + i]) return false
   return true
 }

@@ -100,13 +100,13 @@ function eachItem(items: readonly unknown[], convert: (item: unknown) => unknown
 /** Like `eachItem`, for the fields of an object. */
 function eachField(value: object, convert: (item: unknown) => unknown): object {
   const keys = Object.keys(value)
-  const given = value as Readonly<Record<string, unknown>>
+  const fields = value as Readonly<Record<string, unknown>>
   let changed: (readonly [string, unknown])[] | undefined
   for (let at = 0; at < keys.length; at++) {
     const key = keys[at]!
-    const item = convert(given[key])
-    if (changed === undefined && item !== given[key])
-      changed = keys.slice(0, at).map((before) => [before, given[before]])
+    const item = convert(fields[key])
+    if (changed === undefined && item !== fields[key])
+      changed = keys.slice(0, at).map((before) => [before, fields[before]])
     changed?.push([key, item])
   }
   // `Object.fromEntries` treats the key `__proto__` as an ordinary field. An assignment would set the prototype.
@@ -159,8 +159,8 @@ function parse(text: string): unknown {
   } catch (error) {
     if (ConcordError.is(error)) throw error
     const hint = jsonHint(text, (error as Error).message)
-    const why = withoutJsonText((error as Error).message)
-    throw new ConcordError('INVALID_VALUE', `invalid JSON: ${why}${hint === '' ? '' : `.${hint}`}`)
+    const reason = withoutJsonText((error as Error).message)
+    throw new ConcordError('INVALID_VALUE', `invalid JSON: ${reason}${hint === '' ? '' : `.${hint}`}`)
   }
 }
 
@@ -233,13 +233,17 @@ function formFromJson(form: string, content: unknown): unknown {
 }
 
 /**
- * Returns `made`, the map or set that was built from `items`. Throws if it is smaller than `items`, which means that a
- * key or item occurred twice. A map would silently keep only the last value of such a key.
+ * Returns `collection`, the map or set that was built from `items`. Throws if it is smaller than `items`, which means
+ * that a key or item occurred twice. A map would silently keep only the last value of such a key.
  */
-function whole<T extends { readonly size: number }>(form: string, made: T, items: readonly unknown[]): T {
-  if (made.size === items.length) return made
-  const what = form === '$map' ? 'key' : 'item'
-  throw new ConcordError('INVALID_VALUE', `{"${form}": …}: duplicate ${what}`)
+function whole<T extends { readonly size: number }>(
+  form: string,
+  collection: T,
+  items: readonly unknown[],
+): T {
+  if (collection.size === items.length) return collection
+  const noun = form === '$map' ? 'key' : 'item'
+  throw new ConcordError('INVALID_VALUE', `{"${form}": …}: duplicate ${noun}`)
 }
 
 const isPair = (item: unknown): item is [unknown, unknown] => Array.isArray(item) && item.length === 2

@@ -74,12 +74,12 @@ export function wrapCompress(
   let checked: PackingCompressor | undefined
   return (options) => {
     try {
-      const found = fn(options)
-      if (found === undefined) return undefined
-      if (discardPromise(found)) throw returnedPromise()
-      if (found !== last) {
-        checked = packing(found, tap, guard)
-        last = found
+      const compressor = fn(options)
+      if (compressor === undefined) return undefined
+      if (discardPromise(compressor)) throw returnedPromise()
+      if (compressor !== last) {
+        checked = packing(compressor, tap, guard)
+        last = compressor
       }
       return checked
     } catch (error) {
@@ -89,10 +89,14 @@ export function wrapCompress(
 }
 
 /** Validates a plugin's compressor, and wraps it so that its errors are reported to `guard` instead of thrown. */
-function packing(found: ValueCompressor, { plugin, hook }: Tap, guard: ObserverGuard): PackingCompressor {
-  const { leastBytes, compress } = Object(found) as Partial<ValueCompressor>
+function packing(
+  compressor: ValueCompressor,
+  { plugin, hook }: Tap,
+  guard: ObserverGuard,
+): PackingCompressor {
+  const { leastBytes, compress } = Object(compressor) as Partial<ValueCompressor>
   if (typeof leastBytes !== 'number' || !(leastBytes >= 0) || typeof compress !== 'function') {
-    throw new Error(`it returned ${describe(found)}, expected { leastBytes, compress } or undefined`)
+    throw new Error(`it returned ${describe(compressor)}, expected { leastBytes, compress } or undefined`)
   }
   const failed = (error: unknown): undefined => {
     guard.failed(plugin, hook, error)
@@ -101,9 +105,9 @@ function packing(found: ValueCompressor, { plugin, hook }: Tap, guard: ObserverG
     leastBytes,
     pack: (body, callBytes) => {
       try {
-        const given = compress.call(found, body, callBytes)
-        if (!isThenable(given)) return packed(body, given)
-        return Promise.resolve(given)
+        const result = compress.call(compressor, body, callBytes)
+        if (!isThenable(result)) return packed(body, result)
+        return Promise.resolve(result)
           .then((late) => packed(body, late))
           .catch(failed)
       } catch (error) {
@@ -114,12 +118,12 @@ function packing(found: ValueCompressor, { plugin, hook }: Tap, guard: ObserverG
 }
 
 /** Returns the stored form of a compressor's result, or undefined if there is no result or it is not smaller. */
-function packed(body: Uint8Array, given: MaybeCompressed): Packed | undefined {
-  if (given === undefined || given.data.length >= body.length) return undefined
-  if (!isCompression(given.algorithm)) {
-    throw new Error(`it returned the algorithm ${describe(given.algorithm)}, which no node reads`)
+function packed(body: Uint8Array, result: MaybeCompressed): Packed | undefined {
+  if (result === undefined || result.data.length >= body.length) return undefined
+  if (!isCompression(result.algorithm)) {
+    throw new Error(`it returned the algorithm ${describe(result.algorithm)}, which no node reads`)
   }
   // A string has a length too, but its characters would be stored as bytes that cannot be decompressed.
-  if (typeof given.data === 'string') throw new Error('data: found a string, expected a Uint8Array')
-  return packCompressed(given.algorithm, body.length, given.data)
+  if (typeof result.data === 'string') throw new Error('data: found a string, expected a Uint8Array')
+  return packCompressed(result.algorithm, body.length, result.data)
 }

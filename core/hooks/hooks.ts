@@ -273,15 +273,15 @@ export function createHooks(guard: ObserverGuard): HookSet {
 
 /** Creates the handles of one plugin. They validate each function, and collect it in a new list at the end of `all`. */
 function openTaps(plugin: string, all: PlacedTap[][]): PluginTaps {
-  const own: PlacedTap[] = []
-  all.push(own)
+  const pluginTaps: PlacedTap[] = []
+  all.push(pluginTaps)
   let open = true
   const add = (hook: HookName, fn: AnyFunction, options: ReadTapOptions = {}): void => {
     if (!open) throw invalidTap(plugin, hook, 'was tapped too late; tap it during setup')
     if (typeof fn !== 'function') throw invalidTap(plugin, hook, `found ${describe(fn)}, expected a function`)
     const { stage = 0, prefix = '' } = options
-    const known = hook === 'read' ? ['stage', 'prefix'] : ['stage']
-    const unknown = Object.keys(options).find((name) => !known.includes(name))
+    const optionNames = hook === 'read' ? ['stage', 'prefix'] : ['stage']
+    const unknown = Object.keys(options).find((name) => !optionNames.includes(name))
     if (unknown !== undefined) {
       const expected = hook === 'read' ? 'there are "stage" and "prefix"' : 'there is only "stage"'
       throw invalidTap(plugin, hook, `unknown option "${unknown}"; ${expected}`)
@@ -289,13 +289,13 @@ function openTaps(plugin: string, all: PlacedTap[][]): PluginTaps {
     if (!Number.isSafeInteger(stage))
       throw invalidTap(plugin, hook, `stage: found ${describe(stage)}, expected a whole number`)
     const prefixes = [prefix].flat()
-    if (prefixes.some((one) => typeof one !== 'string'))
+    if (prefixes.some((keyPrefix) => typeof keyPrefix !== 'string'))
       throw invalidTap(
         plugin,
         hook,
         `prefix: found ${describe(prefix)}, expected a string or an array of strings`,
       )
-    own.push({ plugin, hook, stage, prefixes, fn })
+    pluginTaps.push({ plugin, hook, stage, prefixes, fn })
   }
   const handle = <F extends AnyFunction>(hook: HookName): HookHandle<F> =>
     Object.freeze({ tap: (fn: F, options?: TapOptions) => add(hook, fn, options) })
@@ -341,8 +341,8 @@ function withUnknownHookError(plugin: string, hooks: PluginHooks): PluginHooks {
 
 const EVENTS: ReadonlySet<string> = new Set<keyof NodeEvents>(['started', 'leader', 'stall', 'stopped'])
 
-function invalidTap(plugin: string, hook: string, why: string): ConcordError {
-  return new ConcordError('PLUGIN_INVALID', `plugin "${plugin}" at hook "${hook}": ${why}`, {
+function invalidTap(plugin: string, hook: string, reason: string): ConcordError {
+  return new ConcordError('PLUGIN_INVALID', `plugin "${plugin}" at hook "${hook}": ${reason}`, {
     details: { plugin, hook },
   })
 }

@@ -42,7 +42,7 @@ export class ReadTaps {
 
   /** Whether a tap is called for any key that starts with this prefix. */
   concernsPrefix(prefix: string): boolean {
-    return this.#prefixes.some((own) => own.startsWith(prefix) || prefix.startsWith(own))
+    return this.#prefixes.some((tapPrefix) => tapPrefix.startsWith(prefix) || prefix.startsWith(tapPrefix))
   }
 
   /** The taps that are called for this key, in their order. */

@@ -55,15 +55,16 @@ export function wrapAuthorize(tap: Tap): (request: CallRequest) => void {
 type Visible = CallRequest['visible']
 
 /**
- * Combines two versions of `request.visible`, the function that says which keys the caller may see in a scan. `own` was
- * set by this `authorize` tap, and `earlier` by the taps before it. A key must pass both. Otherwise a plugin that only
- * wants to hide some keys would lift the limits that the plugin `auth` has set for the caller's token.
+ * Combines two versions of `request.visible`, the function that says which keys the caller may see in a scan.
+ * `tapFilter` was set by this `authorize` tap, and `earlier` by the taps before it. A key must pass both. Otherwise
+ * a plugin that only wants to hide some keys would lift the limits that the plugin `auth` has set for the caller's
+ * token.
  */
-function narrowed(tap: Tap, earlier: Visible, own: Visible): Visible {
-  if (own == null) return earlier
+function narrowed(tap: Tap, earlier: Visible, tapFilter: Visible): Visible {
+  if (tapFilter == null) return earlier
   return (key) => {
     try {
-      const shown: unknown = own(key)
+      const shown: unknown = tapFilter(key)
       if (discardPromise(shown)) throw new Error('visible: found a promise, expected true or false')
       if (!shown) return false
     } catch (error) {
@@ -77,10 +78,10 @@ function narrowed(tap: Tap, earlier: Visible, own: Visible): Visible {
  * Returns the intersection of two lists of key prefixes. For example, `['app/']` and `['app/a/', 'other/']` give
  * `['app/a/']`. So a tap can narrow `request.visiblePrefixes`, but cannot widen it.
  */
-function sharedPrefixes(earlier: readonly string[], own: readonly string[]): string[] {
+function sharedPrefixes(earlier: readonly string[], tapPrefixes: readonly string[]): string[] {
   const within = (prefixes: readonly string[], outer: readonly string[]): string[] =>
-    prefixes.filter((prefix) => outer.some((one) => prefix.startsWith(one)))
-  return [...within(own, earlier), ...within(earlier, own)]
+    prefixes.filter((prefix) => outer.some((outerPrefix) => prefix.startsWith(outerPrefix)))
+  return [...within(tapPrefixes, earlier), ...within(earlier, tapPrefixes)]
 }
 
 export function wrapRead(tap: Tap): (value: unknown, request: ReadRequest) => unknown {
@@ -184,11 +185,11 @@ const NOT_A_REWRITE =
  */
 function rewrite(request: WriteRequest, returned: unknown): WriteRequest | undefined {
   if (returned === request) return request
-  const found = (returned as Partial<WriteRequest> | null)?.writes
-  if (!Array.isArray(found) || found.length !== request.writes.length) return undefined
+  const returnedWrites = (returned as Partial<WriteRequest> | null)?.writes
+  if (!Array.isArray(returnedWrites) || returnedWrites.length !== request.writes.length) return undefined
   const writes: Write[] = []
   for (const [at, before] of request.writes.entries()) {
-    const write = rewriteOne(before, found[at] as Partial<Write> | null | undefined)
+    const write = rewriteOne(before, returnedWrites[at] as Partial<Write> | null | undefined)
     if (write === undefined) return undefined
     writes.push(write)
   }
@@ -198,9 +199,9 @@ function rewrite(request: WriteRequest, returned: unknown): WriteRequest | undef
 function rewriteOne(before: Write, after: Partial<Write> | null | undefined): Write | undefined {
   if (after?.op !== before.op || after.key !== before.key) return undefined
   if (before.op === 'delete') return before
-  const given = 'ttlMs' in after ? after.ttlMs : undefined
-  const ttlMs = given === undefined ? undefined : ttlOf(given)
-  if (ttlMs === undefined && (given !== undefined || before.op === 'touch')) return undefined
+  const rawTtlMs = 'ttlMs' in after ? after.ttlMs : undefined
+  const ttlMs = rawTtlMs === undefined ? undefined : ttlOf(rawTtlMs)
+  if (ttlMs === undefined && (rawTtlMs !== undefined || before.op === 'touch')) return undefined
   const { key } = before
   switch (before.op) {
     case 'put': {
@@ -215,12 +216,12 @@ function rewriteOne(before: Write, after: Partial<Write> | null | undefined): Wr
 }
 
 /**
- * Returns a TTL in whole milliseconds, at least 1. Returns undefined unless `found` is a number above 0 and at most a
- * hundred years. These are the same bounds as for the TTL of a call.
+ * Returns a TTL in whole milliseconds, at least 1. Returns undefined unless `rawTtlMs` is a number above 0 and at
+ * most a hundred years. These are the same bounds as for the TTL of a call.
  */
-function ttlOf(found: unknown): number | undefined {
-  const isTtl = typeof found === 'number' && found > 0 && found <= MAX_TTL_SECONDS * 1000
-  return isTtl ? Math.max(1, Math.round(found)) : undefined
+function ttlOf(rawTtlMs: unknown): number | undefined {
+  const isTtl = typeof rawTtlMs === 'number' && rawTtlMs > 0 && rawTtlMs <= MAX_TTL_SECONDS * 1000
+  return isTtl ? Math.max(1, Math.round(rawTtlMs)) : undefined
 }
 
 /**
@@ -244,12 +245,12 @@ function refusalOf(tap: Tap, error: unknown): Error {
     if (error.details?.['plugin'] !== undefined || Object.isFrozen(error)) return error
     return Object.assign(error, { details: { ...error.details, plugin, hook } })
   }
-  const why = error instanceof Error ? error.message : String(error)
-  return pluginFailed(tap, why, error)
+  const reason = error instanceof Error ? error.message : String(error)
+  return pluginFailed(tap, reason, error)
 }
 
-function pluginFailed({ plugin, hook }: Tap, why: string, cause: unknown): ConcordError {
-  return new ConcordError('PLUGIN_FAILED', `plugin "${plugin}" failed at hook "${hook}": ${why}`, {
+function pluginFailed({ plugin, hook }: Tap, reason: string, cause: unknown): ConcordError {
+  return new ConcordError('PLUGIN_FAILED', `plugin "${plugin}" failed at hook "${hook}": ${reason}`, {
     cause,
     details: { plugin, hook },
   })

@@ -33,7 +33,7 @@ export function unlessCompacted(machine: Machine, result: CommandResult): Comman
   const { revision, results } = result
   const hasReplaced =
     revision <= oldest &&
-    (results.some((one) => 'entry' in one && isReplaced(one.entry)) ||
+    (results.some((opResult) => 'entry' in opResult && isReplaced(opResult.entry)) ||
       ('conflict' in result && isReplaced(result.conflict?.current)))
   return hasReplaced ? refusal('COMPACTED', { revision, oldest }) : result
 }

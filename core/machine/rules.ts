@@ -170,11 +170,11 @@ function notUnique(
   for (const [key, value] of last) {
     if (value === undefined || !key.startsWith(unique.definition.prefix)) continue
     for (const indexKey of uniqueIndexKeysOf(value, unique.definition)) {
-      const slot = unique.owner(users, indexKey, decoded, (one) => !last.has(keyAt(users, one)))
+      const slot = unique.owner(users, indexKey, decoded, (candidate) => !last.has(keyAt(users, candidate)))
       const isDue = slot >= 0 && dueAt(users, slot, clusterTime)
       if (isDue) due.add(slot)
-      const other = slot < 0 || isDue ? taken.get(indexKey) : keyAt(users, slot)
-      if (other !== undefined) return refusal('NOT_UNIQUE', { index, key, other })
+      const ownerKey = slot < 0 || isDue ? taken.get(indexKey) : keyAt(users, slot)
+      if (ownerKey !== undefined) return refusal('NOT_UNIQUE', { index, key, other: ownerKey })
       taken.set(indexKey, key)
     }
   }

@@ -81,13 +81,23 @@ export function checkSettings(
   bounds: SettingBounds = SETTING_BOUNDS,
 ): UnsupportedByThisNode | undefined {
   for (const [name, value] of Object.entries(values)) {
-    const found = typeof value === 'object' ? 'an object' : String(value)
+    const valueText = typeof value === 'object' ? 'an object' : String(value)
     if (!Object.hasOwn(bounds, name)) {
-      return new UnsupportedByThisNode({ kind: 'setting', name, found, supported: 'no such setting' })
+      return new UnsupportedByThisNode({
+        kind: 'setting',
+        name,
+        found: valueText,
+        supported: 'no such setting',
+      })
     }
     const [least, most] = bounds[name]!
     if (typeof value === 'number' && Number.isInteger(value) && value >= least && value <= most) continue
-    return new UnsupportedByThisNode({ kind: 'setting', name, found, supported: `${least} to ${most}` })
+    return new UnsupportedByThisNode({
+      kind: 'setting',
+      name,
+      found: valueText,
+      supported: `${least} to ${most}`,
+    })
   }
   return undefined
 }

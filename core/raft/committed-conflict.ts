@@ -52,12 +52,12 @@ export function commitRecord(raft: RaftState): CommitRecord | undefined {
 }
 
 /**
- * Throws `CommittedConflict` if the leader's entry `theirs` has another term than the entry that this node knows as
+ * Throws `CommittedConflict` if `leaderEntry` has another term than the entry that this node knows as
  * committed at that index.
  */
-export function checkCommitted(raft: RaftState, leader: NodeId, theirs: EntryId): void {
+export function checkCommitted(raft: RaftState, leader: NodeId, leaderEntry: EntryId): void {
   const { log } = raft
-  const { index, term } = theirs
+  const { index, term } = leaderEntry
   if (index > knownCommit(raft)) return
   const ours = termAt(log, index)
   // The term of a compacted entry is not in the log any more, but it cannot be above the term of the base.
@@ -76,12 +76,13 @@ export function checkHistory(
   from: NodeId,
   message: AppendEntries | InstallSnapshot,
 ): boolean {
-  const { termStarts: theirs, term } = message
-  if (theirs === undefined) return true
-  const index = term < raft.term ? conflictWithStale(raft, message, theirs) : conflictWith(raft, theirs)
+  const { termStarts: leaderStarts, term } = message
+  if (leaderStarts === undefined) return true
+  const index =
+    term < raft.term ? conflictWithStale(raft, message, leaderStarts) : conflictWith(raft, leaderStarts)
   if (index === undefined) {
     // The histories agree, so the leader's list can supply old term starts that this node lacks.
-    if (term >= raft.term && !knowsBase(raft)) adoptTermStarts(raft.log, theirs)
+    if (term >= raft.term && !knowsBase(raft)) adoptTermStarts(raft.log, leaderStarts)
     return true
   }
   const leader = leaderOf(raft)
@@ -93,10 +94,11 @@ export function checkHistory(
 const knowsBase = ({ log }: RaftState): boolean => (log.termStarts[0]?.index ?? Infinity) <= log.base.index
 
 /** Returns the index of a conflict with a leader of this term or a later one, or undefined if none is found. */
-function conflictWith(raft: RaftState, theirs: readonly TermStart[]): Index | undefined {
+function conflictWith(raft: RaftState, leaderStarts: readonly TermStart[]): Index | undefined {
   const committed = knownCommit(raft)
-  if (differsAt(raft, theirs, committed)) return firstDifference(raft.log.termStarts, theirs, committed)
-  return reusedTerm(raft.log.termStarts, theirs, committed)
+  if (differsAt(raft, leaderStarts, committed))
+    return firstDifference(raft.log.termStarts, leaderStarts, committed)
+  return reusedTerm(raft.log.termStarts, leaderStarts, committed)
 }
 
 /**
@@ -109,12 +111,12 @@ function conflictWith(raft: RaftState, theirs: readonly TermStart[]): Index | un
 function conflictWithStale(
   raft: RaftState,
   message: AppendEntries | InstallSnapshot,
-  theirs: readonly TermStart[],
+  leaderStarts: readonly TermStart[],
 ): Index | undefined {
   const theirCommit = message.type === 'appendEntries' ? message.commitIndex : message.meta.index
   const committed = Math.min(knownCommit(raft), theirCommit)
-  return differsAt(raft, theirs, committed)
-    ? firstDifference(raft.log.termStarts, theirs, committed)
+  return differsAt(raft, leaderStarts, committed)
+    ? firstDifference(raft.log.termStarts, leaderStarts, committed)
     : undefined
 }
 
@@ -122,27 +124,31 @@ function conflictWithStale(
  * Whether the leader's log provably has another entry at `index` than this log, or no entry. Compares the term starts
  * if both lists reach back to `index`, and otherwise only the terms.
  */
-function differsAt({ log }: RaftState, theirs: readonly TermStart[], index: Index): boolean {
-  const own = startAt(log.termStarts, index)
-  const other = startAt(theirs, index)
-  if (own !== undefined && other !== undefined) return !isSameStart(own, other)
-  const term = own?.term ?? termAt(log, index)
+function differsAt({ log }: RaftState, leaderStarts: readonly TermStart[], index: Index): boolean {
+  const localStart = startAt(log.termStarts, index)
+  const leaderStart = startAt(leaderStarts, index)
+  if (localStart !== undefined && leaderStart !== undefined) return !isSameStart(localStart, leaderStart)
+  const term = localStart?.term ?? termAt(log, index)
   if (typeof term !== 'number') return false
-  // `other` is undefined if the leader's list begins after `index`. Say that the list begins with term 5. The leader's
-  // entry at `index` then has a term below 5, so the entries differ if this node's has term 5 or later.
-  return other === undefined ? (theirs[0]?.term ?? Infinity) <= term : other.term !== term
+  // `leaderStart` is undefined if the leader's list begins after `index`. Say that the list begins with term 5.
+  // The leader's entry at `index` then has a term below 5, so the entries differ if this node's has term 5 or later.
+  return leaderStart === undefined ? (leaderStarts[0]?.term ?? Infinity) <= term : leaderStart.term !== term
 }
 
 /**
  * Finds where the logs diverge: the first index at which one list has a term start that the other lacks. Only the range
  * that both lists cover is compared. Returns `through` if there is no difference before that index.
  */
-function firstDifference(own: readonly TermStart[], theirs: readonly TermStart[], through: Index): Index {
-  const from = Math.max(own[0]?.index ?? Infinity, theirs[0]?.index ?? Infinity)
+function firstDifference(
+  localStarts: readonly TermStart[],
+  leaderStarts: readonly TermStart[],
+  through: Index,
+): Index {
+  const from = Math.max(localStarts[0]?.index ?? Infinity, leaderStarts[0]?.index ?? Infinity)
   const onlyIn = (some: readonly TermStart[], others: readonly TermStart[]): Index =>
-    some.find((start) => start.index >= from && !others.some((other) => isSameStart(start, other)))?.index ??
-    through
-  return Math.min(through, onlyIn(own, theirs), onlyIn(theirs, own))
+    some.find((start) => start.index >= from && !others.some((otherStart) => isSameStart(start, otherStart)))
+      ?.index ?? through
+  return Math.min(through, onlyIn(localStarts, leaderStarts), onlyIn(leaderStarts, localStarts))
 }
 
 /**
@@ -153,14 +159,14 @@ function firstDifference(own: readonly TermStart[], theirs: readonly TermStart[]
  * may have been committed just before this node last stopped.
  */
 function reusedTerm(
-  own: readonly TermStart[],
-  theirs: readonly TermStart[],
+  localStarts: readonly TermStart[],
+  leaderStarts: readonly TermStart[],
   committed: Index,
 ): Index | undefined {
-  for (let at = own.length - 1; at >= 0 && own[at]!.index > committed; at--) {
-    const start = own[at]!
-    const other = theirs.findLast(({ term }) => term === start.term)
-    if (other !== undefined && !isSameStart(start, other)) return start.index
+  for (let at = localStarts.length - 1; at >= 0 && localStarts[at]!.index > committed; at--) {
+    const start = localStarts[at]!
+    const leaderStart = leaderStarts.findLast(({ term }) => term === start.term)
+    if (leaderStart !== undefined && !isSameStart(start, leaderStart)) return start.index
   }
   return undefined
 }

@@ -131,15 +131,15 @@ function endOfRoom({ log, room }: RaftState, entries: readonly Entry[], at: numb
 export function dropEntriesWithoutRoom(raft: RaftState): void {
   const { log, role, room, persisting } = raft
   if (room.entryBytes === Infinity || role.kind !== 'follower' || persisting !== null) return
-  const kept = Math.max(
+  const lastKeptIndex = Math.max(
     lastWithin(log, room.entryBytes),
     raft.commitIndex,
     log.snapshot.index,
     log.base.index,
   )
-  if (kept >= lastIndex(log)) return
-  truncate(log, kept + 1)
-  role.receivedIndex = Math.min(role.receivedIndex, kept)
+  if (lastKeptIndex >= lastIndex(log)) return
+  truncate(log, lastKeptIndex + 1)
+  role.receivedIndex = Math.min(role.receivedIndex, lastKeptIndex)
 }
 
 /**

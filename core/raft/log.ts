@@ -165,10 +165,13 @@ export function termAt(log: Log, index: Index): Term | 'compacted' | 'missing' {
   return log.entries[index - log.base.index - 1]?.term ?? 'missing'
 }
 
-/** Whether a candidate's log, which ends with the entry `theirs`, is at least as up to date as this log (3.6.1). */
-export function isUpToDate(log: Log, theirs: EntryId): boolean {
-  const ours = lastId(log)
-  return theirs.term > ours.term || (theirs.term === ours.term && theirs.index >= ours.index)
+/** Whether a candidate's log, which ends with `candidateLast`, is at least as up to date as this log (3.6.1). */
+export function isUpToDate(log: Log, candidateLast: EntryId): boolean {
+  const localLast = lastId(log)
+  return (
+    candidateLast.term > localLast.term ||
+    (candidateLast.term === localLast.term && candidateLast.index >= localLast.index)
+  )
 }
 
 /** Appends entries that follow the last one. */
@@ -200,8 +203,8 @@ function misplaced(entry: Entry, previous: EntryId): never {
  */
 export function truncate(log: Log, from: Index): void {
   assert(from > log.snapshot.index && from > log.base.index, `truncating a snapshot's entry ${from}`)
-  const kept = from - log.base.index - 1
-  log.entries.length = Math.min(log.entries.length, kept)
+  const keptCount = from - log.base.index - 1
+  log.entries.length = Math.min(log.entries.length, keptCount)
   log.ends.length = log.entries.length
   if (log.stagedIndex >= from) {
     log.truncateFrom = Math.min(log.truncateFrom ?? from, from)

@@ -113,9 +113,14 @@ function changeTo(
   learners: readonly NodeId[],
   news: Readonly<Record<NodeId, MemberInfo>> = {},
 ): MembershipChange {
-  const known = Object.entries({ ...membership.members, ...news })
+  const memberEntries = Object.entries({ ...membership.members, ...news })
   const stays = (id: NodeId) => voters.includes(id) || learners.includes(id)
-  return { expected: index, voters, learners, members: Object.fromEntries(known.filter(([id]) => stays(id))) }
+  return {
+    expected: index,
+    voters,
+    learners,
+    members: Object.fromEntries(memberEntries.filter(([id]) => stays(id))),
+  }
 }
 
 // ---------------------------------------------------------------------------------------- the policy
@@ -161,14 +166,14 @@ function replacementDue(
   return undefined
 }
 
-/** Whether `id` joined after `other`. New learners are added at the end of the list. */
-const isLater = (learners: readonly NodeId[], id: NodeId, other: NodeId) =>
-  learners.indexOf(id) > learners.indexOf(other)
+/** Whether `id` joined after `otherId`. New learners are added at the end of the list. */
+const isLater = (learners: readonly NodeId[], id: NodeId, otherId: NodeId) =>
+  learners.indexOf(id) > learners.indexOf(otherId)
 
 /** Other members of the same name. */
 function namesakes({ voters, learners, members }: Membership, id: NodeId): NodeId[] {
   const name = members[id]?.name
-  return [...voters, ...learners].filter((other) => other !== id && members[other]?.name === name)
+  return [...voters, ...learners].filter((otherId) => otherId !== id && members[otherId]?.name === name)
 }
 
 /**

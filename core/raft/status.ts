@@ -128,16 +128,16 @@ export function durableEnd({ log }: RaftState): EntryId {
  * Only acknowledgements to this leader in its current term count. The map is empty on a node that does not lead.
  */
 export function committedOn(raft: RaftState): ReadonlyMap<NodeId, EntryId> {
-  const kept = new Map<NodeId, EntryId>()
+  const entryByMember = new Map<NodeId, EntryId>()
   const { role, log, commitIndex, config } = raft
-  if (role.kind !== 'leader') return kept
+  if (role.kind !== 'leader') return entryByMember
   const note = (id: NodeId, index: Index): void => {
     const entry = entryAt(raft, Math.min(index, commitIndex))
-    if (entry !== undefined && entry.index > 0) kept.set(id, entry)
+    if (entry !== undefined && entry.index > 0) entryByMember.set(id, entry)
   }
   note(config.id, log.durableIndex)
   for (const { id, matchIndex } of role.peers.values()) note(id, matchIndex)
-  return kept
+  return entryByMember
 }
 
 /** Returns the index and term of an entry, or undefined if the log does not know its term. */

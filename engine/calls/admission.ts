@@ -353,8 +353,8 @@ export class Admission {
   headerOf(actor: string | undefined, permissions: PermissionsRevision): Header {
     if (this.#headersUnder !== permissions) this.#headers.clear()
     this.#headersUnder = permissions
-    const known = this.#headers.get(actor)
-    if (known !== undefined) return known
+    const cachedHeader = this.#headers.get(actor)
+    if (cachedHeader !== undefined) return cachedHeader
     if (this.#headers.size >= MAX_HEADERS) this.#headers.clear()
     const header = sharedHeader({ space: USERS, actor, permissions })
     this.#headers.set(actor, header)
@@ -365,10 +365,10 @@ export class Admission {
   traceOf(operation: string, call: Call): string | undefined {
     const { options, record } = call
     const { caller } = call.origin ?? call
-    const given = this.#traces
+    const hookTrace = this.#traces
       ? this.#hooks.trace.call({ call: record?.call, operation, options, caller })
       : undefined
-    return given ?? record?.trace
+    return hookTrace ?? record?.trace
   }
 
   /** Returns the compressor for the values of a write, or undefined if they are not to be compressed. */
@@ -391,8 +391,8 @@ export class Admission {
     request: CallRequest,
     writes: readonly Write[],
   ): readonly Write[] | Promise<readonly Write[]> {
-    const given = { ...request, writes }
-    const rewritten = this.#transformed?.callWrite(given) ?? callWrite(this.#hooks, given)
+    const writeRequest = { ...request, writes }
+    const rewritten = this.#transformed?.callWrite(writeRequest) ?? callWrite(this.#hooks, writeRequest)
     return rewritten instanceof Promise ? rewritten.then((late) => late.writes) : rewritten.writes
   }
 

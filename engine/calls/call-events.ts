@@ -115,10 +115,11 @@ export interface BegunCall {
   /**
    * Reports the end of the call.
    *
-   * @param how its error or result. A write adds its `revision`, and a stream the number of `records` that were read.
+   * @param ending its error or result. A write adds its `revision`, and a stream the number of `records` that were
+   *   read.
    */
   readonly ended: (
-    how: Partial<Pick<Finished, 'revision' | 'records'>> & {
+    ending: Partial<Pick<Finished, 'revision' | 'records'>> & {
       readonly error?: unknown
       readonly result?: unknown
     },
@@ -168,15 +169,15 @@ export class CallEvents {
     return this.#telemetry.tracer?.call(operation, caller, within)
   }
 
-  /** Whether any event of a call has listeners. @param own the specific event of its operation. */
-  isWanted(own?: CoreEvent<object>): boolean {
-    return this.#started.isWanted || this.#finished.isWanted || own?.isWanted === true
+  /** Whether any event of a call has listeners. @param operationEvent the specific event of its operation. */
+  isWanted(operationEvent?: CoreEvent<object>): boolean {
+    return this.#started.isWanted || this.#finished.isWanted || operationEvent?.isWanted === true
   }
 
   /** Returns the specific event of one of the store's own calls, such as `api.put`. */
   own(name: ApiEvent): CoreEvent<object> {
-    const known = this.#own.get(name)
-    if (known !== undefined) return known
+    const cachedEvent = this.#own.get(name)
+    if (cachedEvent !== undefined) return cachedEvent
     const event = this.#telemetry.event(name) as CoreEvent<object>
     this.#own.set(name, event)
     return event

@@ -187,40 +187,40 @@ export function checkCall(
 function checkGiven(
   rules: CallRules,
   defaults: StoreDefaults,
-  given: CopiedOptions,
+  callOptions: CopiedOptions,
   allowed: ReadonlySet<string>,
   start: ReportedStart | undefined,
 ): Call {
-  for (const name of Object.keys(given)) {
+  for (const name of Object.keys(callOptions)) {
     if (rules.pluginOptions.has(name)) {
       // Copy a plugin's option deeply, so that the caller cannot change it later. The built-in options that hold
       // objects with data, `guard` and `expected`, are copied elsewhere.
-      if (typeof given[name] === 'object')
-        (given as Record<string, unknown>)[name] = copyArgument(given[name])
+      if (typeof callOptions[name] === 'object')
+        (callOptions as Record<string, unknown>)[name] = copyArgument(callOptions[name])
       continue
     }
     if (allowed.has(name)) continue
     if (!isIgnoredToken(rules, name)) throw unknownOption(name, allowed, rules.off)
-    if (given[name] === undefined) continue
+    if (callOptions[name] === undefined) continue
     // A number is probably a lock's fencing token, mistaken for this option. Ignoring it would leave the write
     // unprotected.
-    if (typeof given[name] === 'number')
-      throw invalidOption(name, given[name], 'a string; a lock protects a write by its guard')
+    if (typeof callOptions[name] === 'number')
+      throw invalidOption(name, callOptions[name], 'a string; a lock protects a write by its guard')
     rules.onIgnoredToken?.()
   }
-  const { minRevision = 0, requestId, signal = defaults.signal } = given
-  const timeoutMs = given.timeoutMs ?? defaults.timeoutMs ?? rules.timeoutMs
-  const consistency = given.consistency ?? defaults.consistency ?? rules.consistency
+  const { minRevision = 0, requestId, signal = defaults.signal } = callOptions
+  const timeoutMs = callOptions.timeoutMs ?? defaults.timeoutMs ?? rules.timeoutMs
+  const consistency = callOptions.consistency ?? defaults.consistency ?? rules.consistency
   checkTypes({ timeoutMs, consistency, minRevision, requestId, signal })
-  const guard = combineGuards(guardIn(rules, given.guard), guardIn(rules, defaults.guard))
-  const merged = defaults === NO_DEFAULTS ? given : mergeOptions(defaults, given)
+  const guard = combineGuards(guardIn(rules, callOptions.guard), guardIn(rules, defaults.guard))
+  const merged = defaults === NO_DEFAULTS ? callOptions : mergeOptions(defaults, callOptions)
   const options: CopiedOptions = guard === undefined ? merged : { ...merged, guard }
   const caller = rules.caller ?? 'application'
   return {
     deadlineMs: (start?.startedMs ?? rules.nowMs()) + timeoutMs,
     signal,
     consistency,
-    ownConsistency: given.consistency,
+    ownConsistency: callOptions.consistency,
     minRevision,
     requestId,
     guard,
@@ -236,10 +236,13 @@ function checkGiven(
  * default. Otherwise a wrapper that passes on an optional argument could gain permissions, write without its lock, or miss
  * the abort of its store's signal.
  */
-export function mergeOptions(defaults: StoreDefaults, given: object | undefined): CopiedOptions {
-  // This also runs for calls with invalid options. If `given` is a string, spreading it would add a field per
+export function mergeOptions(defaults: StoreDefaults, options: object | undefined): CopiedOptions {
+  // This also runs for calls with invalid options. If `options` is a string, spreading it would add a field per
   // character.
-  const merged: Record<string, unknown> = { ...defaults, ...(typeof given === 'object' ? given : undefined) }
+  const merged: Record<string, unknown> = {
+    ...defaults,
+    ...(typeof options === 'object' ? options : undefined),
+  }
   for (const name in defaults)
     if (merged[name] === undefined) merged[name] = (defaults as CopiedOptions)[name]
   return merged
@@ -249,9 +252,9 @@ export function mergeOptions(defaults: StoreDefaults, given: object | undefined)
  * Validates the option `guard`. A plugin may declare an option of the same name. In that case a value without
  * `createRevision` is taken to be the plugin's, and is no guard.
  */
-function guardIn({ pluginOptions }: CallRules, given: unknown): Guards | undefined {
-  if (given === undefined) return undefined
-  return pluginOptions.has('guard') && !('createRevision' in Object(given)) ? undefined : checkGuard(given)
+function guardIn({ pluginOptions }: CallRules, input: unknown): Guards | undefined {
+  if (input === undefined) return undefined
+  return pluginOptions.has('guard') && !('createRevision' in Object(input)) ? undefined : checkGuard(input)
 }
 
 /** Copies the options. Throws `INVALID_OPTION` if they are no object, with a hint that depends on `allowed`. */
@@ -276,13 +279,13 @@ export function checkInnerCall(
 ): CopiedOptions {
   if (options === undefined || (typeof collection === 'object' && Symbol.iterator in Object(collection)))
     return {}
-  const given = copyOf(options, allowed)
-  for (const name of Object.keys(given))
-    if (!allowed.has(name) && given[name] !== undefined) throw unknownOption(name, allowed, undefined)
-  const { timeoutMs = 1, consistency = 'leader', minRevision = 0, signal } = given
+  const copiedOptions = copyOf(options, allowed)
+  for (const name of Object.keys(copiedOptions))
+    if (!allowed.has(name) && copiedOptions[name] !== undefined) throw unknownOption(name, allowed, undefined)
+  const { timeoutMs = 1, consistency = 'leader', minRevision = 0, signal } = copiedOptions
   checkTypes({ timeoutMs, consistency, minRevision, signal })
   throwIfAborted({ signal })
-  return given
+  return copiedOptions
 }
 
 /** Checks what follows the key of a synchronous read, as in `local.get`. A number is the position of a callback. */
@@ -297,15 +300,16 @@ export function checkLocalRead(options: unknown, collection: unknown): void {
  * Returns a hint for a caller who has passed a TTL, an amount or a prefix in place of the options, as other stores take
  * them. It also recognizes Redis's `'EX', 60`.
  */
-function asOption(given: unknown, allowed: ReadonlySet<string>): string {
-  if (typeof given === 'number') {
+function asOption(argument: unknown, allowed: ReadonlySet<string>): string {
+  if (typeof argument === 'number') {
     const meant = ['by', 'ttl'].find((name) => allowed.has(name))
-    return meant === undefined ? '' : ` Write { ${meant}: ${describe(given)} }`
+    return meant === undefined ? '' : ` Write { ${meant}: ${describe(argument)} }`
   }
-  if (typeof given !== 'string') return ''
-  if (allowed.has('prefix')) return ` Write { prefix: ${describe(given)} }`
-  const isTtl = allowed.has('ttl') && (secondsIn(given) !== undefined || optionElsewhere(given) === 'ttl')
-  return isTtl ? ` Write { ttl: ${secondsIn(given) ?? 'SECONDS'} }` : ''
+  if (typeof argument !== 'string') return ''
+  if (allowed.has('prefix')) return ` Write { prefix: ${describe(argument)} }`
+  const isTtl =
+    allowed.has('ttl') && (secondsIn(argument) !== undefined || optionElsewhere(argument) === 'ttl')
+  return isTtl ? ` Write { ttl: ${secondsIn(argument) ?? 'SECONDS'} }` : ''
 }
 
 function unknownOption(
@@ -339,7 +343,7 @@ function unknownOption(
 function ofConditionalWrite(name: string, allowed: ReadonlySet<string>): string {
   const option = OPTIONS.putIf.has(name) ? name : optionElsewhere(name)
   const isCondition = option !== undefined && OPTIONS.putIf.has(option) && !OPTIONS.put.has(option)
-  return isCondition && WRITE_OPTIONS.every((each) => allowed.has(each))
+  return isCondition && WRITE_OPTIONS.every((writeOption) => allowed.has(writeOption))
     ? `. "${option}" is an option of putIf${OPTIONS.deleteIf.has(option) ? ' and deleteIf' : ''}`
     : ''
 }
@@ -350,8 +354,8 @@ const dot = (sentence: string): string => (sentence === '' ? '' : `.${sentence}`
 const ownerOf = (option: string, off: OffPlugins | undefined): string | undefined =>
   off !== undefined && Object.hasOwn(off.options, option) ? off.options[option] : undefined
 
-function checkTypes(given: Readonly<Record<string, unknown>>): void {
-  const { timeoutMs, consistency, minRevision, requestId, signal } = given
+function checkTypes(options: Readonly<Record<string, unknown>>): void {
+  const { timeoutMs, consistency, minRevision, requestId, signal } = options
   if (!(typeof timeoutMs === 'number' && timeoutMs >= 1 && timeoutMs <= MAX_TIMEOUT_MS)) {
     const hint = dot(numberHint(timeoutMs, 'milliseconds'))
     throw invalidOption('timeoutMs', timeoutMs, `a number from 1 to ${MAX_TIMEOUT_MS}${hint}`)
@@ -365,13 +369,13 @@ function checkTypes(given: Readonly<Record<string, unknown>>): void {
 }
 
 /** Checks the fields, not the class, because jsdom has its own `AbortSignal`. */
-function isSignal(given: unknown): boolean {
-  const { aborted, addEventListener } = Object(given) as Partial<AbortSignal>
+function isSignal(input: unknown): boolean {
+  const { aborted, addEventListener } = Object(input) as Partial<AbortSignal>
   return typeof aborted === 'boolean' && typeof addEventListener === 'function'
 }
 
-export const invalidOption = (option: string, found: unknown, expected: string): ConcordError =>
-  invalidArgument(option, found, expected, { code: 'INVALID_OPTION' })
+export const invalidOption = (option: string, input: unknown, expected: string): ConcordError =>
+  invalidArgument(option, input, expected, { code: 'INVALID_OPTION' })
 
 /**
  * Pass this to `invalidArgument` or `checkFields` to get an error without `details`.
@@ -379,26 +383,31 @@ export const invalidOption = (option: string, found: unknown, expected: string):
 export const NO_DETAILS = { details: null } as const
 
 /**
- * Returns the defaults for `store.with(given)`, where `current` are the defaults of `store`. They are copied and
+ * Returns the defaults for `store.with(newDefaults)`, where `current` are the defaults of `store`. They are copied and
  * checked here, once, instead of in every call.
  *
  * Two internal requests also arrive through `with`. `REPORT_LIMITS` asks for the store's default timeout and signal,
  * and `NO_GUARD` removes the store's guards.
  */
-export function checkDefaults(rules: CallRules, current: StoreDefaults, given: StoreDefaults): StoreDefaults {
-  const report = (given as LimitsRequest | undefined)?.[REPORT_LIMITS]
+export function checkDefaults(
+  rules: CallRules,
+  current: StoreDefaults,
+  newDefaults: StoreDefaults,
+): StoreDefaults {
+  const report = (newDefaults as LimitsRequest | undefined)?.[REPORT_LIMITS]
   if (report !== undefined) {
     report({ timeoutMs: current.timeoutMs ?? rules.timeoutMs, signal: current.signal })
     return current
   }
-  if ((given?.guard as unknown) === NO_GUARD) {
+  if ((newDefaults?.guard as unknown) === NO_GUARD) {
     const { guard, ...others } = current
     return guardIn(rules, guard) === undefined ? current : others
   }
-  const outer = given?.guard === undefined ? NO_DEFAULTS : { guard: current.guard }
-  const { options } = checkCall(rules, outer, given, OPTIONS.with)
+  const outer = newDefaults?.guard === undefined ? NO_DEFAULTS : { guard: current.guard }
+  const { options } = checkCall(rules, outer, newDefaults, OPTIONS.with)
   // `checkCall` has copied the options already.
-  const merged = current === NO_DEFAULTS && given !== undefined ? options : mergeOptions(current, options)
+  const merged =
+    current === NO_DEFAULTS && newDefaults !== undefined ? options : mergeOptions(current, options)
   // Give the token a holder, an object under which the plugin `auth` caches the token's lookup. If the store is made
   // from the options of a call that has a holder already, it keeps that holder.
   if ('token' in options && !(TOKEN_HOLDER in options)) Object.assign(merged, { [TOKEN_HOLDER]: {} })
@@ -448,9 +457,9 @@ function isRequestId(value: unknown): value is string {
 }
 
 /** @throws `BATCH_TOO_LARGE` */
-export function checkCount({ length }: readonly unknown[], what: string, limit: number): void {
+export function checkCount({ length }: readonly unknown[], listName: string, limit: number): void {
   if (length <= limit) return
-  const text = `${what}: found ${length}, expected at most ${limit} in one call`
+  const text = `${listName}: found ${length}, expected at most ${limit} in one call`
   throw new ConcordError('BATCH_TOO_LARGE', text, { details: { found: length, limit } })
 }
 
@@ -462,24 +471,26 @@ export function checkCount({ length }: readonly unknown[], what: string, limit: 
  */
 export function checkList<Item, Out>(
   list: readonly Item[],
-  what: string,
+  listName: string,
   limit: number,
   check: (item: Item, index: number) => Out,
 ): Out[] {
-  if (!Array.isArray(list)) throw invalidArgument(what, list, 'an array', NO_DETAILS)
-  checkCount(list, what, limit)
+  if (!Array.isArray(list)) throw invalidArgument(listName, list, 'an array', NO_DETAILS)
+  checkCount(list, listName, limit)
   return list.map((item, index) => {
     try {
       return check(item, index)
     } catch (error) {
-      if (ConcordError.is(error)) throw atItem(error, index, what)
+      if (ConcordError.is(error)) throw atItem(error, index, listName)
       throw error
     }
   })
 }
 
-function atItem(error: ConcordError, index: number, what: string): ConcordError {
-  const message = error.message.startsWith(`${what}[`) ? error.message : `${what}[${index}]: ${error.message}`
+function atItem(error: ConcordError, index: number, listName: string): ConcordError {
+  const message = error.message.startsWith(`${listName}[`)
+    ? error.message
+    : `${listName}[${index}]: ${error.message}`
   return new ConcordError(error.code, message, { details: { ...error.details, index } })
 }
 
@@ -488,8 +499,9 @@ const ENTRY_FIELDS = [...PUT_FIELDS, 'revision', 'createRevision', 'version']
 const TOUCH_FIELDS = ['key', 'ttl']
 
 /** Refuses unknown fields, like `checkFields`, but builds no label and no list of fields for a valid item. */
-function checkItemFields(item: object, known: readonly string[], index: number): void {
-  for (const name in item) if (!known.includes(name)) checkFields(item, known, `items[${index}]`, NO_DETAILS)
+function checkItemFields(item: object, fieldNames: readonly string[], index: number): void {
+  for (const name in item)
+    if (!fieldNames.includes(name)) checkFields(item, fieldNames, `items[${index}]`, NO_DETAILS)
 }
 
 /**

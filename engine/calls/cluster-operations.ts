@@ -56,7 +56,7 @@ async function operate(
   )
 }
 
-const named = (found: unknown): string | undefined => (typeof found === 'string' ? found : undefined)
+const named = (input: unknown): string | undefined => (typeof input === 'string' ? input : undefined)
 
 /** Declares a method that takes the name of a member, and has the leader remove, promote or demote that member. */
 const ofMember = (name: string, kind: 'remove' | 'promote' | 'demote'): StoreOperation =>
@@ -252,7 +252,7 @@ async function withCurrentPermissions<R>(
 async function continueInBackground<R>(
   log: ReplicatedLog,
   call: Call,
-  what: string,
+  subject: string,
   work: () => Promise<R>,
 ): Promise<R> {
   throwIfAborted(call)
@@ -264,7 +264,7 @@ async function continueInBackground<R>(
     const options = { outcome: 'unknown', retryable: true } as const
     throw new ConcordError(
       'TIMEOUT',
-      `${what} did not finish in time; it continues in the background`,
+      `${subject} did not finish in time; it continues in the background`,
       options,
     )
   }
@@ -272,15 +272,15 @@ async function continueInBackground<R>(
 
 function checkMember(member: unknown): string {
   if (typeof member === 'string' && member !== '' && member.isWellFormed()) return member
-  const why = `found ${describe(member)}, expected the name of a member`
-  throw new ConcordError('INVALID_ARGUMENT', why, { details: { field: 'member' } })
+  const message = `found ${describe(member)}, expected the name of a member`
+  throw new ConcordError('INVALID_ARGUMENT', message, { details: { field: 'member' } })
 }
 
 function checkAddress(address: unknown): string {
   const port = typeof address === 'string' ? Number(/^[^\s/]+:(\d{1,5})$/.exec(address)?.[1]) : Number.NaN
   if (port > 0 && port < 65_536) return address as string
-  const why = `found ${describe(address)}, expected host:port, where the node listens for peers`
-  throw new ConcordError('INVALID_ARGUMENT', why, { details: { field: 'address' } })
+  const message = `found ${describe(address)}, expected host:port, where the node listens for peers`
+  throw new ConcordError('INVALID_ARGUMENT', message, { details: { field: 'address' } })
 }
 
 function checkPluginName(plugin: unknown): void {

@@ -32,7 +32,7 @@ export function withCursor(error: unknown, cursor: Key | undefined): unknown {
 export function restrictedStatus(status: Status, users: Keyspace, prefixes: readonly string[]): Status {
   const distinct = [...new Set(prefixes)]
   const outermost = distinct.filter(
-    (one) => !distinct.some((other) => other !== one && one.startsWith(other)),
+    (prefix) => !distinct.some((otherPrefix) => otherPrefix !== prefix && prefix.startsWith(otherPrefix)),
   )
   const keys = outermost.reduce((sum, prefix) => sum + countKeys(users, prefix), 0)
   return { ...withoutHash(status), keys }

@@ -66,11 +66,11 @@ const ofCondition = (name: Key, options: Call['options']): object => ({
   hasExpected: 'expected' in options,
 })
 /** `keyIn` and `keysIn` find the keys of a call. They accept anything, because the arguments are not validated yet. */
-const keyIn = (found: unknown): Key | undefined => (typeof found === 'string' ? found : undefined)
+const keyIn = (input: unknown): Key | undefined => (typeof input === 'string' ? input : undefined)
 const keysIn = (list: readonly unknown[]): readonly Key[] | undefined =>
   Array.isArray(list) ? list.flatMap((item) => keyIn(item) ?? keyIn(Object(item)['key']) ?? []) : undefined
 const checkKeys = (_: unknown, keys: readonly Key[]): void =>
-  void checkList(keys, 'keys', Infinity, (one) => checkKey(one))
+  void checkList(keys, 'keys', Infinity, (key) => checkKey(key))
 
 /**
  * The most items that one call may have. It is a setting of the cluster, and the machine checks it again when it
@@ -90,13 +90,13 @@ const writeLimit = (backend: Backend, call: Call): number =>
 const writeBatch = (
   backend: Backend,
   name: string,
-  what: 'items' | 'keys',
+  listName: 'items' | 'keys',
   writes: readonly Write[],
   call: Call,
 ): Promise<OpResult[]> => {
   if (writes.length === 0) return Promise.resolve([])
   const checkLimit = (): undefined => {
-    checkCount(writes, what, batchLimit(backend))
+    checkCount(writes, listName, batchLimit(backend))
   }
   return write(backend, name, writes, call, encodeBatch, toMany, undefined, checkLimit)
 }
@@ -391,4 +391,4 @@ export function isWritingTxn(request: unknown): boolean {
 }
 
 const hasWrite = (branch: unknown): boolean =>
-  Array.isArray(branch) ? branch.some((one) => Object(one).op !== 'get') : branch !== undefined
+  Array.isArray(branch) ? branch.some((op) => Object(op).op !== 'get') : branch !== undefined

@@ -339,18 +339,18 @@ export class Kv extends StoreMethods {
       return this.#call(span, operation, key, options)
     const report = this.#startReport(operation, event, key, options)
     try {
-      const given =
+      const checkedCall =
         options === undefined && report === undefined ? undefined : this.#check(options, OPTIONS.read, report)
-      report?.checked(given!)
-      const slot = this.#slotNow(checkKey(key), given)
-      if (slot !== undefined && this.#admitsNow(operation, key, given)) {
-        const answer = slot === -1 ? undefined : this.#answerAt(operation, slot, given)
-        if (given !== undefined) noteRevision(given.options, this.#log.machine.revision)
+      report?.checked(checkedCall!)
+      const slot = this.#slotNow(checkKey(key), checkedCall)
+      if (slot !== undefined && this.#admitsNow(operation, key, checkedCall)) {
+        const answer = slot === -1 ? undefined : this.#answerAt(operation, slot, checkedCall)
+        if (checkedCall !== undefined) noteRevision(checkedCall.options, this.#log.machine.revision)
         report?.done(answer)
         report?.flush()
         return slot === -1 ? ABSENT : Promise.resolve(answer)
       }
-      const call = given ?? this.#check(undefined, OPTIONS.read)
+      const call = checkedCall ?? this.#check(undefined, OPTIONS.read)
       const answer = operation.run(this.#backend, call, key as never, undefined as never) as Promise<unknown>
       return observe(answer, report)
     } catch (error) {
@@ -443,9 +443,9 @@ export class Kv extends StoreMethods {
         ? this.#invoke(scope, operation, first, second, third)
         : span.run(() => this.#invoke(scope, operation, first, second, third, span))
     if (operation.effect === 'read') return result
-    const held = this.#parts.hold === undefined ? result : this.#parts.hold(result)
-    if (this.#onChange === undefined) return held
-    const reported = reportChange(held, this.#onChange, scope.write)
+    const heldResult = this.#parts.hold === undefined ? result : this.#parts.hold(result)
+    if (this.#onChange === undefined) return heldResult
+    const reported = reportChange(heldResult, this.#onChange, scope.write)
     if (scope.write !== undefined) scope.write.promise = reported
     return reported
   }
@@ -501,14 +501,14 @@ export class Kv extends StoreMethods {
       caller: this.#caller,
       consistency: this.#consistency,
       within: this.#scope?.within,
-      actorOf: (name, given) => this.#actorOf(name, given),
+      actorOf: (name, options) => this.#actorOf(name, options),
     }
   }
 
   /** Runs an operation of a plugin. */
-  override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
+  override [INVOKE_PLUGIN](name: string, method: PluginMethod, input: unknown): unknown {
     this.#called ??= this.#asCalled()
-    return this.#parts.operations.invoke(name, method, copyOptions(given), this.#called)
+    return this.#parts.operations.invoke(name, method, copyOptions(input), this.#called)
   }
 
   /** Returns a function that turns a stored value into what `get` would return, by running the `read` hooks. */
@@ -534,8 +534,8 @@ export class Kv extends StoreMethods {
     return this.#parts.methods?.isBuiltin(name)
   }
 
-  override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
-    return this.#parts.methods?.call(name, this, given, this.#scope !== undefined)
+  override [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined {
+    return this.#parts.methods?.call(name, this, args, this.#scope !== undefined)
   }
 
   /** Builds the interface through which the code that runs the operations of plugins uses this store. */
@@ -586,9 +586,9 @@ export class Kv extends StoreMethods {
   #actorOf(operation: string, options: object | undefined): string | undefined {
     if (this.#admission.hasNoTaps) return undefined
     const record = callRecord({ name: operation, effect: 'read' }, this.#caller)
-    const given = mergeOptions(this.#defaults, options)
+    const mergedOptions = mergeOptions(this.#defaults, options)
     try {
-      this.#admission.admit(operation, [], { ...this.#plainCall, options: given, record })
+      this.#admission.admit(operation, [], { ...this.#plainCall, options: mergedOptions, record })
     } catch {} // the call has failed with another error already
     return record.actor
   }

@@ -323,9 +323,9 @@ export class ReadBudget {
     }
   }
 
-  #overloaded(what: string): ConcordError {
+  #overloaded(problem: string): ConcordError {
     const { limitBytes } = this
-    const text = `the reads of this node hold all of their ${limitBytes} bytes (limits.readBytes), and ${what}: try again, or read less at a time`
+    const text = `the reads of this node hold all of their ${limitBytes} bytes (limits.readBytes), and ${problem}: try again, or read less at a time`
     return new ConcordError('OVERLOADED', text, { details: { limitBytes } })
   }
 }

@@ -80,9 +80,9 @@ export async function readInSteps<R>(
   // A key may be listed more than once. Read it once, and remember each place in the result that it has to fill.
   const positions = new Map<Key, number[]>()
   for (const [position, key] of keys.entries()) {
-    const known = positions.get(key)
-    if (known === undefined) positions.set(key, [position])
-    else known.push(position)
+    const keyPositions = positions.get(key)
+    if (keyPositions === undefined) positions.set(key, [position])
+    else keyPositions.push(position)
   }
   const { users } = log.machine
   const answers = Array.from<R | undefined>({ length: keys.length })

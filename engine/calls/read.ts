@@ -188,9 +188,12 @@ export async function readAndCompare(
   const compare = (clusterTime: number): void => {
     const { users } = backend.log.machine
     revision = backend.log.machine.revision
-    changed = compared.find((one) => {
-      const slot = find(users, one.key)
-      return one.revision !== (slot === -1 || dueAt(users, slot, clusterTime) ? 0 : revisionAt(users, slot))
+    changed = compared.find((earlierRead) => {
+      const slot = find(users, earlierRead.key)
+      return (
+        earlierRead.revision !==
+        (slot === -1 || dueAt(users, slot, clusterTime) ? 0 : revisionAt(users, slot))
+      )
     })?.key
   }
   const admitting = admitRead(backend, operation, allKeys.map(readAccess), call)

@@ -49,7 +49,7 @@ export class ReportedCall implements Observer {
   constructor(
     store: CalledOn,
     operation: StoreOperation,
-    own: CoreEvent<object> | undefined,
+    operationEvent: CoreEvent<object> | undefined,
     first: unknown,
     options: object | undefined,
     span: FollowedCall | undefined,
@@ -60,10 +60,10 @@ export class ReportedCall implements Observer {
     if (span !== undefined) this.record.trace = span.trace
     if (operation.target !== undefined) this.record.target = operation.target(first as never)
     this.#operation = operation
-    this.#own = own
+    this.#own = operationEvent
     this.#store = store
     // Copy a list, because the specific event reports its length, and the caller may change it before the call ends.
-    this.#first = own?.isWanted === true && Array.isArray(first) ? first.slice() : first
+    this.#first = operationEvent?.isWanted === true && Array.isArray(first) ? first.slice() : first
     this.#options = options
     this.#span = span
     this.startedMs = store.events.start(this.record)
@@ -108,9 +108,9 @@ export class ReportedCall implements Observer {
    */
   #ownEvent(error: unknown): object {
     const { durationMs } = this.record
-    const given = Object(this.#options) as CopiedOptions // may be invalid, if the call is refused
-    const consistency = given.consistency ?? this.#store.consistency
-    const about = this.#operation.describe?.(this.#first as never, given, consistency, this.record)
+    const options = Object(this.#options) as CopiedOptions // may be invalid, if the call is refused
+    const consistency = options.consistency ?? this.#store.consistency
+    const about = this.#operation.describe?.(this.#first as never, options, consistency, this.record)
     return error === undefined
       ? { ...about, result: 'ok', durationMs }
       : { ...about, result: 'error', code: codeOf(error), durationMs }

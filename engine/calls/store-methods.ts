@@ -34,7 +34,7 @@ export interface PluginMethod {
   readonly isStream: boolean
 }
 
-type Method = (...given: unknown[]) => unknown
+type Method = (...args: unknown[]) => unknown
 
 const GROUP = Symbol('group')
 
@@ -51,10 +51,10 @@ abstract class Methods {
   ): Promise<unknown>
 
   /** Runs an operation of a plugin, and returns a promise or a stream. Never throws. */
-  abstract [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown
+  abstract [INVOKE_PLUGIN](name: string, method: PluginMethod, input: unknown): unknown
 
   /** Runs a plugin's method in this process. Returns undefined if the store has none of that name. Never throws. */
-  abstract [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined
+  abstract [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined
 
   /**
    * Whether this store's method of that name comes from a built-in plugin. False if another plugin's method replaces
@@ -68,9 +68,12 @@ abstract class Methods {
    * its properties.
    */
   [GROUP](name: string): object {
-    const known = (this.#groups ??= new Map()).get(name)
-    if (known !== undefined) return known
-    const methods = [...(groups.get(name) ?? [])].map(([own, method]) => [own, method.bind(this)])
+    const cachedGroup = (this.#groups ??= new Map()).get(name)
+    if (cachedGroup !== undefined) return cachedGroup
+    const methods = [...(groups.get(name) ?? [])].map(([methodName, method]) => [
+      methodName,
+      method.bind(this),
+    ])
     const group = Object.fromEntries(methods) as object
     const alone = undotted.get(name)?.bind(this)
     if (alone !== undefined) Object.defineProperties(alone, Object.getOwnPropertyDescriptors(group))
@@ -120,8 +123,8 @@ for (const operation of storeOperations) {
       : this[INVOKE](operation, first, second, joined(third, fourth))
   })
 }
-define('txn', function (this: Methods, what, options) {
-  return this[INVOKE](typeof what === 'function' ? runTxn : txn, what, options)
+define('txn', function (this: Methods, requestOrFn, options) {
+  return this[INVOKE](typeof requestOrFn === 'function' ? runTxn : txn, requestOrFn, options)
 })
 
 /** Has all methods of the store except `entries` and `with`, which subclasses implement. */
@@ -153,20 +156,20 @@ const ofPlugins = new Map<string, PluginMethod>()
  * is not loaded, and from nodes of other versions.
  */
 export function addPluginMethod(name: string, method: PluginMethod): void {
-  const known = ofPlugins.get(name)
-  if (known?.plugin === method.plugin && known.isStream === method.isStream) return
+  const earlierMethod = ofPlugins.get(name)
+  if (earlierMethod?.plugin === method.plugin && earlierMethod.isStream === method.isStream) return
   if (ownNames.has(name.split('.')[0]!)) return
   ofPlugins.set(name, method)
-  define(name, function (this: Methods, ...given) {
+  define(name, function (this: Methods, ...args) {
     const handle = handleMethodOf(name)
     // Return a handle if the built-in method applies. If the store has no method of this name, either the plugin is
     // off, or the name belongs to an operation. A string argument then asks for a handle, because the input of an
     // operation is never a string.
-    if (handle !== undefined && (this[IS_BUILTIN_METHOD](name) ?? typeof given[0] === 'string'))
-      return createHandle(this, name, handle, given)
-    const result = this[INVOKE_METHOD](name, given)
+    if (handle !== undefined && (this[IS_BUILTIN_METHOD](name) ?? typeof args[0] === 'string'))
+      return createHandle(this, name, handle, args)
+    const result = this[INVOKE_METHOD](name, args)
     if (result !== undefined) return result
-    const input = joined(given[0], given[1])
+    const input = joined(args[0], args[1])
     return callWaitingMethod(this, name, input) ?? this[INVOKE_PLUGIN](name, method, input)
   })
 }
@@ -184,8 +187,8 @@ function createHandle(
 ): object {
   const handle: Record<string, Method> = {}
   for (const call of calls) {
-    handle[call] = (...given) =>
-      store[INVOKE_METHOD](name, [id, defaults, call, ...given]) ??
+    handle[call] = (...args) =>
+      store[INVOKE_METHOD](name, [id, defaults, call, ...args]) ??
       store[INVOKE_PLUGIN](name, { plugin, isStream: false }, id)
   }
   return handle
@@ -195,11 +198,11 @@ function createHandle(
  * Redirects a call with `wait: true` to the method that the plugin has registered for it. For example, `schedules.run`
  * is redirected to `schedules.runAndWait`. Returns undefined if the call should go to the operation itself.
  */
-export function callWaitingMethod(store: object, name: string, given: unknown): Promise<unknown> | undefined {
-  if ((given as { readonly wait?: unknown } | null | undefined)?.wait !== true) return undefined
+export function callWaitingMethod(store: object, name: string, input: unknown): Promise<unknown> | undefined {
+  if ((input as { readonly wait?: unknown } | null | undefined)?.wait !== true) return undefined
   const waiting = waitingMethodOf(name)
   if (waiting === undefined || ofPlugins.get(waiting.method)?.plugin !== waiting.plugin) return undefined
-  return (store as Methods)[INVOKE_METHOD](waiting.method, [given])
+  return (store as Methods)[INVOKE_METHOD](waiting.method, [input])
 }
 
 /** Adds the methods of plugins that are off, whose errors say how to turn the plugin on in the config. */
@@ -216,10 +219,10 @@ export function addMethodsOfOffPlugins(off: OffPlugins | undefined): void {
 export function callPlugin(
   store: Store,
   name: string,
-  given: unknown,
+  input: unknown,
   method: PluginMethod | undefined = ofPlugins.get(name),
 ): unknown {
-  if (method !== undefined) return (store as unknown as Methods)[INVOKE_PLUGIN](name, method, given)
+  if (method !== undefined) return (store as unknown as Methods)[INVOKE_PLUGIN](name, method, input)
   const text = `no plugin that is on at this node has the operation ${quote(name)}`
   throw new ConcordError('PLUGIN_NOT_ENABLED', text, { details: { operation: name } })
 }

@@ -131,7 +131,7 @@ function afterTap(tap: WriteTapCall, request: WriteRequest): MaybeLate<WriteRequ
     result = rewritten ?? request
     resolve?.(result)
   })
-  return result ?? new Promise((given) => void (resolve = given))
+  return result ?? new Promise((resolvePromise) => void (resolve = resolvePromise))
 }
 
 /** Returns the first of these plugins whose `write` taps change the value. Each is tried alone on the same value. */
@@ -156,7 +156,7 @@ export const andThen = <T, R>(first: MaybeLate<T>, next: (value: T) => MaybeLate
 /**
  * Creates the `UNSUPPORTED` error for a call that cannot work because of a plugin's taps.
  *
- * @param why follows the name of the plugin in the message.
+ * @param reason follows the name of the plugin in the message.
  */
-export const refusedFor = (plugin: string, why: string, details: object): ConcordError =>
-  new ConcordError('UNSUPPORTED', `plugin "${plugin}" ${why}`, { details: { plugin, ...details } })
+export const refusedFor = (plugin: string, reason: string, details: object): ConcordError =>
+  new ConcordError('UNSUPPORTED', `plugin "${plugin}" ${reason}`, { details: { plugin, ...details } })

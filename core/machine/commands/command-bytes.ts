@@ -29,8 +29,8 @@ const COMMAND_BYTES_MAX = 16 * 1024 * 1024 + 64 * 1024
  */
 export function encodeInto(writer: Writer, encode: (writer: Writer) => void): number {
   if (writer.busy) {
-    const why = 'a getter of a value that is being written must not make another write'
-    throw new ConcordError('INVALID_VALUE', why)
+    const reason = 'a getter of a value that is being written must not make another write'
+    throw new ConcordError('INVALID_VALUE', reason)
   }
   const start = writer.length
   // `keepsBuffers` selects how a `Buffer` is encoded. Reset it, because the previous command in this shared writer may

@@ -20,7 +20,7 @@ import { readGuards } from './decode.ts'
  * `leastBytes` bytes. In a transaction, both the `success` and the `failure` operations are searched.
  */
 export function largeValuesIn(buffer: Uint8Array, from: number, to: number, leastBytes: number): Encoded[] {
-  const found: Encoded[] = []
+  const largeValues: Encoded[] = []
   const reader = new Reader(buffer, from, to)
   reader.u8()
   const kind = reader.u8()
@@ -28,7 +28,7 @@ export function largeValuesIn(buffer: Uint8Array, from: number, to: number, leas
   skipHeader(reader, flags)
   const takeValue = (): void => {
     const value = readEncoded(reader)
-    if (value.bytes >= leastBytes && isCompressible(value)) found.push(value)
+    if (value.bytes >= leastBytes && isCompressible(value)) largeValues.push(value)
   }
   const takeOps = (): void => {
     for (let left = reader.varint(); left > 0; left--) {
@@ -54,7 +54,7 @@ export function largeValuesIn(buffer: Uint8Array, from: number, to: number, leas
     takeOps()
     takeOps()
   }
-  return found
+  return largeValues
 }
 
 /**

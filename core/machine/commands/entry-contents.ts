@@ -14,7 +14,7 @@ interface Contents {
 }
 
 /** By the data of the entry. */
-const known = new WeakMap<Uint8Array, Contents>()
+const contentsCache = new WeakMap<Uint8Array, Contents>()
 
 /** Number of commands of each kind in an entry, without the mark of a forwarded one. */
 export const kindsIn = (data: Uint8Array): ReadonlyMap<string, number> => contentsOf(data).kinds
@@ -28,8 +28,8 @@ export const tracesInAll = (datas: readonly Uint8Array[]): readonly string[] => 
 ]
 
 function contentsOf(data: Uint8Array): Contents {
-  let contents = known.get(data)
-  if (contents === undefined) known.set(data, (contents = examine(data)))
+  let contents = contentsCache.get(data)
+  if (contents === undefined) contentsCache.set(data, (contents = examine(data)))
   return contents
 }
 

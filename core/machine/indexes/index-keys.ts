@@ -73,10 +73,10 @@ const NONE: readonly string[] = []
 export function indexKeysOf(value: Encoded, { paths, multi }: IndexedFields): readonly string[] {
   let all = ''
   for (const path of paths) {
-    const found = fieldIn(value, path)
-    if (multi && Array.isArray(found))
-      return [...new Set(found.filter(exists).map((item) => indexKeyOf(item)))]
-    all += indexKeyOf(found)
+    const field = fieldIn(value, path)
+    if (multi && Array.isArray(field))
+      return [...new Set(field.filter(exists).map((item) => indexKeyOf(item)))]
+    all += indexKeyOf(field)
   }
   return [all]
 }
@@ -97,12 +97,12 @@ const STRICT = true
 export function uniqueIndexKeysOf(value: Encoded, { paths, multi }: IndexedFields): readonly string[] {
   let all = ''
   for (const path of paths) {
-    const found = fieldIn(value, path, STRICT)
-    if (multi && Array.isArray(found)) {
-      return [...new Set(found.filter(countsAsUnique).map((item) => indexKeyOf(item, Infinity)))]
+    const field = fieldIn(value, path, STRICT)
+    if (multi && Array.isArray(field)) {
+      return [...new Set(field.filter(countsAsUnique).map((item) => indexKeyOf(item, Infinity)))]
     }
-    if (!countsAsUnique(found)) return NONE
-    all += indexKeyOf(found, Infinity)
+    if (!countsAsUnique(field)) return NONE
+    all += indexKeyOf(field, Infinity)
   }
   return [all]
 }
@@ -114,8 +114,8 @@ function fieldIn(value: Encoded, path: readonly string[], isStrict = false): unk
 
 const exists = (item: unknown): boolean => item !== undefined
 
-const countsAsUnique = (found: unknown): boolean =>
-  found !== undefined && found !== null && (typeof found !== 'object' || isDate(found) || isBytes(found))
+const countsAsUnique = (field: unknown): boolean =>
+  field !== undefined && field !== null && (typeof field !== 'object' || isDate(field) || isBytes(field))
 
 /** Whether the indexed fields of two values have the same encoded bytes, which implies the same index keys. */
 export function haveSameIndexKeys(a: Encoded, b: Encoded, { paths }: IndexedFields): boolean {
@@ -141,13 +141,13 @@ export function areIndexedAlike(a: unknown, b: unknown, { paths, multi }: Indexe
 
 /** Follows a path in a decoded value. Only own enumerable properties count, so an array's `length` is not a field. */
 function decodedFieldIn(value: unknown, path: readonly string[]): unknown {
-  let found = value
+  let field = value
   for (const name of path) {
-    if (typeof found !== 'object' || found === null || isBytes(found)) return undefined
-    if (!Object.prototype.propertyIsEnumerable.call(found, name)) return undefined
-    found = (found as Readonly<Record<string, unknown>>)[name]
+    if (typeof field !== 'object' || field === null || isBytes(field)) return undefined
+    if (!Object.prototype.propertyIsEnumerable.call(field, name)) return undefined
+    field = (field as Readonly<Record<string, unknown>>)[name]
   }
-  return found
+  return field
 }
 
 /**

@@ -81,14 +81,14 @@ export function checkIndex(name: string, definition: IndexDefinition): IndexDefi
   return openStored(storedOf(encode({ prefix, paths, unique, multi }))) as IndexDefinition
 }
 
-const invalidIndex = (field: string, found: unknown, expected: string): ConcordError =>
-  invalidArgument(field, found, expected, { prefix: 'indexes.create', details: { field } })
+const invalidIndex = (field: string, input: unknown, expected: string): ConcordError =>
+  invalidArgument(field, input, expected, { prefix: 'indexes.create', details: { field } })
 
-const isFlag = (found: unknown): boolean => found === undefined || typeof found === 'boolean'
+const isFlag = (input: unknown): boolean => input === undefined || typeof input === 'boolean'
 
-const arePaths = (found: unknown): boolean =>
-  Array.isArray(found) &&
-  Array.from(found).every(
+const arePaths = (input: unknown): boolean =>
+  Array.isArray(input) &&
+  Array.from(input).every(
     (path) =>
       Array.isArray(path) &&
       Array.from(path).every((name) => typeof name === 'string' || typeof name === 'number'),
@@ -203,11 +203,11 @@ export function buildIndex(
     // Look for a duplicate after each key, not at the end of the step. Adding a key takes time in proportion to the
     // number of keys with the same index key, so a step with many duplicates would be slow. A key whose TTL has ended
     // is no reason to refuse the index.
-    const other =
+    const duplicateSlot =
       unique.duplicates === 0 || dueAt(users, slot, clusterTime) ? -1 : unique.other(users, slot, clusterTime)
-    if (other < 0) continue
+    if (duplicateSlot < 0) continue
     dropIndex(machine, owner, name)
-    return { state: 'refused', keys: inOrder(key, keyAt(users, other)) }
+    return { state: 'refused', keys: inOrder(key, keyAt(users, duplicateSlot)) }
   }
   const hasMore = keys.length === max && last === keys.at(-1)
   if (!hasMore) unique.bound = undefined
@@ -230,9 +230,9 @@ export function* duplicateKeys(
     if (unique === undefined || building !== undefined) continue
     for (const { key } of scan(users, { prefix: definition.prefix })) {
       const slot = find(users, key)
-      const other = unique.other(users, slot, clusterTime)
-      if (other < 0) continue
-      yield { index: nameIn(id), keys: [key, keyAt(users, other)] }
+      const duplicateSlot = unique.other(users, slot, clusterTime)
+      if (duplicateSlot < 0) continue
+      yield { index: nameIn(id), keys: [key, keyAt(users, duplicateSlot)] }
       break
     }
   }
@@ -246,15 +246,15 @@ export function restoreIndex(machine: Machine, fact: string, value: Stored): voi
 
 /** Checks that the decoded value of a fact describes an index, and returns it. Throws `MalformedError`. */
 export function indexIn(fact: string, value: unknown): IndexFact {
-  const found = value as IndexFact
+  const index = value as IndexFact
   const isSound =
-    typeof found.prefix === 'string' &&
-    Array.isArray(found.paths) &&
-    found.paths.every((path) => Array.isArray(path)) &&
-    isFlag(found.unique) &&
-    isFlag(found.multi)
+    typeof index.prefix === 'string' &&
+    Array.isArray(index.paths) &&
+    index.paths.every((path) => Array.isArray(path)) &&
+    isFlag(index.unique) &&
+    isFlag(index.multi)
   if (!isSound) throw new MalformedError(`an invalid fact: ${fact}`, 0)
-  return found
+  return index
 }
 
 function addIndex(
@@ -279,7 +279,7 @@ function setIndex(machine: Machine, id: string, index: Index): void {
   // still hold its index keys.
   const all = [...machine.indexes, [id, index] as const].toSorted(([a], [b]) => compareKeys(a, b))
   machine.indexes.clear()
-  for (const [one, its] of all) machine.indexes.set(one, its)
+  for (const [indexId, sortedIndex] of all) machine.indexes.set(indexId, sortedIndex)
   registerIndexes(machine)
 }
 

@@ -123,10 +123,10 @@ export class UniqueIndex implements Derived {
     for (const indexKey of uniqueIndexKeysOf(encodedAt(space, slot), this.definition)) {
       // Return false each time, so that all candidates are visited. Stopping at the first match could give different
       // answers on different nodes, because the order in the table changes with a restart.
-      this.#find(indexKey, (one) => {
-        if (one === slot || dueAt(space, one, clusterTime)) return false
-        const isFirst = first < 0 || compareKeys(keyAt(space, one), keyAt(space, first)) < 0
-        if (isFirst && this.#has(space, one, indexKey, decoded)) first = one
+      this.#find(indexKey, (candidate) => {
+        if (candidate === slot || dueAt(space, candidate, clusterTime)) return false
+        const isFirst = first < 0 || compareKeys(keyAt(space, candidate), keyAt(space, first)) < 0
+        if (isFirst && this.#has(space, candidate, indexKey, decoded)) first = candidate
         return false
       })
     }
@@ -155,7 +155,7 @@ export class UniqueIndex implements Derived {
   /** Returns a function that tells whether an index key is in use by any slot other than `slot`. */
   #isShared(space: Keyspace, slot: number): (indexKey: string) => boolean {
     const decoded: DecodedSlots = new Map()
-    return (indexKey) => this.owner(space, indexKey, decoded, (one) => one !== slot) >= 0
+    return (indexKey) => this.owner(space, indexKey, decoded, (candidate) => candidate !== slot) >= 0
   }
 
   /** Whether the table covers the key in this slot: the key has the index's prefix, and the build has reached it. */

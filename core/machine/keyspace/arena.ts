@@ -294,13 +294,14 @@ function leave(arena: Arena, size: Size, slab: Slab): void {
 /** Examines the next `CANDIDATES` slabs with free cells, and returns the one with the smallest fraction in use. */
 function sparsest(size: Size): Slab | undefined {
   const { open: slabs } = size
-  let found: Slab | undefined
+  let sparsestSlab: Slab | undefined
   for (let i = Math.min(CANDIDATES, slabs.length); i > 0; i--) {
     size.next = (size.next + 1) % slabs.length
     const slab = slabs[size.next]!
-    if (found === undefined || slab.used * found.cells < found.used * slab.cells) found = slab
+    if (sparsestSlab === undefined || slab.used * sparsestSlab.cells < sparsestSlab.used * slab.cells)
+      sparsestSlab = slab
   }
-  return found
+  return sparsestSlab
 }
 
 // ------------------------------------------------------------------------------------------------ sizes

@@ -146,8 +146,8 @@ export function closeCowView(view: CowView): void {
 }
 
 /** Frees the memory of a reader, which gets an error when it continues. */
-export function dropReader(reader: ViewReader, why: Loss): void {
-  reader.lost = why
+export function dropReader(reader: ViewReader, loss: Loss): void {
+  reader.lost = loss
   for (const view of reader.views) closeCowView(view)
 }
 
@@ -201,9 +201,9 @@ export function keepBeforeRemoval(space: SpaceParts, slot: number): void {
       keep(space, view, slot, true)
       continue
     }
-    const kept = keptMap(view, key).get(key)
-    if (kept !== undefined && !kept.gone) {
-      kept.gone = true
+    const keptEntry = keptMap(view, key).get(key)
+    if (keptEntry !== undefined && !keptEntry.gone) {
+      keptEntry.gone = true
       addToHeap(view.gone, key, beforeIn(space.order))
     }
   }
@@ -220,12 +220,12 @@ export function dropFirstGone(order: Order, view: CowView): void {
 export function takeKept(view: CowView, key: string): RawRecord | undefined {
   if (view.keptCount === 0) return undefined
   const map = keptMap(view, key)
-  const kept = map.get(key)
-  if (kept === undefined) return undefined
+  const keptEntry = map.get(key)
+  if (keptEntry === undefined) return undefined
   map.delete(key)
   view.keptCount--
-  hold(view, -kept.bytes)
-  return kept.record
+  hold(view, -keptEntry.bytes)
+  return keptEntry.record
 }
 
 /** Charges bytes to the view and its budget. A negative number gives them back. */

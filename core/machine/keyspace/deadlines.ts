@@ -56,15 +56,15 @@ export const earliest = (heap: Deadlines): number => (heap.size === 0 ? -1 : slo
  * due either. So the search visits only the root, the due nodes and their children.
  */
 export function collectSlots(heap: Deadlines, time: number, limit: number): number[] {
-  const found: number[] = []
+  const dueSlots: number[] = []
   const open = [0]
-  while (open.length > 0 && found.length < limit) {
+  while (open.length > 0 && dueSlots.length < limit) {
     const at = open.pop()!
     if (at >= heap.size || timeAt(heap, at) > time) continue
-    found.push(slotAt(heap, at))
+    dueSlots.push(slotAt(heap, at))
     for (let child = CHILDREN; child > 0; child--) open.push(CHILDREN * at + child)
   }
-  return found
+  return dueSlots
 }
 
 /** Makes room for a node at the end of the heap, and returns its index. The caller must fill the node. */

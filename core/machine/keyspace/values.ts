@@ -59,22 +59,22 @@ export interface RawRecord extends Omit<RecordView, 'value'> {
 // ---------------------------------------------------------------------------------------------- reading
 
 /**
- * The result of `locateValue`: the envelope is in `found`, from offset `from` up to `to`. Use these variables at once,
- * because the next call overwrites them.
+ * The result of `locateValue`: the envelope is in `valueBuffer`, from offset `from` up to `to`. Use these variables
+ * at once, because the next call overwrites them.
  */
-let found: Buffer
+let valueBuffer: Buffer
 let from = 0
 let to = 0
 
 function locateValue(columns: Columns, slot: number): void {
   const cell = cellAt(columns, slot)
   if (cell === LARGE) {
-    found = largeAt(columns, slot)
+    valueBuffer = largeAt(columns, slot)
     from = 0
-    to = found.length
+    to = valueBuffer.length
   } else {
     const slab = slabAt(columns.arena, cell)
-    found = slab.bytes
+    valueBuffer = slab.bytes
     from = startAt(slab, cell)
     to = from + lengthAt(slab, from)
   }
@@ -107,19 +107,19 @@ export function loadValue(columns: Columns, slot: number): number {
  */
 export function openAt(columns: Columns, slot: number): unknown {
   locateValue(columns, slot)
-  return openEncoded(found, from, to)
+  return openEncoded(valueBuffer, from, to)
 }
 
 /** Returns a copy of the value as a `Stored`, in which an object or an array is still encoded. */
 export function valueAt(columns: Columns, slot: number): Stored {
   locateValue(columns, slot)
-  return storedAt(found, from, to)
+  return storedAt(valueBuffer, from, to)
 }
 
 /** Points at the stored envelope without copying it. The result is valid only until the space changes. */
 export function encodedAt(columns: Columns, slot: number): Encoded {
   locateValue(columns, slot)
-  return new Encoded(found, from, to)
+  return new Encoded(valueBuffer, from, to)
 }
 
 /** Size of the envelope. */
@@ -161,7 +161,7 @@ export const rawAt = (columns: Columns, slot: number): RawRecord => ({
 function envelopeAt(columns: Columns, slot: number): Packed {
   if (cellAt(columns, slot) === LARGE) return new Packed(largeAt(columns, slot))
   locateValue(columns, slot)
-  return pack(found, from, to)
+  return pack(valueBuffer, from, to)
 }
 
 /** Appends the record's envelope to `writer`. */
@@ -169,13 +169,13 @@ export function writeAt(writer: Writer, columns: Columns, slot: number): void {
   locateValue(columns, slot)
   writer.reserve(to - from)
   if (to - from > LOOP_BYTES) {
-    found.copy(writer.buffer, writer.length, from, to)
+    valueBuffer.copy(writer.buffer, writer.length, from, to)
     writer.length += to - from
     return
   }
   const { buffer } = writer
   let at = writer.length
-  for (let i = from; i < to; i++) buffer[at++] = found[i]!
+  for (let i = from; i < to; i++) buffer[at++] = valueBuffer[i]!
   writer.length = at
 }
 

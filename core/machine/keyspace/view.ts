@@ -254,9 +254,9 @@ export class View {
     // Search the saved records only if the key has changed. Checking its revision is cheaper, because the present
     // record is already in the processor's cache, and the saved records are not.
     const isUnchanged = slot >= 0 && revisionAt(space.columns, slot) <= this.revision
-    const kept = isUnchanged ? undefined : takeKept(this.#cow, key)
-    if (kept !== undefined) {
-      sink.kept(kept)
+    const keptRecord = isUnchanged ? undefined : takeKept(this.#cow, key)
+    if (keptRecord !== undefined) {
+      sink.kept(keptRecord)
       return true
     }
     if (slot < 0) return false

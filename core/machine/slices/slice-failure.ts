@@ -110,9 +110,9 @@ export function runSliceCode<T>(
     // Pass this error on. It means that a stored value is damaged, which is not a failure of the plugin.
     if (isA(cause, MalformedError)) throw cause
     const message = messageOf(cause).slice(0, MAX_MESSAGE_LENGTH).toWellFormed()
-    const why = isA(cause, InvalidResult) ? message : `threw an error: ${message}`
-    if (history?.hasSucceeded(call) === true) throw errorOf(call, `${why}. ${SUCCEEDED_BEFORE}`, cause)
-    return fail(failures, { ...call, error: errorOf(call, why, cause), isRecorded: false })
+    const reason = isA(cause, InvalidResult) ? message : `threw an error: ${message}`
+    if (history?.hasSucceeded(call) === true) throw errorOf(call, `${reason}. ${SUCCEEDED_BEFORE}`, cause)
+    return fail(failures, { ...call, error: errorOf(call, reason, cause), isRecorded: false })
   } finally {
     sliceRun.isOver = true
   }
@@ -130,12 +130,12 @@ export function checkRunning({ slice: plugin, isOver }: SliceRun): void {
   throw new ConcordError('PLUGIN_FAILED', text, { details: { plugin, step: 'apply' } })
 }
 
-function errorOf({ plugin, step, key }: SliceCall, why: string, cause?: unknown): ConcordError {
-  const what =
+function errorOf({ plugin, step, key }: SliceCall, reason: string, cause?: unknown): ConcordError {
+  const subject =
     key === undefined
       ? step
       : `change of the ${step === 'expire' ? 'expired ' : ''}key ${JSON.stringify(key)}`
-  return new ConcordError('PLUGIN_FAILED', `plugin "${plugin}": ${what} ${why}`, {
+  return new ConcordError('PLUGIN_FAILED', `plugin "${plugin}": ${subject} ${reason}`, {
     details: { plugin, step },
     cause,
   })

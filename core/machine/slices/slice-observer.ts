@@ -75,9 +75,9 @@ class SliceObserver implements Observer {
   /** Shows a predicted change to the slice. Returns a refusal if the slice objects to it, or if its code fails. */
   #refusal(run: Run, method: Method, { type, key, previous, next }: PredictedChange): Refused | undefined {
     if (!this.observes(key)) return undefined
-    const why = this.#show(run, method, new Seen(type, key, previous, next))
-    if (why instanceof Failed) return why.refusal
-    return why === undefined ? undefined : refusal('RULE_BROKEN', { why, key })
+    const verdict = this.#show(run, method, new Seen(type, key, previous, next))
+    if (verdict instanceof Failed) return verdict.refusal
+    return verdict === undefined ? undefined : refusal('RULE_BROKEN', { why: verdict, key })
   }
 
   expiring(run: Run, key: string, previous: Encoded, revision: number): void {
@@ -104,16 +104,16 @@ class SliceObserver implements Observer {
   #show(run: Run, method: Method, change: SeenChange): string | Failed | undefined {
     const step = change.type === 'expire' ? 'expire' : 'change'
     return runSliceCode(run, this.plugin, step, change.key, (sliceRun) => {
-      const why: unknown = this.#slice[method]!(
+      const verdict: unknown = this.#slice[method]!(
         this.#derivedSpace(run, sliceRun),
         change,
         metaOf(run, this.#active, this.#active.version),
       )
-      if (why === undefined || typeof why === 'string') return why
+      if (verdict === undefined || typeof verdict === 'string') return verdict
       // A promise is an invalid result. Ignore its rejection, which would otherwise be an unhandled one.
-      if (isThenable(why)) why.then(undefined, () => {})
+      if (isThenable(verdict)) verdict.then(undefined, () => {})
       throw new InvalidResult(
-        `returned ${isThenable(why) ? 'a promise' : `a ${typeof why}`}; it must return the reason to refuse the command, as text, or undefined`,
+        `returned ${isThenable(verdict) ? 'a promise' : `a ${typeof verdict}`}; it must return the reason to refuse the command, as text, or undefined`,
       )
     })
   }

@@ -156,8 +156,8 @@ export function runSlice(
   const slice = requireSlice(run.machine, active.name, Math.max(active.version, command.version))
   run.machine.calledSlices.add(active.name)
   const meta = metaOf(run, active, command.version)
-  const given = openStored(command.body) as never
-  return runOrUndo(run, space, active.name, 'apply', (own) => slice.apply(own, given, meta))
+  const body = openStored(command.body) as never
+  return runOrUndo(run, space, active.name, 'apply', (sliceSpace) => slice.apply(sliceSpace, body, meta))
 }
 
 /** Calls the slice's `configure`, if it has one, with the settings of `active`. Returns the refusal if it fails. */
@@ -165,7 +165,9 @@ export function runConfigure(run: Run, space: Keyspace, active: ActiveSlice): Re
   const slice = sliceCodeOf(run.machine, active)
   if (slice?.configure === undefined) return undefined
   const meta = metaOf(run, active, active.version)
-  const done = runOrUndo(run, space, active.name, 'configure', (own) => slice.configure!(own, meta))
+  const done = runOrUndo(run, space, active.name, 'configure', (sliceSpace) =>
+    slice.configure!(sliceSpace, meta),
+  )
   return 'refused' in done ? done : undefined
 }
 
@@ -195,7 +197,7 @@ function runOrUndo(
   space: Keyspace,
   name: string,
   step: 'apply' | 'configure',
-  code: (own: CommandSpace) => unknown,
+  code: (sliceSpace: CommandSpace) => unknown,
 ): SliceDone | Refused {
   const undo = new Undo(run)
   const done = runSliceCode(run, name, step, undefined, (sliceRun) => {

@@ -68,16 +68,16 @@ export class SnapshotFrameReader {
 
   /** Appends bytes to the incomplete frame. */
   #keep(bytes: Buffer, from: number, to: number): void {
-    const kept = this.#partBytes
-    if (kept + to - from > this.#part.length) {
+    const partBytes = this.#partBytes
+    if (partBytes + to - from > this.#part.length) {
       // If the frame's length is in the buffer already, make room for the whole frame, so that the buffer need not grow
       // again. The new buffer is not initialized, so it takes up memory only as the bytes arrive.
-      const wanted = Math.max(this.#wanted(this.#part, 0, kept), kept + to - from)
+      const wanted = Math.max(this.#wanted(this.#part, 0, partBytes), partBytes + to - from)
       const larger = Buffer.allocUnsafeSlow(wanted)
-      this.#part.copy(larger, 0, 0, kept)
+      this.#part.copy(larger, 0, 0, partBytes)
       this.#part = larger
     }
-    bytes.copy(this.#part, kept, from, to)
+    bytes.copy(this.#part, partBytes, from, to)
     this.#partBytes += to - from
   }
 }

@@ -263,17 +263,17 @@ export class CallOrder {
    * Queues a call, and runs `start` when its turn has come. Unless the call is optimistic, the writes that `start`
    * makes before it returns do not queue again.
    *
-   * @param held the arguments that the call keeps in memory while it waits.
+   * @param heldArgs the arguments that the call keeps in memory while it waits.
    * @throws `OVERLOADED` - the waiting calls take too much memory already. Also the errors of `wait`.
    */
   async inTurn<R>(
     deadline: Deadline,
-    held: unknown,
+    heldArgs: unknown,
     start: () => R,
     { prepared, touches, isOptimistic = false }: QueuedCall = {},
   ): Promise<Awaited<R>> {
     if (this.#heldBytes > this.#limitBytes) throw tooManyWait()
-    const bytes = WAITING_BYTES + heldBytes(held)
+    const bytes = WAITING_BYTES + heldBytes(heldArgs)
     const turn = this.take(isOptimistic ? OPTIMISTIC : WRITE, touches)
     this.#heldBytes += bytes
     try {

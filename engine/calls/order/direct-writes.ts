@@ -33,7 +33,7 @@ export class DirectWrites implements Observer {
   begin(touches: Key | NonNullable<Touches>): void {
     if (this.#pending++ === 0) this.#count = 0
     if (typeof touches === 'string') this.#keys[this.#count++] = touches
-    else for (const one of touches) this.#keys[this.#count++] = one
+    else for (const touch of touches) this.#keys[this.#count++] = touch
   }
 
   done(): void {

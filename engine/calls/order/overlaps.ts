@@ -152,18 +152,18 @@ export class Overlaps {
 
   /** Returns the names of the queues whose holds overlap these touches. It first lets new holds join those queues. */
   #overlappingQueues(touches: Touches): string[] {
-    const found: string[] = []
-    const look = (queue: string): unknown => this.#queues.has(queue) && found.push(queue)
+    const queueNames: string[] = []
+    const look = (queue: string): unknown => this.#queues.has(queue) && queueNames.push(queue)
     if (touches !== undefined) this.#index(WHOLE_PATH)
     for (const { path, kind, mode } of rangesOf(touches)) {
       if (kind === 'p') this.#index(path.length)
-      for (const other of CONFLICTING_MODES[mode]) {
-        look((kind === 'p' ? 'b' : 'k') + other + path)
+      for (const conflictingMode of CONFLICTING_MODES[mode]) {
+        look((kind === 'p' ? 'b' : 'k') + conflictingMode + path)
         for (const length of this.#prefixLengths)
-          if (length <= path.length) look(`p${other}${path.slice(0, length)}`)
+          if (length <= path.length) look(`p${conflictingMode}${path.slice(0, length)}`)
       }
     }
-    return found
+    return queueNames
   }
 
   /**

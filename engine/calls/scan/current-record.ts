@@ -147,15 +147,17 @@ export class CurrentRecord implements ScannedRecord {
   }
 
   get #uncompressedBytes(): number {
-    const kept = this.#kept
-    return kept === undefined ? openedBytesAt(this.#space!, this.#slot) : uncompressedBytes(kept.envelope)
+    const keptRecord = this.#kept
+    return keptRecord === undefined
+      ? openedBytesAt(this.#space!, this.#slot)
+      : uncompressedBytes(keptRecord.envelope)
   }
 
   /** Whether the key has expired at this time. An `expiresAt` of 0 means that it never expires. */
   isDueAt(clusterTime: number): boolean {
-    const kept = this.#kept
-    if (kept === undefined) return dueAt(this.#space!, this.#slot, clusterTime)
-    return kept.expiresAt !== 0 && kept.expiresAt <= clusterTime
+    const keptRecord = this.#kept
+    if (keptRecord === undefined) return dueAt(this.#space!, this.#slot, clusterTime)
+    return keptRecord.expiresAt !== 0 && keptRecord.expiresAt <= clusterTime
   }
 
   /** Adds `openedBytes` to the total of this page and resets it. Returns the total since `begin`. */
@@ -171,12 +173,16 @@ export class CurrentRecord implements ScannedRecord {
 
   /** Decodes the value, and passes it through the read hooks if any apply to this key. */
   #open(): unknown {
-    const kept = this.#kept
+    const keptRecord = this.#kept
     if (!this.#admission.hasReadHookFor(this.key)) {
-      return kept === undefined ? openAt(this.#space!, this.#slot) : openStored(unpacked(kept.envelope))
+      return keptRecord === undefined
+        ? openAt(this.#space!, this.#slot)
+        : openStored(unpacked(keptRecord.envelope))
     }
     const record =
-      kept === undefined ? recordAt(this.#space!, this.#slot) : { ...kept, value: unpacked(kept.envelope) }
+      keptRecord === undefined
+        ? recordAt(this.#space!, this.#slot)
+        : { ...keptRecord, value: unpacked(keptRecord.envelope) }
     return this.#admission.runReadHooks(record, this.#admitted!.request)
   }
 }

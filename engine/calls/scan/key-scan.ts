@@ -186,14 +186,14 @@ export class KeyScan<T> implements Scan<T> {
       index = this.#index()
     }
     // Do not await between here and `openView`. The index and the view must show the same state.
-    const found = index && this.#lookUp(index)
+    const matches = index && this.#lookUp(index)
     this.revision = log.machine.revision
     this.clusterTime = clusterTime
     if (limit <= 0) return undefined
-    const start = found === undefined ? this.#startOfLast() : undefined
+    const start = matches === undefined ? this.#startOfLast() : undefined
     const view = openView(log.machine, { prefix, from: start ?? from, after, budget: iterators })
     try {
-      const keys = found === undefined ? this.#listedKeys() : await this.#keysOf(index!, found, pause)
+      const keys = matches === undefined ? this.#listedKeys() : await this.#keysOf(index!, matches, pause)
       return { view, step: new ScanStep(slice, admission, this.#range, this.#pick, clusterTime, keys) }
     } catch (error) {
       view.close()
@@ -264,9 +264,9 @@ export class KeyScan<T> implements Scan<T> {
   #index(): FieldIndex | undefined {
     const { log, plugin } = this.#parts
     const { index } = this.#range
-    const found = index && indexOf(log.machine, plugin, index.name)
-    const isCurrent = index?.definition === undefined || isSameIndex(index.definition, found?.definition)
-    return this.#mayUseIndex && isCurrent && found?.isBuilt === true ? found : undefined
+    const fieldIndex = index && indexOf(log.machine, plugin, index.name)
+    const isCurrent = index?.definition === undefined || isSameIndex(index.definition, fieldIndex?.definition)
+    return this.#mayUseIndex && isCurrent && fieldIndex?.isBuilt === true ? fieldIndex : undefined
   }
 
   /**
@@ -281,9 +281,9 @@ export class KeyScan<T> implements Scan<T> {
     // The index is a sorted list. Translate the wanted values into the sections of that list that contain them.
     const ranges = indexRanges(index.definition, members, this.#range)
     // With `last`, ask for one extra entry, to learn whether there are more.
-    const found = last === undefined ? index.find({ ranges, some }) : index.findLast(ranges, last + 1)
-    this.found = found && (found.hasMore ? 'more' : 'all')
-    return found
+    const matches = last === undefined ? index.find({ ranges, some }) : index.findLast(ranges, last + 1)
+    this.found = matches && (matches.hasMore ? 'more' : 'all')
+    return matches
   }
 }
 
@@ -294,8 +294,8 @@ function readerOf(sorted: readonly Key[]): SortedKeys {
 
 type Indexed = Pick<IndexDefinition, 'prefix' | 'paths' | 'multi'>
 
-export const isSameIndex = (one: Indexed, other: Indexed | undefined): boolean =>
-  other !== undefined &&
-  one.prefix === other.prefix &&
-  one.multi === other.multi &&
-  JSON.stringify(one.paths) === JSON.stringify(other.paths)
+export const isSameIndex = (index: Indexed, otherIndex: Indexed | undefined): boolean =>
+  otherIndex !== undefined &&
+  index.prefix === otherIndex.prefix &&
+  index.multi === otherIndex.multi &&
+  JSON.stringify(index.paths) === JSON.stringify(otherIndex.paths)

@@ -73,9 +73,9 @@ export class OpenReaders {
   }
 
   #dropIdle(): void {
-    const kept = this.#spacesThatFit()
+    const keptSpaces = this.#spacesThatFit()
     for (const [reader, reads] of this.#past) {
-      if (reader.reads === reads && !kept.has(reader.pagedView?.space))
+      if (reader.reads === reads && !keptSpaces.has(reader.pagedView?.space))
         dropReader(reader, { idleMs: IDLE_MS })
       if (this.#budget.readers.has(reader)) this.#past.set(reader, reader.reads)
       else this.#past.delete(reader)

@@ -145,7 +145,7 @@ export class KeyLocks {
     return new Promise((grant, reject) => {
       // Insert the owner behind all earlier calls. That is not always the end of the queue: a transaction that has
       // already waited for another key is older than most.
-      const place = bisect(queue.waiting, (other) => other.owner.calledMs <= owner.calledMs)
+      const place = bisect(queue.waiting, (waiter) => waiter.owner.calledMs <= owner.calledMs)
       queue.waiting.splice(place, 0, { owner, isWriter, grant, reject })
       this.#waiting++
       this.#overdue.delete(owner)

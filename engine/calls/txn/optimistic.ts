@@ -346,13 +346,13 @@ class Attempt implements Transaction {
   put(key: Key, value: Value, options: { readonly ttl?: number | null | undefined } = {}): void {
     this.#checkOpen('write')
     checkKey(key)
-    const given = copyOfOptions(options, PUT_OPTIONS)
+    const putOptions = copyOfOptions(options, PUT_OPTIONS)
     // An unknown name is an `INVALID_ARGUMENT`, as in a put of the other form of `txn`.
-    checkFields(given, [...PUT_OPTIONS], 'tx.put', NO_DETAILS)
-    checkTtl(given.ttl)
-    const kept = copyFor(key, value)
-    this.#written.set(key, () => kept)
-    this.#writes.push({ op: 'put', key, value: kept, ttl: given.ttl })
+    checkFields(putOptions, [...PUT_OPTIONS], 'tx.put', NO_DETAILS)
+    checkTtl(putOptions.ttl)
+    const copy = copyFor(key, value)
+    this.#written.set(key, () => copy)
+    this.#writes.push({ op: 'put', key, value: copy, ttl: putOptions.ttl })
   }
 
   delete(key: Key, options?: unknown, collection?: unknown): void {
@@ -521,9 +521,9 @@ class Attempt implements Transaction {
       checkTime(this.#store, this.#owner)
     }
     const read = async (compared: readonly KeyRevision[]): Promise<ComparedRead> => {
-      const found = await this.#owner.during(this.#store.read(fresh, compared, this.#owner))
+      const result = await this.#owner.during(this.#store.read(fresh, compared, this.#owner))
       this.#read.noteConnection(this.#store.connection?.())
-      return found
+      return result
     }
     // The earlier keys are compared to find out whether the snapshot can move forward to this read. The snapshot of a
     // stale run no longer moves, so a stale run compares nothing.
@@ -534,9 +534,9 @@ class Attempt implements Transaction {
     const maySkipCheck =
       earlier.length > ALWAYS_COMPARED && earlier.length <= (this.#store.maxCompared ?? Infinity)
     if (maySkipCheck && this.#read.addUnchecked(fresh, await read([]))) return
-    const found = await read(earlier)
-    if (found.changed !== undefined) this.#owner.conflicted(found.changed)
-    this.#read.add(fresh, found)
+    const comparedRead = await read(earlier)
+    if (comparedRead.changed !== undefined) this.#owner.conflicted(comparedRead.changed)
+    this.#read.add(fresh, comparedRead)
   }
 
   /**

@@ -17,13 +17,13 @@ export function copyWrites(writes: readonly Write[]): {
   readonly bytes: number
 } {
   let bytes = 0
-  const own = writes.map((write) => {
+  const copies = writes.map((write) => {
     if (write.op !== 'put') return write
     const copy = encodedFor(write)
     bytes += copy.length
     return { ...write, value: decodeValue(copy) }
   })
-  return { own, bytes }
+  return { own: copies, bytes }
 }
 
 function encodedFor({ key, value }: Write & { readonly op: 'put' }): Uint8Array {
@@ -45,9 +45,9 @@ function encoded(value: unknown): Uint8Array {
  * A hash of the caller's arguments, which distinguishes calls with the same request id if their commands do not. Undefined for
  * a call without a request id.
  */
-export function fingerprintOf(call: Call, given: unknown): string | undefined {
+export function fingerprintOf(call: Call, args: unknown): string | undefined {
   if (call.requestId === undefined) return undefined
   const writer = new Writer(256)
-  encodeValue(writer, given)
+  encodeValue(writer, args)
   return createHash('sha256').update(writer.take()).digest('base64url')
 }

@@ -116,12 +116,12 @@ interface OpenRun {
 /** The open runs of each node. The node's log serves as the key. */
 const openRuns = new WeakMap<ReplicatedLog, { readonly byId: Map<unknown, OpenRun>; lastId: number }>()
 
-/** Checks one batch on the node. `given` is the id of the run, or null or undefined for its first batch. */
+/** Checks one batch on the node. `runId` is the id of the run, or null or undefined for its first batch. */
 async function checkBatch(
   backend: Backend,
   checked: Call,
   request: TxnRequest,
-  given: unknown,
+  runId: unknown,
 ): Promise<Checked> {
   const { log, admission, clock } = backend
   const call = { ...checked, isDryRun: true }
@@ -134,8 +134,8 @@ async function checkBatch(
 
   const runs = openRuns.get(log) ?? { byId: new Map<unknown, OpenRun>(), lastId: 0 }
   openRuns.set(log, runs)
-  const id = (given as number | null | undefined) ?? ++runs.lastId
-  const run = given == null ? newRun(runs.byId.size, actor) : runs.byId.get(id)
+  const id = (runId as number | null | undefined) ?? ++runs.lastId
+  const run = runId == null ? newRun(runs.byId.size, actor) : runs.byId.get(id)
   if (run === undefined || run.actor !== actor)
     throw new ConcordError(
       'CONFLICT',

@@ -63,8 +63,10 @@ export async function recordedResult(
   // `findRequest` ignores the field `call`, which holds a fingerprint, so leave it empty. The fingerprints are compared
   // below.
   const header = { space: USERS, actor: await authorize(), requestId: call.requestId, call: '' }
-  const known = findRequest(log.machine, header)
-  return known !== undefined && fingerprints.includes(known.call) ? known.result : undefined
+  const earlierRequest = findRequest(log.machine, header)
+  return earlierRequest !== undefined && fingerprints.includes(earlierRequest.call)
+    ? earlierRequest.result
+    : undefined
 }
 
 /**

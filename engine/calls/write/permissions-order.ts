@@ -64,9 +64,9 @@ export class PermissionsOrder {
    * @throws `OVERLOADED` - the waiting writes use too much memory already.
    */
   inTurn<R>(bytes: number, deadline: WithDeadline, go: () => Promise<R>): Promise<R> {
-    const held = bytes + WAITING_BYTES
-    if (this.#waitingBytes + held > this.#limitBytes) return Promise.reject(tooManyWait())
-    return this.#waitIn(this.#waiting, held, deadline, go)
+    const heldBytes = bytes + WAITING_BYTES
+    if (this.#waitingBytes + heldBytes > this.#limitBytes) return Promise.reject(tooManyWait())
+    return this.#waitIn(this.#waiting, heldBytes, deadline, go)
   }
 
   /**
@@ -80,7 +80,7 @@ export class PermissionsOrder {
 
   async #waitIn<R>(
     queue: Set<() => void>,
-    held: number,
+    heldBytes: number,
     deadline: WithDeadline,
     go: () => Promise<R>,
   ): Promise<R> {
@@ -91,7 +91,7 @@ export class PermissionsOrder {
       resolve()
     }
     queue.add(begin)
-    this.#waitingBytes += held
+    this.#waitingBytes += heldBytes
     try {
       await deadline(turn)
     } catch (error) {
@@ -99,7 +99,7 @@ export class PermissionsOrder {
       if (begun === undefined) throw error
     } finally {
       queue.delete(begin)
-      this.#waitingBytes -= held
+      this.#waitingBytes -= heldBytes
     }
     return begun!
   }

@@ -42,16 +42,16 @@ export interface RequestedWrite<R> {
 export function orFirstResult<R>(
   backend: Backend,
   requested: RequestedWrite<R>,
-  given: Call,
+  originalCall: Call,
   attempt: (call: Call) => Promise<R>,
 ): Promise<R> {
   // A plugin's operation (a method that it adds to the store) may be making this write. If the operation has its own
   // fingerprint, that one takes precedence.
-  const fingerprint = operationFingerprint(given)
-  const call = fingerprint === undefined ? given : { ...given, fingerprint }
+  const fingerprint = operationFingerprint(originalCall)
+  const call = fingerprint === undefined ? originalCall : { ...originalCall, fingerprint }
   // The fingerprints are computed from the encoded writes. Encode objects now, because the caller may change them
   // before a refusal arrives. Primitive values cannot change, so they are encoded only after a refusal.
-  const hasObjects = requested.writes.some((one) => one.op === 'put' && typeof one.value === 'object')
+  const hasObjects = requested.writes.some((write) => write.op === 'put' && typeof write.value === 'object')
   const saved = hasObjects ? plainCommand(backend, requested) : undefined
   const recover = (error: unknown): Promise<R> => {
     const command = mayHideFirstResult(error) && (hasObjects ? saved : plainCommand(backend, requested))
@@ -128,12 +128,12 @@ function fingerprintsOf<R>(
   // Decode the values from the command, because the caller's own objects may have changed by now.
   const values = opsOf(decodeCommand(command)).flatMap((op) => (op.op === 'put' ? [op.value] : []))
   let at = 0
-  const own = writes.map((one) =>
-    one.op === 'put' ? { ...one, value: openStored(storedOf(values[at++]!)) } : one,
+  const decodedWrites = writes.map((write) =>
+    write.op === 'put' ? { ...write, value: openStored(storedOf(values[at++]!)) } : write,
   )
   const fingerprints = [call.fingerprint, callOf(command)]
   try {
-    return [...fingerprints, fingerprintOf(call, [operation, own])]
+    return [...fingerprints, fingerprintOf(call, [operation, decodedWrites])]
   } catch {
     // The writes are too large or too deeply nested for the third fingerprint. A node with hooks would have refused
     // them for the same reason, so no result can be recorded under it.

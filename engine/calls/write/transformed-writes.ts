@@ -61,7 +61,7 @@ export class TransformedWrites {
    */
   callWrite(request: WriteRequest): MaybeLate<WriteRequest> {
     // Copy the caller's values for the later comparison, because a hook function may change a value in place.
-    const given = request.writes.map((write) =>
+    const originalValues = request.writes.map((write) =>
       write.op === 'put' && this.#dependentsOf(write.key).length > 0 ? copyArgument(write.value) : undefined,
     )
     return andThen(callWrite(this.#hooks, request), (rewritten) => {
@@ -76,7 +76,7 @@ export class TransformedWrites {
         if (write.op === 'increment') add(this.#checkIncrement(request, write))
         if (write.op !== 'put') continue
         for (const dependent of this.#dependentsOf(write.key))
-          add(this.#checkPut(request, write, given[at], dependent))
+          add(this.#checkPut(request, write, originalValues[at], dependent))
       }
       return checks.length === 0 ? rewritten : Promise.all(checks).then(() => rewritten)
     })
@@ -90,23 +90,23 @@ export class TransformedWrites {
   #checkPut(
     request: CallRequest,
     { key, value }: Write & { op: 'put' },
-    given: unknown,
+    originalValue: unknown,
     dependent: Dependent,
   ): MaybeLate<void> {
-    if (dependent.isSame(value, given)) return undefined
-    return andThen(this.#transformerOf(request, key, given, value, dependent.isSame), (plugin) => {
+    if (dependent.isSame(value, originalValue)) return undefined
+    return andThen(this.#transformerOf(request, key, originalValue, value, dependent.isSame), (plugin) => {
       if (plugin !== undefined) throw transformedValueError(dependent, plugin, key)
     })
   }
 
   /**
    * Returns the plugin whose `read` hook would or might give callers another value than `stored`, or undefined if there
-   * is none. `given` is the caller's value, and `stored` is what the `write` hooks have made of it.
+   * is none. `originalValue` is the caller's value, and `stored` is what the `write` hooks have made of it.
    */
   #transformerOf(
     request: CallRequest,
     key: Key,
-    given: unknown,
+    originalValue: unknown,
     stored: unknown,
     isSame: IsSame,
   ): MaybeLate<string | undefined> {
@@ -114,7 +114,9 @@ export class TransformedWrites {
     // The trial proves nothing about a `read` hook that threw, or that looked at who the caller is. It may still undo
     // the change for other callers. So its plugin counts as transforming if its own `write` hook changes the value.
     const undecided = [...read.failed, ...read.callerDependent]
-    return read.transformer ?? changerAmong(this.#hooks, undecided, { key, value: given }, request, isSame)
+    return (
+      read.transformer ?? changerAmong(this.#hooks, undecided, { key, value: originalValue }, request, isSame)
+    )
   }
 
   /**
@@ -130,8 +132,8 @@ export class TransformedWrites {
     )
     return andThen(transformer, (plugin) => {
       if (plugin === undefined) return
-      const why = `transforms numbers at ${quote(key)}, and \`increment\` adds to the stored value. Use \`get\` and \`put\` in a transaction`
-      throw refusedFor(plugin, why, { key })
+      const reason = `transforms numbers at ${quote(key)}, and \`increment\` adds to the stored value. Use \`get\` and \`put\` in a transaction`
+      throw refusedFor(plugin, reason, { key })
     })
   }
 }
@@ -141,25 +143,25 @@ export class TransformedWrites {
  * that it can work on stored values is left out.
  */
 export function dependentsOf({ indexes, rules, slices }: Machine, key: Key): Dependent[] {
-  const found: Dependent[] = []
+  const dependents: Dependent[] = []
   for (const [id, { definition }] of indexes) {
     if (!key.startsWith(definition.prefix)) continue
     const index = id.slice(id.indexOf('/') + 1)
-    found.push({ id, isSame: (a, b) => areIndexedAlike(a, b, definition), details: { index } })
+    dependents.push({ id, isSame: (a, b) => areIndexedAlike(a, b, definition), details: { index } })
   }
   for (const observer of rules?.observers ?? []) {
     const { plugin } = observer
     if (observer.observes(key) && slices.get(plugin)?.storedValues !== true)
-      found.push({ id: plugin, isSame: deepEqualValues, details: { slice: plugin } })
+      dependents.push({ id: plugin, isSame: deepEqualValues, details: { slice: plugin } })
   }
-  return found
+  return dependents
 }
 
 /** The error for a value that `plugin` transforms, although an index or a slice depends on the stored form. */
 export function transformedValueError({ details }: Dependent, plugin: string, key: Key): ConcordError {
-  const why =
+  const consequence =
     'index' in details
       ? `the index ${quote(details.index)} would get the stored form of its field. Drop the index, or keep the plugin from changing that field`
       : `the slice of plugin "${details.slice}" would see the stored form. Give the two plugins different prefixes, or set \`storedValues: true\` in a slice that is right with stored values`
-  return refusedFor(plugin, `transforms the value of ${quote(key)}, so ${why}`, { key, ...details })
+  return refusedFor(plugin, `transforms the value of ${quote(key)}, so ${consequence}`, { key, ...details })
 }

@@ -152,7 +152,12 @@ export function write<R>(
     : withGuardAccess(accessOf(writes, reads), call.guard)
   const requested = { operation, writes, reads, access, encode, map }
   if (call.requestId === undefined) return checkLimits?.() ?? attempt(backend, requested, call)
-  return orFirstResult(backend, requested, call, (own) => checkLimits?.() ?? attempt(backend, requested, own))
+  return orFirstResult(
+    backend,
+    requested,
+    call,
+    (attemptCall) => checkLimits?.() ?? attempt(backend, requested, attemptCall),
+  )
 }
 
 /** Authorizes the call. Proposes it at once if it needs no hooks and has nothing to wait for. */
@@ -225,10 +230,10 @@ function writeInOrder<R>(
 ): Promise<R> {
   const { admission, buffers } = backend
   const { postponedWrites } = admission
-  const { operation, writes: given, reads, encode, map } = requested
+  const { operation, writes: originalWrites, reads, encode, map } = requested
   // Copy the values now, because the caller may change its objects while the write waits. Take the fingerprint before
   // the hooks run, because a hook may rewrite a retry differently from the first attempt.
-  const { own, bytes: valueBytes } = copyWrites(given)
+  const { own, bytes: valueBytes } = copyWrites(originalWrites)
   const call = admission.hasWriteHooks
     ? { ...original, fingerprint: original.fingerprint ?? fingerprintOf(original, [operation, own]) }
     : original
@@ -248,7 +253,7 @@ function writeInOrder<R>(
     prepareWrite(backend, admitted, own, call, encode, afterHooks)
   return postponedWrites.inOrder(
     backend,
-    pendingOf(given, reads, call, () => isInTap),
+    pendingOf(originalWrites, reads, call, () => isInTap),
     bytes,
     () => (admitting instanceof Promise ? admitting.then(prepare) : prepare(admitting)),
     ({ admitted, writes, bare }) =>
@@ -262,13 +267,13 @@ function writeInOrder<R>(
  * Runs the `write` hooks, and then encodes the command and compresses its values. A dry run builds its command here
  * too (dry-run.ts).
  *
- * @param own copies of the caller's writes, because a hook may change them.
+ * @param copies the caller's writes, copied because a hook may change them.
  * @param afterHooks is called when the hooks have ended. If it returns false, the encoding is left to `propose`.
  */
 export function prepareWrite(
   backend: Backend,
   admitted: Admitted,
-  own: readonly Write[],
+  copies: readonly Write[],
   call: Call,
   encode: Encode,
   afterHooks: () => boolean,
@@ -280,7 +285,7 @@ export function prepareWrite(
       ? bare.ready.then((late) => ({ admitted, writes, bare: late }))
       : { admitted, writes, bare }
   }
-  const writes = backend.admission.runWriteHooks(admitted.request, own)
+  const writes = backend.admission.runWriteHooks(admitted.request, copies)
   return writes instanceof Promise ? writes.then(compress) : compress(writes)
 }
 
@@ -322,7 +327,7 @@ function propose<R>(
   // again then, and need no bare command.
   if (
     admission.permissionsOrder.isTurnOf(permissions) &&
-    writes.every((each) => canEncodeLater(each, compressor))
+    writes.every((write) => canEncodeLater(write, compressor))
   ) {
     const again: EncodeUnder = (writer, header) => encode(writer, header, writes, maxValueBytes(backend))
     return new RevocableWrite(log, admission, admitted, { encode: again, call, map }).propose()
@@ -465,9 +470,9 @@ export function accessOf(writes: readonly Write[], reads: readonly Access[]): re
  * Whether a write can be encoded later without being copied now. Its value must be a primitive, which the caller cannot
  * change, and must be too small for compression. A character of a string takes up to three bytes.
  */
-function canEncodeLater(one: Write, compressor: PackingCompressor | undefined): boolean {
-  if (one.op !== 'put') return true
-  const { value } = one
+function canEncodeLater(write: Write, compressor: PackingCompressor | undefined): boolean {
+  if (write.op !== 'put') return true
+  const { value } = write
   if (typeof value !== 'string') return Object(value) !== value
   return compressor === undefined || 3 * value.length + TEXT_HEAD_BYTES < compressor.leastBytes
 }
