@@ -49,7 +49,7 @@ export const cacheMutants: readonly Mutant[] = [
     'K06',
     'serves an item whose failed invalidation waits in the backlog',
     'methods.ts',
-    'isStale?.(found.ticket) === true',
+    'isStale?.(answer.ticket) === true',
     'false',
   ),
   {

@@ -48,8 +48,8 @@ export const changeMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'core/machine/recorder.ts',
-        find: "    if (!this.#hasRoom()) return\n    const known = type === 'expire'",
-        put: "    if (type === 'expire' || !this.#hasRoom()) return\n    const known = type === 'expire'",
+        find: "    if (!this.#hasRoom()) return\n    const recordedCaller = type === 'expire'",
+        put: "    if (type === 'expire' || !this.#hasRoom()) return\n    const recordedCaller = type === 'expire'",
       },
     ],
   },
@@ -72,8 +72,8 @@ export const changeMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'plugins/event-stream/snapshot.ts',
-        find: 'const revision = found.revision!',
-        put: 'const revision = found.revision! - 1',
+        find: 'const revision = keyScan.revision!',
+        put: 'const revision = keyScan.revision! - 1',
       },
     ],
   },

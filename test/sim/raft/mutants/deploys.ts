@@ -39,7 +39,11 @@ export const deployMutants: readonly Mutant[] = [
     '? instances - 1 : instances',
     '? instances : instances',
   ]),
-  mutant('A05', 'moves no vote to another zone', [POLICY, '? spread : kept', '? kept : kept']),
+  mutant('A05', 'moves no vote to another zone', [
+    POLICY,
+    '? spread : fewestMoves',
+    '? fewestMoves : fewestMoves',
+  ]),
   mutant('A06', 'takes the vote that an operator has given', [
     POLICY,
     '!isLost(member, timing) &&',
@@ -92,7 +96,7 @@ export const deployMutants: readonly Mutant[] = [
   mutant(
     'A17',
     'moves a vote to a new learner for its zone',
-    [POLICY, 'kept.includes(member) || !isNew(member, timing)', 'true'],
+    [POLICY, 'fewestMoves.includes(member) || !isNew(member, timing)', 'true'],
     'releases',
   ),
   mutant('A18', 'lets the successor of a voter wait', [POLICY, '? 3 : existing', '? 3 : 1'], 'releases'),
@@ -100,7 +104,11 @@ export const deployMutants: readonly Mutant[] = [
   mutant(
     'A20',
     'counts the earlier runs of a learner that has crashed',
-    [`${MANAGED}/presence-table.ts`, 'readyMs !== undefined || known?.run !== run', 'known === undefined'],
+    [
+      `${MANAGED}/presence-table.ts`,
+      'readyMs !== undefined || lastPresence?.run !== run',
+      'lastPresence === undefined',
+    ],
     'releases',
   ),
   mutant(
@@ -148,7 +156,7 @@ export const deployMutants: readonly Mutant[] = [
   mutant(
     'A28',
     'marks no end',
-    [`${OPEN}/last-save.ts`, 'end.mark({ clusterId, term, signal: own })', 'Promise.resolve()'],
+    [`${OPEN}/last-save.ts`, 'end.mark({ clusterId, term, signal: attemptSignal })', 'Promise.resolve()'],
     'stops',
   ),
   mutant(
@@ -387,7 +395,7 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A66',
     'ignores the revision of a cluster without backups',
-    [DECIDE, '[...own, ...records].toSorted', 'own.toSorted'],
+    [DECIDE, '[...ownBackups, ...records].toSorted', 'ownBackups.toSorted'],
     ENUMERATION,
   ),
   tested(

@@ -36,8 +36,8 @@ export const coreMutants: readonly Mutant[] = [
     edits: [
       edit(
         'log.ts',
-        'return theirs.term > ours.term || (theirs.term === ours.term && theirs.index >= ours.index)',
-        'return theirs.index >= ours.index',
+        'candidateLast.term > localLast.term ||\n    (candidateLast.term === localLast.term && candidateLast.index >= localLast.index)',
+        'candidateLast.index >= localLast.index',
       ),
     ],
   },

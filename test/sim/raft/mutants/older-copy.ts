@@ -28,6 +28,6 @@ export const olderCopyMutants: readonly Mutant[] = [
   mutant(
     'V04',
     'deposes a leader of an earlier term that has another history',
-    edit('committed-conflict.ts', 'conflictWithStale(raft, message, theirs) :', 'undefined :'),
+    edit('committed-conflict.ts', 'conflictWithStale(raft, message, leaderStarts) :', 'undefined :'),
   ),
 ]

@@ -212,8 +212,8 @@ export const otherMutants: readonly Mutant[] = [
       ),
       edit(
         'follower.ts',
-        '  role.receivedIndex = Math.min(role.receivedIndex, kept)\n',
-        "  if (role.kind === 'follower') role.receivedIndex = Math.min(role.receivedIndex, kept)\n",
+        '  role.receivedIndex = Math.min(role.receivedIndex, lastKeptIndex)\n',
+        "  if (role.kind === 'follower') role.receivedIndex = Math.min(role.receivedIndex, lastKeptIndex)\n",
       ),
     ],
   },

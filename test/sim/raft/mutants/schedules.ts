@@ -46,10 +46,10 @@ export const scheduleMutants: readonly Mutant[] = [
   ]),
   mutant('J06', 'repeats the run of a process that has died', [
     'step.ts',
-    '  if (own.ended !== undefined) record =',
-    `  const dead = run === undefined && record.last?.id !== own.nextId && state?.value.last
+    '  if (ownState.ended !== undefined) record =',
+    `  const dead = run === undefined && record.last?.id !== ownState.nextId && state?.value.last
   if (dead && dead.outcome === 'running') record = { ...record, waiting: [dead.plannedMs, ...record.waiting] }
-  if (own.ended !== undefined) record =`,
+  if (ownState.ended !== undefined) record =`,
   ]),
   tested(
     'J07',
@@ -61,7 +61,7 @@ export const scheduleMutants: readonly Mutant[] = [
   tested(
     'J08',
     'does not repeat a run that is lost or has failed',
-    ['attempts.ts', 'if (isOk || one.attempt > one.retries)', 'if (isOk || one.attempt > 0)'],
+    ['attempts.ts', 'if (isOk || attempt.attempt > attempt.retries)', 'if (isOk || attempt.attempt > 0)'],
     /with 2 retries .* seed 1$/,
   ),
   tested(
