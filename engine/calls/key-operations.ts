@@ -70,7 +70,7 @@ const keyIn = (input: unknown): Key | undefined => (typeof input === 'string' ? 
 const keysIn = (list: readonly unknown[]): readonly Key[] | undefined =>
   Array.isArray(list) ? list.flatMap((item) => keyIn(item) ?? keyIn(Object(item)['key']) ?? []) : undefined
 const checkKeys = (_: unknown, keys: readonly Key[]): void =>
-  void checkList(keys, 'keys', Infinity, (key) => checkKey(key))
+  void checkList(keys, 'keys', Infinity, (listedKey) => checkKey(listedKey))
 
 /**
  * The most items that one call may have. It is a setting of the cluster, and the machine checks it again when it

@@ -311,7 +311,7 @@ export class PluginHost {
       knownOperations: this.#knownOperations,
       phase: () => this.#phase,
       keepChanges: (retention) => (this.retention = widerRetention(this.retention, retention)),
-      dependency: (asking, name, optional) => this.#dependency(asking, name, optional),
+      dependency: (asking, dependencyName, optional) => this.#dependency(asking, dependencyName, optional),
     })
     for (const warning of definitionWarnings(definition)) context.log.warn(warning)
     try {

@@ -327,7 +327,7 @@ function propose<R>(
   // again then, and need no bare command.
   if (
     admission.permissionsOrder.isTurnOf(permissions) &&
-    writes.every((write) => canEncodeLater(write, compressor))
+    writes.every((keyWrite) => canEncodeLater(keyWrite, compressor))
   ) {
     const again: EncodeUnder = (writer, header) => encode(writer, header, writes, maxValueBytes(backend))
     return new RevocableWrite(log, admission, admitted, { encode: again, call, map }).propose()
@@ -470,9 +470,9 @@ export function accessOf(writes: readonly Write[], reads: readonly Access[]): re
  * Whether a write can be encoded later without being copied now. Its value must be a primitive, which the caller cannot
  * change, and must be too small for compression. A character of a string takes up to three bytes.
  */
-function canEncodeLater(write: Write, compressor: PackingCompressor | undefined): boolean {
-  if (write.op !== 'put') return true
-  const { value } = write
+function canEncodeLater(keyWrite: Write, compressor: PackingCompressor | undefined): boolean {
+  if (keyWrite.op !== 'put') return true
+  const { value } = keyWrite
   if (typeof value !== 'string') return Object(value) !== value
   return compressor === undefined || 3 * value.length + TEXT_HEAD_BYTES < compressor.leastBytes
 }

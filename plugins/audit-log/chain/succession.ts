@@ -59,8 +59,8 @@ export class Succession {
     ])
     // Tells whether a record names another incarnation. The original format of the records has no such field. Such a
     // record may belong to the current incarnation, so it is kept.
-    const isOfOther = (record: { readonly incarnation?: string | undefined } | undefined): boolean =>
-      (record?.incarnation ?? incarnation) !== incarnation
+    const isOfOther = (storedRecord: { readonly incarnation?: string | undefined } | undefined): boolean =>
+      (storedRecord?.incarnation ?? incarnation) !== incarnation
     if (isOfOther(anchor) || isOfOther(uses?.at(-1))) {
       await written()
       const first = await this.#firstEntry()

@@ -19,8 +19,8 @@ async function status(call: RouteCall): Promise<unknown> {
 }
 
 /** The fields that clients of the original Elixir library expect, and all others. */
-export function statusData(status: Status): object {
-  const { node, clusterId, storage, members, leader, keys, ...rest } = status
+export function statusData(nodeStatus: Status): object {
+  const { node, clusterId, storage, members, leader, keys, ...rest } = nodeStatus
   const nodes = members.map((member) => ({
     id: member.id,
     name: member.name,
