@@ -6,8 +6,17 @@ import { type Selection, testProcesses } from '../test-files.ts'
 import { isProductCode, reasonToBuild, testSelector } from '../test-selection.ts'
 import { missingPrograms } from './programs.ts'
 
-/** `tests` leaves out the checks of the code, such as types and lint. `quick` also leaves out all but the quick tests. */
-export type Depth = 'all' | 'tests' | 'quick'
+/** How much the contributor wants to have checked. */
+export interface Scope {
+  /**
+   * - `quick`: only the quick and static tests that the change selects.
+   * - `default`: also all other static tests, and each slow test file that was itself changed.
+   * - `slow`: also all other tests that the change selects. Only this depth can need a system program.
+   */
+  readonly depth: 'quick' | 'default' | 'slow'
+  /** Leaves out the checks of format, types, lint rules and unused code. */
+  readonly isTestsOnly: boolean
+}
 
 export interface Step {
   readonly name: string
@@ -54,6 +63,8 @@ const SOURCE = /^(?:core|engine|plugins|runtime|scripts|bench|test)\/(?!.*\.md$)
 
 const MAX_NAMED_FOLDERS = 10
 
+const SLOW_CHECK = '"npm run check -- --slow"'
+
 const count = (files: readonly string[]): string => `${files.length} ${files.length === 1 ? 'file' : 'files'}`
 
 /** Names folders such as `test/plugins/auth/`, or their parents if the list would be long. */
@@ -64,11 +75,11 @@ function foldersOf(tests: readonly string[]): string {
   return atDepth(atDepth(3).length <= MAX_NAMED_FOLDERS ? 3 : 2).join(', ')
 }
 
-/** The test files that the change selects, and what these do not cover. */
+/** The test files that the change selects, the own tests of each changed file, and what the tests do not cover. */
 function selectionFor(
   root: string,
   changed: readonly string[],
-): { selected: Set<string>; gaps: string[]; leftOut: string[] } {
+): { selected: Set<string>; ownTests: Map<string, string[]>; gaps: string[]; leftOut: string[] } {
   const selector = testSelector(root)
   const files = changed.map((file) => ({ file, own: selector.own(file), ...selector.ofUsers(file) }))
   const selected = new Set(files.flatMap(({ own, toRun }) => [...own, ...toRun]))
@@ -99,23 +110,29 @@ function selectionFor(
     leftOut.push(
       'the benchmarks: the tests load much of their code without running it, so try "npm run bench"',
     )
-  return { selected, gaps, leftOut }
+  return { selected, ownTests: new Map(files.map(({ file, own }) => [file, own])), gaps, leftOut }
 }
 
-export function planFor(root: string, changed: readonly string[], depth: Depth): Plan {
-  const { selected, gaps, leftOut } = selectionFor(root, changed)
+export function planFor(root: string, changed: readonly string[], { depth, isTestsOnly }: Scope): Plan {
+  const { selected, ownTests, gaps, leftOut } = selectionFor(root, changed)
+
+  function isWanted(test: string, kind: Selection): boolean {
+    // Almost any file can make a generated file stale or break a link, so all static checks run for every change.
+    if (kind === 'static') return depth !== 'quick' || selected.has(test)
+    if (kind === 'quick' || depth === 'slow') return selected.has(test)
+    return kind === 'slow' && depth === 'default' && changed.includes(test)
+  }
 
   const tests: Step[] = []
   const toRun: string[] = []
   for (const { kind, name } of KINDS_OF_TESTS) {
     const all = testProcesses(root, kind).flatMap(({ files }) => files)
-    // Almost any file can make a generated file stale or break a link, so all static checks run for every change.
-    const wanted = kind === 'static' && depth !== 'quick' ? all : all.filter((file) => selected.has(file))
-    if (depth === 'quick' && kind !== 'quick' && kind !== 'static') {
-      if (wanted.length > 0)
-        leftOut.push(`${name} of the change (${count(wanted)}): "npm run check" runs them`)
-      continue
-    }
+    const wanted = all.filter((file) => isWanted(file, kind))
+    const deferred = all.filter((file) => selected.has(file) && !wanted.includes(file))
+    if (deferred.length > 0)
+      leftOut.push(
+        `${name} of the change (${count(deferred)}): the gate runs them, and so does ${SLOW_CHECK}`,
+      )
     const files = wanted.filter((file) => {
       const missing = kind === 'tools' ? missingPrograms(root, file) : []
       if (missing.length > 0) gaps.push(`${file} cannot run. Install ${missing.join(' and ')}.`)
@@ -126,13 +143,19 @@ export function planFor(root: string, changed: readonly string[], depth: Depth):
     const options = kind === 'quick' ? ['--quiet'] : ['--quiet', `--${kind}`]
     tests.push({ name: `${name} (${count(files)})`, args: ['scripts/test.ts', ...options, ...files] })
   }
+  const untested = [...ownTests]
+    .filter(([, own]) => own.length > 0 && !own.some((test) => toRun.includes(test)))
+    .map(([file]) => file)
+  // At the depth `slow`, only a missing program keeps a test from running, and that is a gap already.
+  if (depth !== 'slow' && untested.length > 0)
+    leftOut.push(`every test of ${untested.join(', ')}, because none is quick: try ${SLOW_CHECK}`)
   if (depth === 'quick') {
     leftOut.push('the static checks that the change does not select: "npm run check" runs them')
-    if (tests.length === 0) gaps.push('The change selects no quick test. Run "npm run check".')
+    if (tests.length === 0) gaps.push(`The change selects no quick test. Run ${SLOW_CHECK}.`)
   }
 
   const hasCode = changed.some((file) => !PAGE_OR_PICTURE.test(file))
-  const codeChecks = hasCode && depth === 'all' ? CODE_CHECKS : []
+  const codeChecks = hasCode && !isTestsOnly ? CODE_CHECKS : []
   if (codeChecks.length === 0)
     leftOut.push(
       `format, types, lint and knip: ${hasCode ? '"npm run check" runs them' : 'no code has changed'}`,

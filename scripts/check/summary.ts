@@ -4,7 +4,7 @@ import type { Plan } from './plan.ts'
 import type { Result } from './run.ts'
 
 const LEFT_TO_THE_GATE =
-  'every test that the change does not select, Windows, and the long runs of simulators, faults and upgrades'
+  'every test that has not run here, Windows, and the long runs of simulators, faults and upgrades'
 
 const line = (label: string, text: string): string => `  ${label.padEnd(9)} ${text}`
 

@@ -70,3 +70,19 @@ test('a failed step stops only the steps that need it', WITH_GIT, async (t) => {
   assert.match(unbuilt.stdout, /passed +types[^]*NOT RUN +quick tests \(1 file\): the build failed/)
   assert.deepEqual([good.status, two.status, unbuilt.status], [0, 1, 1])
 })
+
+test('the flags choose the steps', WITH_GIT, async (t) => {
+  const repo = await project(t)
+  repo.commit('test/plugins/a/b.slow.test.ts')
+  repo.write('plugins/a/index.ts')
+  function stepsWith(...flags: string[]): string {
+    const { stdout, status } = check(repo, '', ...flags, 'HEAD')
+    assert.equal(status, 0, stdout)
+    return stdout.match(/(?<=^ +passed +)(?:types|quick|architecture|slow)/gm)!.join(' ')
+  }
+  assert.equal(stepsWith(), 'types quick architecture')
+  assert.equal(stepsWith('--slow'), 'types quick architecture slow')
+  assert.equal(stepsWith('--tests'), 'quick architecture')
+  assert.equal(stepsWith('--tests', '--slow'), 'quick architecture slow')
+  assert.equal(stepsWith('--quick'), 'quick')
+})
