@@ -92,6 +92,9 @@ export const INTERNAL_CALLS: readonly string[] = [
   'db.console.keys',
 ]
 
+/** The note in the section of each method that a plugin adds. */
+export const pluginNote = (plugin: string): string => `Needs the plugin \`${plugin}\`.`
+
 /** The files in which plugins add to the interfaces of the core. */
 export const pluginEntries = (sources: Sources): Source[] =>
   PLUGINS.map(({ name }) => sources(`plugins/${name}/index.ts`))
@@ -112,7 +115,7 @@ export async function sectionsOf(sources: Sources): Promise<Section[]> {
   const plugins = PLUGINS.map(async ({ name, pages, service }) => ({
     title: `Plugin ${name}`,
     introduction: `The manual describes ${pages}.`,
-    needs: `Needs the plugin \`${name}\`.`,
+    needs: pluginNote(name),
     methods: [
       ...storeMethods(sources(`plugins/${name}/index.ts`), await operationsOf(name)),
       ...(service === undefined ? [] : membersAsMethods(`db.plugin('${name}')`, interfaceIn(entry, service))),

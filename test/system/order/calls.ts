@@ -100,12 +100,14 @@ export const CALLS: Readonly<Record<string, RandomCall>> = {
   'schedules.resume': (db, s) => db.schedules.resume({ name: s.id }),
 }
 
-/** The writes that are not generated, by the words of docs/internals/rare-cases.md that exempt them. */
+/**
+ * The writes that are not generated, by the name of the case that exempts them. docs/internals/rare-cases.md marks each
+ * case with a comment, such as `<!-- case: renewals -->`.
+ */
 export const EXCEPTIONS: Readonly<Record<string, readonly string[]>> = {
-  "**Renewals** of locks, service registrations and scheduled runs have no fixed place among your writes. Neither has the audit log's heartbeat":
-    ['locks.renew', 'serviceInstances.renew', 'schedules.renew', 'audit.heartbeat'],
-  'plugin functions that declare their own `timeoutMs`': ['limits.resetPrefix'],
-  '`schedule` and other plugin methods that read first': ['schedule', 'schedules.runAndWait'],
+  renewals: ['locks.renew', 'serviceInstances.renew', 'schedules.renew', 'audit.heartbeat'],
+  'long-calls': ['limits.resetPrefix'],
+  'read-before-write': ['schedule', 'schedules.runAndWait'],
 }
 
 /** Methods declare no effect, so those that only read are listed. */

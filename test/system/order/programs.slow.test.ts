@@ -135,5 +135,5 @@ test('every built-in write is generated, or is an exception that the manual list
     declared.sort(),
   )
   const page = readFileSync(new URL('../../../docs/internals/rare-cases.md', import.meta.url), 'utf8')
-  for (const words of Object.keys(EXCEPTIONS)) assert.ok(page.includes(words), words)
+  for (const name of Object.keys(EXCEPTIONS)) assert.ok(page.includes(`<!-- case: ${name} -->`), name)
 })
