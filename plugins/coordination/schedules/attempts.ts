@@ -2,7 +2,7 @@
  * The runs that the record follows until they are done: those with retries, and those that were requested by hand. An attempt
  * stays in the record while it runs, so whichever process finds its run ended can queue the next one. Pure.
  */
-import { type Attempt, counted, type ScheduleRecord, type StoredRun } from './record.ts'
+import { type Attempt, counted, type ScheduleRecord, type StoredRun, type Trimmed } from './record.ts'
 
 /** The pause doubles up to this, unless the first one is longer. */
 const LONGEST_DOUBLED_MS = 300_000
@@ -30,9 +30,9 @@ export interface Settling {
 }
 
 /** Replaces each attempt whose run has ended by the next one, or removes it. Beyond the backlog the oldest are skipped. */
-export function withSettledAttempts(record: ScheduleRecord, settling: Settling): ScheduleRecord {
+export function withSettledAttempts(record: ScheduleRecord, settling: Settling): Trimmed {
   const { runningId, ended, nowMs, retryDelayMs, backlog } = settling
-  if (record.attempts === undefined) return record
+  if (record.attempts === undefined) return { record, overflow: 0 }
   let { lost, lastManual, manualRuns = [] } = record
   const attempts = record.attempts.flatMap((attempt): Attempt[] => {
     const { runId, ...rest } = attempt
@@ -54,7 +54,7 @@ export function withSettledAttempts(record: ScheduleRecord, settling: Settling):
   const dropped = attempts
     .filter(({ runId, isManual }) => runId === undefined && isManual !== true)
     .slice(0, -backlog)
-  return {
+  const settled = {
     ...record,
     attempts: attempts.filter((attempt) => !dropped.includes(attempt)),
     lost,
@@ -62,4 +62,5 @@ export function withSettledAttempts(record: ScheduleRecord, settling: Settling):
     ...(manualRuns.length > 0 && { manualRuns: manualRuns.slice(-MAX_MANUAL_RUNS) }),
     counts: counted(record, 'skipped', dropped.length),
   }
+  return { record: settled, overflow: dropped.length }
 }

@@ -67,6 +67,10 @@ export interface StoredRun extends RunInfo {
   readonly isInterrupted?: true
 }
 
+export interface EndedRun extends StoredRun {
+  readonly outcome: Exclude<StoredOutcome, 'running'>
+}
+
 /**
  * One try to run the job, which is waiting or running. The record lists attempts only for manual runs and for runs that
  * may be retried. An attempt stays listed while it runs, so that any process can queue its retry (see attempts.ts).
@@ -132,6 +136,12 @@ export interface ScheduleRecord extends Pick<ScheduleInfo, 'cron' | 'timeZone' |
   readonly isPaused?: boolean
   /** When the last pause ended. */
   readonly resumedMs?: number
+}
+
+/** A record whose queue has been cut to the backlog. `overflow` counts the dropped times or retries. */
+export interface Trimmed {
+  readonly record: ScheduleRecord
+  readonly overflow: number
 }
 
 /** The value of the run key. `id` is the id of the run. */

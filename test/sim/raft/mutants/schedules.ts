@@ -29,32 +29,33 @@ export const scheduleMutants: readonly Mutant[] = [
     'compare: [],',
   ]),
   mutant('J02', 'runs a planned time again when it passes on a slower clock', [
-    'step.ts',
+    'step-times.ts',
     'due.filter((time) => !isNoted(record.noted, time))',
     'due.filter((time) => !record.waiting.includes(time) && time !== record.last?.plannedMs)',
   ]),
-  mutant('J03', 'starts a run during that of another process', ['step.ts', '= isBusy || ', '= ']),
+  mutant('J03', 'starts a run during that of another process', ['step.ts', 'if (isBusy || ', 'if (']),
   mutant('J04', 'skips the planned times that a faster clock has left behind', [
     'record.ts',
     'from <= timeMs && timeMs <= to',
     'timeMs <= to',
   ]),
   mutant('J05', 'keeps only the latest planned time that waits', [
-    'step.ts',
+    'step-times.ts',
     'all.slice(-backlog)',
     'all.slice(-1)',
   ]),
   mutant('J06', 'repeats the run of a process that has died', [
     'step.ts',
-    '  if (ownState.ended !== undefined) record =',
-    `  const dead = run === undefined && record.last?.id !== ownState.nextId && state?.value.last
-  if (dead && dead.outcome === 'running') record = { ...record, waiting: [dead.plannedMs, ...record.waiting] }
-  if (ownState.ended !== undefined) record =`,
+    '  const withOutcomes = withRunOutcomes(start, { nextId, ended, hasRunKey: isBusy })',
+    `  let withOutcomes = withRunOutcomes(start, { nextId, ended, hasRunKey: isBusy })
+  const dead = run === undefined && withOutcomes.last?.id !== nextId && state?.value.last
+  if (dead && dead.outcome === 'running')
+    withOutcomes = { ...withOutcomes, waiting: [dead.plannedMs, ...withOutcomes.waiting] }`,
   ]),
   tested(
     'J07',
     'drops a planned time if the answer to its claim is lost',
-    ['step.ts', '[unused.plannedMs, ...record.waiting]', 'record.waiting'],
+    ['step-outcomes.ts', '[unused.plannedMs, ...record.waiting]', 'record.waiting'],
     /a claim whose answer is lost starts once/,
     'schedule.slow.test.ts',
   ),
@@ -67,7 +68,7 @@ export const scheduleMutants: readonly Mutant[] = [
   tested(
     'J09',
     'does not count the planned times without a process',
-    ['step.ts', 'missedCount + missed.length - takenBack', 'missedCount'],
+    ['step-times.ts', 'missedCount + missed.length - takenBack.length', 'missedCount'],
     /a time is not missed if a process that was slower/,
     'schedule-runs.slow.test.ts',
   ),
