@@ -15,7 +15,8 @@ import {
 } from '../../../engine/plugin.ts'
 import { checkName, checkTtl } from '../input.ts'
 import { MAX_RETRY_DELAY_MS } from './attempts.ts'
-import { type Job, Runner } from './runner.ts'
+import type { Job } from './own-runs.ts'
+import { Runner } from './runner.ts'
 import type { CloseScheduleOptions, Schedule, ScheduleOptions } from './types.ts'
 
 /**

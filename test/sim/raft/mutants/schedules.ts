@@ -24,7 +24,7 @@ const tested = (
 
 export const scheduleMutants: readonly Mutant[] = [
   mutant('J01', 'claims a run although the record has changed', [
-    'runner.ts',
+    'write-step.ts',
     'compare: [{ key: state, revision: stored.state?.revision ?? 0 }],',
     'compare: [],',
   ]),
