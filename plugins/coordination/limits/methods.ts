@@ -21,7 +21,8 @@ import {
   withoutGuards,
   type WriteOptions,
 } from '../../../engine/plugin.ts'
-import { HOLD_SHARE, MAX_HOLD_MS, Reserves, type ReservingCall } from './reserves.ts'
+import { MAX_HOLD_MS } from './permits.ts'
+import { HOLD_SHARE, Reserves, type ReservingCall } from './reserves.ts'
 import type { LimitAddOptions, LimitAddResult, LimitOptions, LimitResult } from './types.ts'
 
 const checkReserve = optionsCheck({
