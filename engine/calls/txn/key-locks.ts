@@ -313,6 +313,10 @@ export class LockOwner {
     this.calledMs = this.ownSinceMs - waitedMs
   }
 
+  noteKnownToNode(): void {
+    this.isKnownToNode = true
+  }
+
   /**
    * Returns the key to blame if the transaction misses its deadline, so that the error can be `CONFLICT` instead of a
    * timeout. That is the key for which it waits now, or else the key of its last conflict. Otherwise it is the key for

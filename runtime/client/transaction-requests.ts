@@ -1,0 +1,151 @@
+/**
+ * Sends the reads and the commit of one transaction that runs in a client.
+ *
+ * Transactions that conflict wait for each other's locks, instead of running again and again. A transaction first gets
+ * its locks in the client, where `LockOwner` stands for it. But transactions of other clients compete too, so its
+ * requests then also ask the node for the locks. The node frees them at a successful commit, or when `end` tells it to.
+ */
+import type { Entry, Key, TxnOperation, TxnRequest, TxnResult } from '../../core/api/types.ts'
+import { checkKey } from '../../core/codec/index.ts'
+import { ConcordError } from '../../core/errors.ts'
+import { type Call, withGrace } from '../../engine/calls/call-options.ts'
+import { checkTxn } from '../../engine/calls/txn/conditions.ts'
+import type { LockOwner } from '../../engine/calls/txn/key-locks.ts'
+import type { ComparedRead, KeyRevision } from '../../engine/calls/txn/read-set.ts'
+import { type ClientTransaction, operationOut } from '../protocol/messages.ts'
+import { type PartOf, type RemoteCalls, withoutOption } from './remote-calls.ts'
+
+export class TransactionRequests {
+  readonly #calls: RemoteCalls
+  readonly #call: Call
+  /** The request id belongs to the commit, so reads go without it. */
+  readonly #readCall: Call
+  readonly #partOf: PartOf
+  readonly #id: number
+  readonly #calledMs: number
+  /**
+   * Operations of plugins that were in progress when the transaction was called may write any key. So the first read of
+   * each key waits at the node for them. These are the keys that have waited. Undefined if there was no such operation.
+   */
+  readonly #awaitedKeys: Set<Key> | undefined
+  /** The last request for locks, while the node may hold locks for this transaction. */
+  #lockRequest: { readonly writtenKeys: number } | undefined
+
+  /** @param partOf tells the node to which call the reads belong. */
+  constructor(calls: RemoteCalls, call: Call, partOf: PartOf = {}) {
+    const { client } = calls
+    this.#calls = calls
+    this.#call = call
+    this.#readCall = withoutOption(call, 'requestId')
+    this.#partOf = partOf
+    this.#id = client.nextTransactionId()
+    this.#calledMs = client.nowMs()
+    if (client.orderedOperations > 0) this.#awaitedKeys = new Set()
+  }
+
+  /** Reads `keys`, and names one of the `earlier` keys if that has changed since the transaction read it. */
+  async read(keys: readonly Key[], earlier: readonly KeyRevision[], owner: LockOwner): Promise<ComparedRead> {
+    // COMPAT(wire, 610fec7c): a node of that build locks only the keys that a request reads. So it gets no comparison,
+    // and the earlier keys are always read again.
+    const mayCompare = this.#calls.client.locksAtCommit
+    if (mayCompare) {
+      const reply = await this.#readKeys(keys, owner, earlier)
+      if (reply.succeeded) return { entries: entriesIn(reply), revision: reply.revision, changed: undefined }
+    }
+    // A `CONFLICT` reports the changed key, but a failed comparison does not name it. So read all keys to find it.
+    try {
+      const earlierKeys = earlier.map(({ key }) => key)
+      const reply = await this.#readKeys([...earlierKeys, ...keys], owner)
+      const entries = entriesIn(reply)
+      const changed = earlier.find(({ revision }, index) => revision !== (entries[index]?.revision ?? 0))
+      return { entries: entries.slice(earlier.length), revision: reply.revision, changed: changed?.key }
+    } catch (error) {
+      const isTooLarge = ConcordError.is(error) && error.code === 'BATCH_TOO_LARGE'
+      if (!mayCompare || !isTooLarge) throw error
+      // Finding the name must not fail the transaction. Blame the first key instead, as a failed commit does.
+      const reply = await this.#readKeys(keys, owner)
+      return { entries: entriesIn(reply), revision: reply.revision, changed: earlier[0]?.key }
+    }
+  }
+
+  #readKeys(keys: readonly Key[], owner: LockOwner, compare: TxnRequest['compare'] = []): Promise<TxnResult> {
+    const success = keys.map((key) => ({ op: 'get', key: checkKey(key) }) as const)
+    return this.#calls.txn({ compare, success }, this.#readCall, false, this.#prepareRead(keys, owner))
+  }
+
+  /** Chooses what a read waits for at the node: operations of plugins, locks, or nothing. */
+  #prepareRead(keys: readonly Key[], owner: LockOwner): PartOf {
+    const awaitedKeys = this.#awaitedKeys
+    if (awaitedKeys !== undefined && keys.some((key) => !awaitedKeys.has(key))) {
+      for (const key of keys) awaitedKeys.add(key)
+      // This read takes no lock, because the operations might need it.
+      return { ...this.#partOf, followsWrites: true }
+    }
+    if (!this.#shouldLockAtRead(keys, owner)) return this.#partOf
+    return { ...this.#partOf, turn: this.#askForLocks(owner) }
+  }
+
+  async commit(request: TxnRequest, owner: LockOwner): Promise<TxnResult> {
+    const { compares } = checkTxn(request, Infinity)
+    const takesLocks = compares.length > 0 && this.#shouldLockAtCommit(owner)
+    // COMPAT(wire, 610fec7c): a node of that build locks only for a read. A commit without locks could starve their
+    // holders.
+    if (takesLocks && !this.#calls.client.locksAtCommit && owner.written.size > 0) {
+      const lockingRead = await this.#readKeys([...owner.written], owner, compares)
+      if (!lockingRead.succeeded) return lockingRead
+    }
+    const turn = takesLocks ? this.#askForLocks(owner) : this.#identity()
+    // With the grace, the node can still report the outcome a little after the deadline.
+    return this.#awaitCommit(this.#calls.txn(request, withGrace(this.#call), true, { turn }))
+  }
+
+  /** Commits a conditional write, whose condition has accepted the entry with this revision. */
+  commitJudged(operation: TxnOperation, revision: number | undefined): Promise<TxnResult> {
+    const values: unknown[] = []
+    const fields = { operation: operationOut(values, operation), revision, turn: this.#identity() }
+    const sending = { method: 'commitJudged', fields, values, call: withGrace(this.#call), isWrite: true }
+    return this.#awaitCommit(this.#calls.txnAnswer(sending))
+  }
+
+  /** A successful commit ends the transaction, so the node has freed its locks. */
+  async #awaitCommit(answer: Promise<TxnResult>): Promise<TxnResult> {
+    const result = await answer
+    if (result.succeeded) this.#lockRequest = undefined
+    return result
+  }
+
+  /** Tells the node to free the locks, if it may still hold some. */
+  end(): void {
+    if (this.#lockRequest !== undefined) this.#calls.client.notify({ method: 'leave', turn: this.#id })
+  }
+
+  #mayLock(owner: LockOwner): boolean {
+    return this.#calls.client.hasLocksAtNode && owner.isLocking && !owner.hasSkippedLock
+  }
+
+  /** A key that the transaction writes is locked at the node only after it is locked in the client. */
+  #shouldLockAtRead(keys: readonly Key[], owner: LockOwner): boolean {
+    return this.#mayLock(owner) && keys.every((key) => owner.held.has(key) || !owner.written.has(key))
+  }
+
+  /** A commit asks for locks unless an earlier request has named all the written keys. */
+  #shouldLockAtCommit(owner: LockOwner): boolean {
+    if (!this.#mayLock(owner)) return false
+    return this.#lockRequest === undefined || owner.written.size > this.#lockRequest.writtenKeys
+  }
+
+  /** Records a request for locks, and returns the field `turn` that makes the node take them. */
+  #askForLocks(owner: LockOwner): ClientTransaction {
+    owner.noteKnownToNode()
+    this.#lockRequest = { writtenKeys: owner.written.size }
+    return { ...this.#identity(), written: [...owner.written] }
+  }
+
+  /** The field `turn` of a request that takes no locks. */
+  #identity(): ClientTransaction {
+    return { id: this.#id, waitedMs: this.#calls.client.nowMs() - this.#calledMs }
+  }
+}
+
+const entriesIn = ({ results }: TxnResult): (Entry | undefined)[] =>
+  results.map((result) => ('entry' in result ? result.entry : undefined))
