@@ -25,7 +25,7 @@ import { errorOf } from '../protocol/messages.ts'
 import { outside } from '../system/system-ports.ts'
 import { timePerAddress } from '../system/time-per-address.ts'
 import { untraced } from '../../engine/helpers/untraced.ts'
-import type { OverdueDial } from './client.ts'
+import type { OverdueDial } from './dialer.ts'
 import type { Endpoint } from './dialer.ts'
 
 /** The error codes of Node.js for a certificate that no trusted authority has signed. */
