@@ -1,0 +1,124 @@
+/**
+ * Keeps one kind of request from waiting behind a burst of another kind.
+ *
+ * Most requests pass through a window, which limits the bytes of the requests that are sent but not answered, and
+ * queues further requests until there is room. Reads, writes and urgent operations (such as the renewal of a lock) each
+ * have their own window, so that none waits behind a burst of the others. Over TCP, a request that has passed its
+ * window may still wait in the outbox for room on the link. An urgent operation overtakes it there too.
+ */
+import { lateRejection } from '../../engine/helpers/late-rejection.ts'
+import type { Clock } from '../../engine/ports.ts'
+import { type NodeHello, offeredFor, usesIteratorOrLocks } from '../protocol/messages.ts'
+import type { Outbox } from '../protocol/outbox.ts'
+import { type ClientRequest, lostConnection } from './request.ts'
+import { SendWindow, type Unsent } from './send-window.ts'
+
+interface WindowsParts {
+  readonly clock: Clock
+  /** Sends a request that has waited in `window`. May throw. */
+  readonly transmit: (unsent: Unsent, window: SendWindow) => void
+  /** Gets 1 when a request begins to wait in a window, and -1 when it is sent or refused. */
+  readonly countWaiting: (change: 1 | -1) => void
+}
+
+export class RequestWindows {
+  readonly #parts: WindowsParts
+  readonly #refuse = ({ resolve }: Unsent, error: Error): void => {
+    this.#parts.countWaiting(-1)
+    resolve(lateRejection(error))
+  }
+  readonly #reads = new SendWindow(this.#refuse)
+  readonly #writes = new SendWindow(this.#refuse)
+  readonly #urgent = new SendWindow(this.#refuse)
+  readonly #windows = [this.#urgent, this.#writes, this.#reads]
+  /** A request has been given up since the node last sent something. */
+  #hasAbandoned = false
+
+  constructor(parts: WindowsParts) {
+    this.#parts = parts
+  }
+
+  /** The number of requests that wait. */
+  get size(): number {
+    return this.#windows.reduce((sum, { size }) => sum + size, 0)
+  }
+
+  /**
+   * Chooses the window for a request. An operation of a plugin is urgent if it declares that it `passes` all waiting
+   * calls, or that it passes reads and no write is waiting. Returns undefined for the requests that bypass the windows:
+   * - A request without a deadline, because it could keep its room in a window for ever.
+   * - A resumable stream, such as a watch. It begins when its request arrives, so it would miss later writes if they
+   *   overtook it.
+   * - A request that reads or closes an iterator, or frees a transaction's locks. Other requests may be waiting on the
+   *   node for what it frees.
+   */
+  choose({ head, isWrite, deadlineMs }: ClientRequest, hello: NodeHello): SendWindow | undefined {
+    if (deadlineMs === Infinity) return undefined
+    const offered = offeredFor(head, hello)
+    const passes = offered?.passes
+    if (passes === 'all' || (passes === 'reads' && this.#writes.size === 0)) return this.#urgent
+    if (isWrite || head.followsWrites === true) return this.#writes
+    return usesIteratorOrLocks(head.method) || offered?.isResumable === true ? undefined : this.#reads
+  }
+
+  /**
+   * Returns the unsent bytes that are ahead of a new request. The request is refused if they are too many. A
+   * request that is meant to overtake a burst must not be refused because of it. So for an urgent request, only the
+   * queue of its own window counts. Nothing counts for a request that uses an iterator or frees a transaction's locks.
+   * What the pacer holds does not count against a window's queue, because the window has made room for it.
+   */
+  bytesBefore({ head }: ClientRequest, window: SendWindow | undefined, outbox: Outbox): number {
+    const { unsentBytes, heldBytes } = outbox
+    if (window === undefined) return usesIteratorOrLocks(head.method) ? 0 : unsentBytes
+    return window.waitingBytes + (window === this.#urgent ? 0 : unsentBytes - heldBytes)
+  }
+
+  /** Queues a request in a full window. Returns the time by which `refuseDue` has to be called. */
+  enqueue(unsent: Unsent, window: SendWindow, nowMs: number): number {
+    this.#parts.countWaiting(1)
+    return window.add(unsent, nowMs)
+  }
+
+  /** Sends the requests for which the window has room now. */
+  advance(window: SendWindow): void {
+    const { clock, transmit, countWaiting } = this.#parts
+    for (let next = window.take(clock); next !== undefined; next = window.take(clock)) {
+      try {
+        transmit(next, window)
+        countWaiting(-1)
+      } catch (error) {
+        this.#refuse(next, error as Error)
+      }
+    }
+  }
+
+  /** Keeps the room of a request that was given up, because it may still be in the socket's buffer while the node hangs. */
+  abandon(window: SendWindow | undefined, bytes: number): void {
+    window?.abandoned(bytes)
+    this.#hasAbandoned = true
+  }
+
+  /** Called when the node has sent something, and so does not hang. Gives the room of abandoned requests to others. */
+  freeAbandoned(): void {
+    if (!this.#hasAbandoned) return
+    this.#hasAbandoned = false
+    for (const window of this.#windows) {
+      window.heard()
+      this.advance(window)
+    }
+  }
+
+  /** Refuses the requests that cannot be sent in time any more. Returns the time at which the next one is due. */
+  refuseDue(nowMs: number): number {
+    return Math.min(...this.#windows.map((window) => window.refuseDue(nowMs)))
+  }
+
+  refuseWrites(newCause: () => Error): void {
+    this.#writes.refuseAll((request) => lostConnection(request, newCause(), 'not-applied'))
+  }
+
+  refuseAll(cause: Error): void {
+    for (const window of this.#windows)
+      window.refuseAll((request) => lostConnection(request, cause, 'not-applied'))
+  }
+}
