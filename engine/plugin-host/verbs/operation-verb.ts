@@ -179,19 +179,19 @@ function inputOf(fields: readonly (readonly [string, Field])[], call: ClientComm
  * @throws `INVALID_VALUE` - the text is JSON that Concord refuses, such as an integer that would be rounded.
  * @throws `INVALID_ARGUMENT` - the text is a JSON list that has lost its quotes (see `itemsIn`).
  */
-function read(name: string, field: Field, rawValue: unknown): unknown {
+function read(name: string, field: Field, value: unknown): unknown {
   if (field.type === 'array') {
-    const items = Array.isArray(rawValue) ? (rawValue as unknown[]) : itemsIn(name, String(rawValue))
+    const items = Array.isArray(value) ? (value as unknown[]) : itemsIn(name, String(value))
     const itemField: Field = field.items.type === 'object' ? { type: 'value' } : field.items
     return items.map((item) => read(name, itemField, item))
   }
-  if (typeof rawValue !== 'string') return rawValue
+  if (typeof value !== 'string') return value
   if (field.type === 'number' || field.type === 'integer' || field.type === 'duration') {
-    const seconds = field.type === 'duration' ? secondsIn(rawValue, field.minimum) : undefined
-    return seconds ?? (rawValue.trim() === '' ? rawValue : Number(rawValue))
+    const seconds = field.type === 'duration' ? secondsIn(value, field.minimum) : undefined
+    return seconds ?? (value.trim() === '' ? value : Number(value))
   }
-  if (field.type === 'boolean') return rawValue === 'true' ? true : rawValue === 'false' ? false : rawValue
-  return field.type === 'value' ? parseJsonOrText(rawValue) : rawValue
+  if (field.type === 'boolean') return value === 'true' ? true : value === 'false' ? false : value
+  return field.type === 'value' ? parseJsonOrText(value) : value
 }
 
 /** Matches `[a,b]`, which is what a shell makes of an unquoted `["a","b"]`. It does not match `[a],[b]`. */
