@@ -1,30 +1,30 @@
 /**
- * A `Turn` is one call's place in the queue that keeps a caller's writes in the order in which it made them. This file
- * holds the state of a turn, and the rule for when the call may go on (`may`). `CallOrder` in call-order.ts owns the
- * queue, and is the only code that changes a turn.
+ * A `Turn` is one call's place in the queue that keeps a caller's writes in the order in which it made them. It records
+ * how far the call has come, and says whether the call may start or write. turn-queue.ts moves it along.
  *
  * Suppose that an application calls a plugin's operation that reads and then writes key k, and calls `put` on k without
  * awaiting it. Both calls take a turn. The `put` waits until the operation has "proposed" its write, that is, handed it
  * to the log. The write is "applied" later, and only then do reads see it.
  *
- * Two calls "overlap" if one writes a key that the other reads or writes. Besides the order of the queue, a call may
- * have to wait for particular overlapping calls. The earlier call then registers a "hold" on its keys, and the later
- * call registers a "wait". Both are a `Claim`. A wait is "free" when all holds that overlap it are released. They serve
- * two purposes:
- *
- * - A call that reads before it writes must see the earlier writes to its keys. Its `unappliedWait` waits for the
- *   `unappliedHold` of each such write.
- * - A call can leave the queue before it is done, so that unrelated calls can pass. Overlapping calls still must not:
- *   their `finishingWait` or `asideWait` waits for its `unproposedHold`.
- *
- * Time is counted in ticks of 50 ms, which pass only while some call is waiting.
+ * Two calls "overlap" if one writes a key that the other reads or writes. Besides its place in the queue, a call may
+ * have to wait for particular overlapping calls. The earlier call then puts a "hold" on its keys, and the later call
+ * registers a "wait" for the holds on its own keys (overlaps.ts).
  */
 import type { Linked } from '../../helpers/linked-list.ts'
-import { type Claim, type Touches, isFree } from './overlaps.ts'
-import type { TimedWait } from './timed-waits.ts'
+import { type Claim, type Overlaps, type Touches, isFree } from './overlaps.ts'
+import type { UnappliedWrites } from './unapplied-writes.ts'
 
 /** How a call is ordered. */
 export interface TurnRules {
+  /**
+   * - `plain`: none of the following.
+   * - `optimistic`: `db.txn(fn)`, or a write with the option `condition` or `expected`. Later calls wait only for its
+   *   start, because the function of a transaction may await one of them.
+   * - `grouped`: consecutive calls of this operation run side by side.
+   * - `undeclared`: the operation declares neither its keys nor its order, so its calls run one at a time.
+   * - `dryRun`: the call writes nothing, so it never enters the queue, and no later call waits for it.
+   */
+  readonly kind: 'plain' | 'optimistic' | 'grouped' | 'undeclared' | 'dryRun'
   /** The call reads before it writes, so it starts only when the earlier writes that overlap it are applied. */
   readonly readsFirst: boolean
   /**
@@ -32,127 +32,155 @@ export interface TurnRules {
    * calls, and without the limit neither could go on.
    */
   readonly hasTimeLimit: boolean
-  /**
-   * The plugin's operation declares neither its keys nor how it is to be ordered, so its calls run one at a time. They
-   * may run side by side once their backlog has delayed some call for a second (see `isUnordered`).
-   */
-  readonly isUndeclared?: true
-  /** Consecutive calls of this operation run side by side: each starts as soon as the one before it has started. */
-  readonly isGrouped?: true
-  /** The call writes nothing, so it never enters the queue, and no later call waits for it. */
-  readonly isDryRun?: true
 }
 
 /** What a call asks permission for: to start running, or to propose a write. */
 export type Step = 'start' | 'write'
 
+/**
+ * A turn goes from `queued` to `proposed`, either directly or through one of the other two states, and never back.
+ *
+ * - `queued`: the call has writes to make, and all later writes wait for it. Only in this state is it in the queue.
+ * - `finishing`: it has proposed its last write, but may repeat it after a conflict. Overlapping calls wait for it.
+ * - `aside`: it is slow, and has left the queue so that others can pass. Overlapping calls wait for it.
+ * - `proposed`: later writes need not wait for it. Overlapping calls that read first may still wait for it to end.
+ */
+type TurnState = 'queued' | 'finishing' | 'aside' | 'proposed'
+
+/** The holds of one caller's calls. */
+export interface CallerHolds {
+  /** Writes that may not be applied yet. A call that reads before it writes must see them. */
+  readonly unapplied: UnappliedWrites
+  /** One hold for each turn in the state of the same name. */
+  readonly finishing: Overlaps
+  readonly aside: Overlaps
+}
+
 export class Turn implements Linked<Turn> {
-  /** The neighbours in the queue. Both are undefined unless `state` is `queued`. */
+  /** The neighbours in the queue, which `LinkedList` maintains. */
   earlier: Turn | undefined
   later: Turn | undefined
   readonly rules: TurnRules
-  /**
-   * The keys that the call reads or writes. Undefined means any key, so that the call overlaps every other call. Such a
-   * call never becomes `finishing` or `aside`, because that would let no other call pass.
-   */
+  /** The keys that the call reads or writes. Undefined means any key, so that the call overlaps every other call. */
   readonly touches: Touches
   /** The name of the plugin's operation. Undefined for other calls, such as a `put`. */
   readonly operation: string | undefined
-  /** The tick count at which the call was made. It never decreases along the queue. */
+  /** When the call was made (see ticks.ts). */
   readonly takenAtTick: number
-  /**
-   * How far the call has come:
-   *
-   * - `queued`: it has writes to make, and later writes wait for it.
-   * - `finishing`: it has proposed its last write, but may repeat it after a conflict. Overlapping calls wait for it.
-   * - `aside`: it is slow, and has left the queue so that others can pass. Overlapping calls wait for it.
-   * - `proposed`: later writes need not wait for it. Overlapping calls that read first may still wait for it to end.
-   *
-   * A turn goes from `queued` to `proposed`, either directly or through one of the other two states, and never back.
-   * Invariant: the turn is in the queue if and only if its state is `queued`.
-   */
-  state: 'queued' | 'finishing' | 'aside' | 'proposed' = 'queued'
-  /**
-   * Whether the call has been allowed to start. Never reset. A call that reads first may start before it reaches the
-   * front of the queue.
-   */
-  hasStarted = false
-  /** Whether the turn has reached the front of the queue. Never reset. */
-  hasBeenFirst = false
-  /**
-   * Whether the turn is near enough to the front to start early, if it has `rules.readsFirst`. This keeps the calls of
-   * a large burst from all reading at once. Never reset. Invariant: if it is true for a queued turn, it is true for all
-   * turns before that one.
-   */
-  isNearFront = false
-  /**
-   * Whether the call no longer has to run alone. This happens to a call with `rules.isUndeclared` that is part of a
-   * long backlog. The call then does not wait for earlier writes to be applied, and later calls wait only for its
-   * start. Invariant: if set, `unappliedWait` is free.
-   */
-  isUnordered = false
-  /** The number of ticks for which the call has run. Counted only if `rules.hasTimeLimit`. */
-  runTicks = 0
-  /**
-   * The tick count at which the call began to wait for an answer from every member of the cluster. If that takes long,
-   * the call is set aside. Undefined while the call waits for no such answer.
-   */
-  asksSinceTick: number | undefined
-  /**
-   * Set while the call is blocked, until `may(waitsTo)` is true. It holds the promise that the call awaits, and the
-   * deadline. A timeout rejects the promise, but this field stays set until the turn is resumed or ends.
-   */
-  waiting: TimedWait | undefined
-  /** What the blocked call wants to do. Meaningless while `waiting` is undefined. */
-  waitsTo: Step = 'start'
-  /**
-   * Makes later overlapping calls with `rules.readsFirst` wait until this turn ends, so that they read what it has
-   * written. Undefined for a dry run, which writes nothing.
-   *
-   * Also undefined for an "optimistic" call: `db.txn(fn)`, or a write with the option `condition` or `expected`. Later
-   * calls wait only for such a call to start. The function of a transaction may await one of the later calls, and with
-   * a hold neither could go on.
-   */
-  unappliedHold: Claim | undefined
-  /**
-   * The hold that makes later overlapping calls wait after this call has left the queue. Invariant: it is held if and
-   * only if `state` is `finishing` or `aside`.
-   */
-  unproposedHold: Claim | undefined
-  /**
-   * The wait for earlier overlapping writes to be applied. Set when the turn is created, and only if
-   * `rules.readsFirst`.
-   */
-  unappliedWait: Claim | undefined
-  /**
-   * The wait for overlapping calls that are `finishing`. Set only if the turn reaches the front before it has started.
-   */
-  finishingWait: Claim | undefined
-  /** The wait for overlapping calls that are `aside`. Set at the same moment as `finishingWait`. */
-  asideWait: Claim | undefined
+  readonly #holds: CallerHolds
 
-  constructor(rules: TurnRules, touches: Touches, operation: string | undefined, tick: number) {
+  #state: TurnState = 'queued'
+  /** How far forward the turn has come in the queue. It stays when the turn leaves. */
+  #position: 'farBack' | 'nearFront' | 'front' = 'farBack'
+  #hasStarted = false
+  #isUnordered = false
+
+  // The call's claims in `#holds`. They are plain fields, because most calls of operations create a turn.
+  #unappliedHold: Claim | undefined
+  #finishingOrAsideHold: Claim | undefined
+  #unappliedWait: Claim | undefined
+  #finishingWait: Claim | undefined
+  #asideWait: Claim | undefined
+
+  constructor(holds: CallerHolds, tick: number, rules: TurnRules, touches: Touches, operation?: string) {
+    this.#holds = holds
+    this.takenAtTick = tick
     this.rules = rules
     this.touches = touches
     this.operation = operation
-    this.takenAtTick = tick
   }
 
-  /** Whether the call may start, or write, without overtaking an earlier call that it has to follow. */
+  /** Whether the call may take the step without overtaking an earlier call that it has to follow. */
   may(step: Step): boolean {
     const { rules, earlier } = this
-    // A call may write when no call is ahead of it in the queue. Grouped calls write together once they have started.
-    if (step === 'write') return earlier === undefined || rules.isGrouped === true
-    // A grouped call starts as soon as the call before it has, if both are of the same operation.
-    if (rules.isGrouped && earlier?.hasStarted === true && earlier.operation === this.operation) return true
-    // A call that reads first may start near the front, once the earlier writes that overlap it are applied.
-    if (rules.readsFirst && !this.isUnordered) return this.isNearFront && isFree(this.unappliedWait)
-    // Any other call must reach the front, and then wait for the overlapping calls that left the queue unfinished.
-    return this.hasBeenFirst && isFree(this.finishingWait) && isFree(this.asideWait)
+    const isGrouped = rules.kind === 'grouped'
+    if (step === 'write') return earlier === undefined || isGrouped
+    if (isGrouped && earlier?.hasStarted === true && earlier.operation === this.operation) return true
+    const mayReadAhead = rules.readsFirst && !this.#isUnordered
+    if (mayReadAhead) return this.#position !== 'farBack' && isFree(this.#unappliedWait)
+    return this.#position === 'front' && isFree(this.#finishingWait) && isFree(this.#asideWait)
   }
 
-  /** Whether the call has started, and is not waiting for an earlier one. */
-  get isRunning(): boolean {
-    return this.hasStarted && this.waiting === undefined
+  // ------------------------------------------------------------------------------------ the progress of the call
+
+  get position(): 'farBack' | 'nearFront' | 'front' {
+    return this.#position
+  }
+
+  moveUpTo(position: 'nearFront' | 'front'): void {
+    this.#position = position
+  }
+
+  get hasStarted(): boolean {
+    return this.#hasStarted
+  }
+
+  start(): void {
+    this.#hasStarted = true
+  }
+
+  get state(): TurnState {
+    return this.#state
+  }
+
+  /** From now on, only the later calls that overlap this one wait for it. The turn must be `queued`. */
+  leaveAs(state: 'finishing' | 'aside'): void {
+    this.#state = state
+    this.#finishingOrAsideHold = this.#holds[state].hold(this.touches)
+  }
+
+  /** From now on, no later write waits for this call. */
+  markProposed(): void {
+    const state = this.#state
+    this.#state = 'proposed'
+    if (state === 'finishing' || state === 'aside') this.#holds[state].release(this.#finishingOrAsideHold)
+  }
+
+  // ------------------------------------------------------------------------------------ overlapping calls
+
+  /** Makes later overlapping calls that read first wait, until `releaseReaders`. */
+  holdReaders(): void {
+    this.#unappliedHold = this.#holds.unapplied.hold(this.touches)
+  }
+
+  releaseReaders(): void {
+    this.#holds.unapplied.release(this.#unappliedHold)
+  }
+
+  /** Waits for the earlier overlapping writes to be applied. `onFree` is called only if there are any. */
+  waitForUnapplied(onFree: () => void): void {
+    this.#unappliedWait = this.#holds.unapplied.wait(this.touches, onFree)
+  }
+
+  /** Waits in the same way for the overlapping calls that are `finishing`, and for those that are `aside`. */
+  waitForCallsThatLeft(onFree: () => void): void {
+    this.#finishingWait = this.#holds.finishing.wait(this.touches, onFree)
+    // The keys of a transaction function are unknown here, so it would overlap every call that is aside. Instead it
+    // waits before each read and before its commit, when the keys are known.
+    const isTxnFunction = this.rules.kind === 'optimistic' && this.touches === undefined
+    if (!isTxnFunction) this.#asideWait = this.#holds.aside.wait(this.touches, onFree)
+  }
+
+  get waitsForAside(): boolean {
+    return !isFree(this.#asideWait)
+  }
+
+  stopWaiting(): void {
+    this.#holds.unapplied.release(this.#unappliedWait)
+    this.#holds.finishing.release(this.#finishingWait)
+    this.#holds.aside.release(this.#asideWait)
+  }
+
+  get isUnordered(): boolean {
+    return this.#isUnordered
+  }
+
+  /**
+   * Lets an `undeclared` call that is part of a long backlog run beside others. It no longer waits for earlier writes
+   * to be applied, and later calls wait only for its start.
+   */
+  makeUnordered(): void {
+    this.#isUnordered = true
+    this.#holds.unapplied.release(this.#unappliedWait)
   }
 }

@@ -84,7 +84,7 @@ export class OperationTurn implements Steps {
     this.#call = call
     this.#warnings = warnings
     this.#declared = declaredTouches(registration, input)
-    this.#turn = order.take(
+    this.#turn = order.queue.take(
       rulesOf(registration, input, call),
       touchesOfCall(this.#declared, call),
       registration.name,
@@ -97,12 +97,12 @@ export class OperationTurn implements Steps {
    * the queue did that to this operation during `waitedMs`, it makes this call unordered too.
    */
   joinBacklog(waitedMs: number): void {
-    this.#order.joinBacklog(this.#turn, waitedMs)
+    this.#order.slowCalls.joinBacklog(this.#turn, waitedMs)
   }
 
   /** Resolves when `run` may start. Returns undefined if it may start now. Rejects like `CallOrder.wait`. */
   waitToStart(): Promise<void> | undefined {
-    return this.#order.wait(this.#turn, 'start', this.#call)
+    return this.#order.queue.wait(this.#turn, 'start', this.#call)
   }
 
   /** Calls the operation's `run`, and decides from what it returns how long later writes have to wait. */
@@ -113,13 +113,13 @@ export class OperationTurn implements Steps {
     // If `run` returned the promise of its only write, later writes need to wait only for that write. The exception is
     // an operation with the order `exclusive` or `grouped` and no `touches`. Its author is promised that later writes
     // wait for the end of the call.
-    const endsWithWrite = isOnlyWrite && (rules.isUndeclared === true || this.#declared !== undefined)
+    const endsWithWrite = isOnlyWrite && (rules.kind === 'undeclared' || this.#declared !== undefined)
     this.#hasBegunAllWrites = endsWithWrite || isUnordered || !rules.readsFirst
-    this.#holdsAllWrites = rules.isUndeclared === true && isThenable(returned)
+    this.#holdsAllWrites = rules.kind === 'undeclared' && isThenable(returned)
     this.#warnOfDelay()
     // A call is unordered if a backlog of calls of its undeclared operation has delayed others for too long. Later
     // writes then wait only for its start.
-    if (isUnordered) this.#order.proposed(this.#turn)
+    if (isUnordered) this.#order.queue.letAllPass(this.#turn)
     this.#reportProgress()
     return returned
   }
@@ -127,12 +127,13 @@ export class OperationTurn implements Steps {
   /** Ends the turn. It must be called however the call ends. */
   end(): void {
     this.#warnOfDelay()
-    this.#order.end(this.#turn)
+    this.#order.queue.end(this.#turn)
   }
 
   /** Warns the plugin's author if this call of an undeclared operation delays other calls, or has delayed them. */
   #warnOfDelay(): void {
-    const { later, runTicks } = this.#turn
+    const { later } = this.#turn
+    const runTicks = this.#order.slowCalls.runTicksOf(this.#turn)
     if (this.#holdsAllWrites && (later !== undefined || runTicks > 0))
       this.#warnings.delayedWrites(this.#registered)
   }
@@ -153,7 +154,7 @@ export class OperationTurn implements Steps {
 
   waitToWrite(): Promise<void> | undefined {
     if (this.#waiting !== undefined) return this.#waiting
-    this.#waiting = this.#order.wait(this.#turn, 'write', this.#call)
+    this.#waiting = this.#order.queue.wait(this.#turn, 'write', this.#call)
     // If the wait fails, `#waiting` keeps the rejected promise, so all further writes of this call fail too.
     this.#waiting?.then(
       () => (this.#waiting = undefined),
@@ -163,7 +164,7 @@ export class OperationTurn implements Steps {
   }
 
   askMembers<R>(work: Promise<R>): Promise<R> {
-    return this.#order.askMembers(this.#turn, work)
+    return this.#order.slowCalls.askMembers(this.#turn, work)
   }
 
   /**
@@ -203,7 +204,7 @@ export class OperationTurn implements Steps {
   writeProposed(write: Write, result: Promise<unknown> | undefined): void {
     // The queue limits how long a call may hold up later calls. Give it the promise of this write, so that it can tell a
     // slow call from one that is only waiting for the log.
-    if (result !== undefined && this.#turn.state !== 'proposed') this.#order.wrote(result)
+    if (result !== undefined && this.#turn.state !== 'proposed') this.#order.ticks.noteWrite(result)
     if (write.isProposed) return
     write.isProposed = true
     this.#unproposed--
@@ -229,10 +230,11 @@ export class OperationTurn implements Steps {
     const order = this.#order
     const turn = this.#turn
     if (this.#unproposed > 0) return
-    if (this.#hasBegunAllWrites && this.#writes === 0) order.end(turn)
-    else if (this.#hasBegunAllWrites && this.#repeatable === 0) order.proposed(turn)
-    else if (this.#hasBegunAllWrites || this.#markedWrite?.isProposed === true) order.finishes(turn)
-    else if (this.#writes > 0) order.continues(turn)
+    if (this.#hasBegunAllWrites && this.#writes === 0) order.queue.end(turn)
+    else if (this.#hasBegunAllWrites && this.#repeatable === 0) order.queue.letAllPass(turn)
+    else if (this.#hasBegunAllWrites || this.#markedWrite?.isProposed === true)
+      order.queue.leaveAs(turn, 'finishing')
+    else if (this.#writes > 0) order.queue.setAsideIfOverdue(turn)
   }
 }
 

@@ -1,0 +1,53 @@
+/**
+ * Measures for how long a call has delayed others, without blaming it for a slow log or a stalled process.
+ *
+ * The unit is a "tick" of 50 ms, and ticks pass only while some call waits (timed-waits.ts). A stall of the process
+ * counts as only one tick. Each tick also waits for the log to answer, because no write could proceed while the log is
+ * silent. So a time without a leader adds few ticks.
+ */
+
+/** After how long a call that delays others counts as slow: one second. */
+export const PATIENCE_TICKS = 20
+
+interface LogProbes {
+  /** Settles when the log answers. Undefined if there is no log to ask. */
+  readonly reach: () => Promise<unknown> | undefined
+  /** Whether a write of this caller waits in write/postponed-writes.ts, for example for a plugin's slow hook. */
+  readonly mayWaitForHook: () => boolean
+}
+
+export class Ticks {
+  readonly log: LogProbes
+  #now = 0
+  /** The result of a recent write. */
+  #lastWrite: unknown
+
+  constructor(log: LogProbes) {
+    this.log = log
+  }
+
+  get now(): number {
+    return this.#now
+  }
+
+  advance(): void {
+    this.#now++
+  }
+
+  /** Whether a call that was made at this tick has used up the patience of later calls. */
+  isOverdue(takenAtTick: number): boolean {
+    return this.#now - takenAtTick >= PATIENCE_TICKS
+  }
+
+  /** Records the result of a write that has been proposed, so that `waitForLog` can wait for it. */
+  noteWrite(result: unknown): void {
+    this.#lastWrite = result
+  }
+
+  /** Resolves when the log has answered, so that the next tick may be counted. */
+  waitForLog(): Promise<unknown> {
+    // Waiting for a write that a hook delays would stop the ticks, and its call would never let other writes pass.
+    const lastWrite = this.log.mayWaitForHook() ? undefined : this.#lastWrite
+    return Promise.allSettled([lastWrite, this.log.reach()])
+  }
+}
