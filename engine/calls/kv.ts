@@ -68,6 +68,7 @@ import type { KeyLocks } from './txn/key-locks.ts'
 import { linearizable } from './txn/txn.ts'
 import { BufferRules } from './write/buffer-rules.ts'
 import type { CallOrder } from './order/call-order.ts'
+import { OperationStep } from './order/operation-step.ts'
 import { type CallScope, runInOrder } from './order/store-calls.ts'
 import type { Steps, WriteStep } from './order/steps.ts'
 import { UnappliedWrites } from './order/unapplied-writes.ts'
@@ -429,15 +430,7 @@ export class Kv extends StoreMethods {
     second?: unknown,
     third?: unknown,
   ): Promise<unknown> {
-    const steps = this.#scope?.steps
-    const scope: CallScope = {
-      order: this.#order,
-      unapplied: this.#unapplied,
-      isScoped: this.#scope !== undefined,
-      unfinished: this.#unfinished,
-      steps,
-      write: undefined,
-    }
+    const scope = this.#newCallScope()
     const result =
       span === undefined
         ? this.#invoke(scope, operation, first, second, third)
@@ -445,9 +438,20 @@ export class Kv extends StoreMethods {
     if (operation.effect === 'read') return result
     const heldResult = this.#parts.hold === undefined ? result : this.#parts.hold(result)
     if (this.#onChange === undefined) return heldResult
-    const reported = reportChange(heldResult, this.#onChange, scope.write)
-    if (scope.write !== undefined) scope.write.promise = reported
+    const write = scope.kind === 'step' ? scope.step.write : undefined
+    const reported = reportChange(heldResult, this.#onChange, write)
+    if (write !== undefined) write.promise = reported
     return reported
+  }
+
+  #newCallScope(): CallScope {
+    const unapplied = this.#unapplied
+    const unfinished = this.#unfinished
+    if (this.#order !== undefined) return { kind: 'caller', unapplied, unfinished, order: this.#order }
+    if (this.#scope === undefined) return { kind: 'plugin', unapplied, unfinished }
+    const { steps } = this.#scope
+    if (steps === undefined) return { kind: 'operation', unapplied, unfinished }
+    return { kind: 'step', unapplied, unfinished, step: new OperationStep(steps) }
   }
 
   /** Reports the start of a call, checks its options, and runs it in its caller's order. Errors become rejections. */

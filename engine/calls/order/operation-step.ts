@@ -1,0 +1,48 @@
+/**
+ * One call of the store that a plugin's operation makes. If it writes, it waits until the calls before that operation
+ * have proposed their writes. It also tells the operation how far the write has come, so that later calls can follow.
+ */
+import { mustEnableGuards } from '../write/guard.ts'
+import { type MethodCall, copyOf, run, runLate, withOrder } from './method-call.ts'
+import type { Steps, WriteStep } from './steps.ts'
+import type { WaitToRead } from './unapplied-writes.ts'
+
+export class OperationStep {
+  readonly steps: Steps
+  #write: WriteStep | undefined
+
+  constructor(steps: Steps) {
+    this.steps = steps
+  }
+
+  /** The write that this call has begun, which the store must end. Undefined for a read, or a call that was refused. */
+  get write(): WriteStep | undefined {
+    return this.#write
+  }
+
+  runWrite(method: MethodCall): Promise<unknown> {
+    this.#write = this.steps.beginWrite(false)
+    const waiting = this.steps.waitToWrite()
+    if (waiting === undefined) return this.#reportProposed(method, run(method))
+    const copy = copyOf(method)
+    return waiting.then(() => this.#reportProposed(method, runLate(copy)))
+  }
+
+  runOptimistic(method: MethodCall, waitToRead: WaitToRead | undefined): Promise<unknown> {
+    this.#write = this.steps.beginWrite(true)
+    const waitToCommit = (): Promise<void> | undefined => this.steps.waitToWrite()
+    const proposed = <R>(result: Promise<R>): Promise<R> => this.#reportProposed(method, result)
+    return run(withOrder(method, { waitToRead, waitToCommit, proposed }))
+  }
+
+  /**
+   * Tells the operation that the write has its place in the order. A write with a guard (a condition on another key)
+   * may still have to wait until every member of the cluster confirms that it supports guards. That can be slow, so
+   * `askMembers` lets unrelated writes pass meanwhile.
+   */
+  #reportProposed<R>({ backend, call }: MethodCall, result: Promise<R>): Promise<R> {
+    const needsMembers = mustEnableGuards(backend.log, call.guard)
+    this.#write?.proposed(needsMembers ? undefined : result)
+    return needsMembers ? this.steps.askMembers(result) : result
+  }
+}
