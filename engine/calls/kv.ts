@@ -440,7 +440,7 @@ export class Kv extends StoreMethods {
     if (this.#onChange === undefined) return heldResult
     const write = scope.kind === 'step' ? scope.step.write : undefined
     const reported = reportChange(heldResult, this.#onChange, write)
-    if (write !== undefined) write.promise = reported
+    write?.returnedAs(reported)
     return reported
   }
 

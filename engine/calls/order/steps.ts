@@ -5,7 +5,7 @@ import type { Touches } from './overlaps.ts'
 export interface Steps {
   /** What the call has declared, with its guards and its token. */
   readonly touches: Touches
-  /** Resolves when all earlier calls have proposed their writes; undefined if they have. Rejects like `CallOrder.wait`. */
+  /** Resolves when all earlier calls have proposed their writes; undefined if they have. See `TurnQueue.wait`. */
   waitToWrite(): Promise<void> | undefined
   /** Whether all earlier calls have proposed their writes. */
   readonly mayWrite: boolean
@@ -25,8 +25,8 @@ export interface Steps {
 
 /** One write of an operation. */
 export interface WriteStep {
-  /** The promise that `run` has received for the write. */
-  promise: Promise<unknown> | undefined
+  /** Records the promise that `run` receives for the write. */
+  returnedAs(promise: Promise<unknown>): void
   /**
    * Records that the write has its place before the overlapping writes that are made from now on. May be called again.
    *

@@ -237,7 +237,9 @@ export class PluginState implements PluginSpace {
   #write<R>(write: (step: WriteStep | undefined) => Promise<R>): Promise<R> {
     const step = this.#authority?.steps?.beginWrite(false)
     if (step === undefined) return write(undefined)
-    return (step.promise = relay(write(step), step))
+    const result = relay(write(step), step)
+    step.returnedAs(result)
+    return result
   }
 
   scan<T = unknown>(
@@ -295,7 +297,7 @@ export class PluginState implements PluginSpace {
         failed(error)
       }
     })
-    if (step !== undefined) step.promise = answer
+    step?.returnedAs(answer)
     return answer
   }
 
