@@ -12,8 +12,9 @@
  * never sees that reply.
  */
 import { ConcordError } from '../../core/errors.ts'
+import { IS_READ_ONLY, checkedArgument, writableArgument } from './call-guards.ts'
 import type { Database, QueryOptions } from './connection/database.ts'
-import { IS_READ_ONLY, READ_BYTES, READ_ROWS, checkedArgument, writableArgument } from './log-functions.ts'
+import { READ_BYTES, READ_ROWS } from './log-functions.ts'
 import type { StoreRow } from './schema.ts'
 
 /**

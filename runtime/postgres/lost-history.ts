@@ -15,9 +15,10 @@
  */
 import { ConcordError } from '../../core/errors.ts'
 import type { CommittedEntry, Machine } from '../../core/machine/index.ts'
+import { checkedArgument } from './call-guards.ts'
 import type { Database } from './connection/database.ts'
 import { REVISIONS_PER_EPOCH } from './entries.ts'
-import { DURABLE, checkedArgument } from './log-functions.ts'
+import { DURABLE } from './log-sql.ts'
 import type { Position } from './log-table.ts'
 import { body } from './quoting.ts'
 

@@ -14,8 +14,10 @@
  * docs/internals/postgres-format.md describes the tables.
  */
 import { ConcordError } from '../../core/errors.ts'
+import { hasOwnFunctions, writableArgument } from './call-guards.ts'
 import type { Database } from './connection/database.ts'
-import { DURABLE, hasOwnFunctions, logFunctions, logTables, writableArgument } from './log-functions.ts'
+import { DURABLE } from './log-sql.ts'
+import { logFunctions, logTables } from './log-functions.ts'
 import { processTables } from './process-table.ts'
 import { body } from './quoting.ts'
 import { snapshotTables } from './snapshot-table.ts'

@@ -12,7 +12,7 @@ import type { CheckResult } from '../../../engine/plugin.ts'
 import type { PostgresConfig } from '../../config/index.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { Database } from '../../postgres/connection/database.ts'
-import { IS_READ_ONLY } from '../../postgres/log-functions.ts'
+import { IS_READ_ONLY } from '../../postgres/call-guards.ts'
 import { findStore, isRenamed } from '../../postgres/schema.ts'
 import { unsafeSettings } from '../../postgres/unsafe-settings.ts'
 
