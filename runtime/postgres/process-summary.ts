@@ -27,7 +27,7 @@
 import type { MemoryLimits } from '../../core/api/status.ts'
 import { isMemoryLimits } from '../../engine/node/member-checks/member-data.ts'
 import type { Support } from '../../engine/node/member-checks/support-check.ts'
-import type { IndexedHash, Place } from './process-table.ts'
+import type { IndexedHash, Place } from './process-report.ts'
 
 /**
  * A process is `live` while its heartbeats arrive, and `silent` once it has missed two. It is `overdue` if it has been

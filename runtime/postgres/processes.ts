@@ -15,7 +15,7 @@
  * data does not depend on any of this, because an unsupported entry stops a process whether or not it was listed.
  *
  * A process is "live" until its last heartbeat is 12 s old, and "silent" after that. After 20 s it can become
- * "overdue", which means that its row is about to be removed. process-table.ts has the exact rules.
+ * "overdue", which means that its row is about to be removed. process-sql.ts has the exact rules.
  */
 import { hash } from 'node:crypto'
 import { hostname, networkInterfaces } from 'node:os'
@@ -40,8 +40,9 @@ import { bootId, isSameBoot } from '../system/boot.ts'
 import { isRunning, pidNamespace } from '../system/pids.ts'
 import type { Database } from './connection/database.ts'
 import type { ListedProcess } from './process-summary.ts'
-import { HEARTBEAT_MS, NOTICE_MS, ProcessTable, REMOVE_MS, SILENT_MS } from './process-table.ts'
-import type { Place, ProcessRow, Report } from './process-table.ts'
+import type { Place, Report } from './process-report.ts'
+import { HEARTBEAT_MS, NOTICE_MS, REMOVE_MS, SILENT_MS } from './process-sql.ts'
+import { type ProcessRow, ProcessTable } from './process-table.ts'
 import type { StoreRow } from './schema.ts'
 import { StateHashes } from './state-hashes.ts'
 
@@ -417,7 +418,7 @@ export class Processes implements OtherMembers {
   async #beat(nowMs: number): Promise<ListedProcess[]> {
     const isAfterOutage = this.#isAfterOutage
     this.#beatAtMs = nowMs
-    const listed = await this.#table.beat(this.#node.id, this.#report(nowMs), isAfterOutage)
+    const listed = await this.#table.beat({ id: this.#node.id, report: this.#report(nowMs), isAfterOutage })
     if (isAfterOutage) this.#hasSeenOutage = false
     return listed
   }

@@ -18,7 +18,7 @@ import { hasOwnFunctions, writableArgument } from './call-guards.ts'
 import type { Database } from './connection/database.ts'
 import { DURABLE } from './log-sql.ts'
 import { logFunctions, logTables } from './log-functions.ts'
-import { processTables } from './process-table.ts'
+import { processTables } from './process-sql.ts'
 import { body } from './quoting.ts'
 import { snapshotTables } from './snapshot-table.ts'
 

@@ -14,7 +14,7 @@
  */
 import { ConcordError } from '../../core/errors.ts'
 import { COMPARE_EVERY, type Comparison } from '../../engine/node/comparison.ts'
-import type { IndexedHash } from './process-table.ts'
+import type { IndexedHash } from './process-report.ts'
 
 /**
  * Intervals in log entries. Two processes are rarely at the same index of a busy log when they send their heartbeats.

@@ -10,12 +10,8 @@ import { type SliceSpace, definePlugin, optionsSchema } from '../../../../engine
 import { CONTROL } from '../../../../engine/calls/internal.ts'
 import { type Concord, type Config, open } from '../../../../runtime/index.ts'
 import type { OpenNode } from '../../../../runtime/lifecycle/embedded-node.ts'
-import {
-  HEARTBEAT_MS,
-  NOTICE_MS,
-  REMOVE_MS,
-  type Report,
-} from '../../../../runtime/postgres/process-table.ts'
+import type { Report } from '../../../../runtime/postgres/process-report.ts'
+import { HEARTBEAT_MS, NOTICE_MS, REMOVE_MS } from '../../../../runtime/postgres/process-sql.ts'
 import { commands } from '../../../support/cli/command.ts'
 import { atEnd, temporary } from '../../../support/node.ts'
 import { startPostgres, startProxy } from '../../../support/postgres.ts'

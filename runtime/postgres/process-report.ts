@@ -1,0 +1,50 @@
+/** The "report" that each process of a store in PostgreSQL keeps about itself, as JSON in its row (process-table.ts). */
+import type { MemberState } from '../../core/api/status.ts'
+import { memberStateOf } from '../../engine/node/member-checks/member-data.ts'
+import type { Support, SupportQuestion } from '../../engine/node/member-checks/support-check.ts'
+import { type BriefReport, checkedBrief } from './process-summary.ts'
+
+/** A hash of a process's copy of the store, with the index of the last log entry that the copy had applied. */
+export type IndexedHash = readonly [index: number, hash: string]
+
+/** Where a process runs. */
+export interface Place {
+  readonly host: string
+  readonly pid: number
+  /**
+   * Identifies the machine, and `boot` identifies one start of its operating system. Processes for which both match can
+   * see each other's pids.
+   */
+  readonly machine: string
+  readonly boot: string
+}
+
+export interface Report {
+  readonly place: Place
+  /** The settings and plugins that the process supports. Each plugin's own settings are replaced by a digest. */
+  readonly support: Support
+  readonly state: MemberState
+  readonly hashes: readonly IndexedHash[]
+  /** The settings and plugins that the process is about to activate. It does so only if the others support them. */
+  readonly announced: readonly SupportQuestion[]
+}
+
+/**
+ * Writes the fields in a fixed order, with `memory` as the last field of `state`. The server relies on that order,
+ * because it summarizes reports by cutting their text at these names (process-summary.ts).
+ */
+export function encodeReport({ place, support, state, hashes, announced }: Report): string {
+  const { memory, ...otherState } = state
+  return JSON.stringify({ place, support, state: { ...otherState, memory }, hashes, announced })
+}
+
+/** Returns a report and its short form, or undefined if this version of Concord cannot read it. */
+export function decodeReport(text: string): { report: Report; brief: BriefReport } | undefined {
+  try {
+    const report = JSON.parse(text) as Report
+    const brief = checkedBrief({ ...report, memory: memberStateOf(report.state).memory })
+    return Array.isArray(report.announced) ? { report, brief } : undefined
+  } catch {
+    return undefined
+  }
+}
