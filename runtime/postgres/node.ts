@@ -47,7 +47,8 @@ import { Processes, needsRaft } from './processes.ts'
 import { PostgresReader } from './reader.ts'
 import { type Polling, Rounds } from './rounds.ts'
 import type { StoreRow } from './schema.ts'
-import { ROW_BYTE_US, type SharedSnapshots } from './shared-snapshots.ts'
+import { ROW_BYTE_US, SharedSnapshots } from './shared-snapshots.ts'
+import type { SnapshotLoader } from './snapshot-loader.ts'
 import { unsafeSettings } from './unsafe-settings.ts'
 
 /** There is no real leader. The status and events name this id in its place. See `#reportLeader`. */
@@ -64,7 +65,9 @@ export interface PostgresParts {
   readonly id: string
   readonly database: Database
   readonly store: StoreRow
-  readonly sharedSnapshots: SharedSnapshots
+  readonly snapshotLoader: SnapshotLoader
+  /** The setting `snapshot.keepBytes`. */
+  readonly keepBytes: number
   readonly ports: NodeState['ports']
   readonly limits: NodeLimits
   readonly events: NodeListener
@@ -96,6 +99,7 @@ export class PostgresNode extends Node implements StartableLog {
   readonly reader: PostgresReader
   readonly expiry: Expiry
   readonly snapshots: Snapshots
+  readonly snapshotLoader: SnapshotLoader
   readonly sharedSnapshots: SharedSnapshots
   readonly processes: Processes
   readonly divergence: NodeState['divergence']
@@ -119,7 +123,7 @@ export class PostgresNode extends Node implements StartableLog {
   #checkSettingsAtMs = Infinity
 
   constructor(parts: PostgresParts, start: PostgresStart) {
-    const { database, store, sharedSnapshots, ports, limits, events, entropy, logger } = parts
+    const { database, store, snapshotLoader, ports, limits, events, entropy, logger } = parts
     super(parts.id, start, ports, limits, events)
     const { clock, telemetry, changeLog } = ports
     this.database = database
@@ -145,8 +149,9 @@ export class PostgresNode extends Node implements StartableLog {
       },
       telemetry.event('ttl.cleanup'),
     )
-    this.sharedSnapshots = sharedSnapshots
-    const snapshotPorts = { clock, changeLog, snapshots: sharedSnapshots.store, byteUs: ROW_BYTE_US }
+    this.snapshotLoader = snapshotLoader
+    this.sharedSnapshots = new SharedSnapshots(this, snapshotLoader.newest, { ...parts, clock, changeLog })
+    const snapshotPorts = { clock, changeLog, snapshots: this.sharedSnapshots.store, byteUs: ROW_BYTE_US }
     this.snapshots = new Snapshots(snapshotPorts, limits, this)
     this.processes = new Processes(this, start, database, store)
     this.divergence = this.processes.divergence
@@ -194,7 +199,6 @@ export class PostgresNode extends Node implements StartableLog {
 
   override start(): void {
     super.start()
-    this.sharedSnapshots.start(this)
     this.ticker.start()
     try {
       for (const entry of this.#recovered.splice(0)) this.applier.add(entry, -Infinity)

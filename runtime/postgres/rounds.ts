@@ -387,7 +387,7 @@ export class Rounds {
     const makeRoom = (loadedUse: MemoryUse): void => {
       if (!node.machine.isFreed && !fitsBeside(node, loadedUse)) node.applier.freeData()
     }
-    const loaded = await node.sharedSnapshots
+    const loaded = await node.snapshotLoader
       .load(this.position, makeRoom)
       .catch((error: unknown) => this.#failed(error))
     // The load has failed, or has reached another server after a failover. The next round shows what to do.

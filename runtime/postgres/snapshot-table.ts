@@ -1,7 +1,7 @@
 /**
  * The SQL for the snapshots of a store on PostgreSQL. All processes of such a store replay one log, which is a table. A
  * snapshot is a copy of the state at one entry of the log. A new process starts from the snapshot, so older entries can
- * be deleted ("compaction"). snapshot-writer.ts and shared-snapshots.ts use this class, and
+ * be deleted ("compaction"). shared-snapshots.ts, and the writer and loader, use this class, and
  * docs/internals/postgres-format.md describes the tables. In the SQL, `s` is the name of the schema.
  *
  * A snapshot is one row in `snapshots`, and its bytes are split into compressed "parts". While the snapshot is written,

@@ -2,13 +2,12 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { type TestContext, after, test } from 'node:test'
-import { pino } from 'pino'
 import { type Concord, type Config, open } from '../../../../runtime/index.ts'
 import { systemPorts } from '../../../../runtime/system/system-ports.ts'
 import { Database } from '../../../../runtime/postgres/connection/database.ts'
 import type { Position } from '../../../../runtime/postgres/log-table.ts'
 import { type StoreRow, openStore } from '../../../../runtime/postgres/schema.ts'
-import { SharedSnapshots } from '../../../../runtime/postgres/shared-snapshots.ts'
+import { SnapshotLoader } from '../../../../runtime/postgres/snapshot-loader.ts'
 import { SnapshotTable } from '../../../../runtime/postgres/snapshot-table.ts'
 import { atEnd } from '../../../support/node.ts'
 import { startPgBouncer, startPostgres, startProxy } from '../../../support/postgres.ts'
@@ -252,15 +251,8 @@ test('a load succeeds even if snapshots are replaced faster than it reads them',
     if (call[0].includes('snapshot_parts') && indexes.length < 10) indexes.push(await replace())
     return query(...call)
   })
-  const config = { logBytes: MiB, keepBytes: 0 }
-  const parts = {
-    ...systemPorts,
-    logger: pino({ level: 'silent' }),
-    slices: [],
-    changeLog: undefined,
-    config,
-  }
-  const loaded = await new SharedSnapshots({ ...parts, database, store }).load()
+  const parts = { clock: systemPorts.clock, slices: [], changeLog: undefined }
+  const loaded = await new SnapshotLoader({ ...parts, database, store }).load()
   assert.equal(loaded?.machine.appliedIndex, indexes[1])
   assert.equal(await number('select min(idx) from S.log'), indexes[1])
   await sql('update S.snapshots set held_until = now()')
@@ -335,8 +327,8 @@ test('a process is not ready while it takes long to load the snapshot that it ne
   }
   const load = Promise.withResolvers<void>()
   // oxlint-disable-next-line typescript/unbound-method -- called with its `this` below
-  const { load: original } = SharedSnapshots.prototype
-  t.mock.method(SharedSnapshots.prototype, 'load', function (this: SharedSnapshots, position?: Position) {
+  const { load: original } = SnapshotLoader.prototype
+  t.mock.method(SnapshotLoader.prototype, 'load', function (this: SnapshotLoader, position?: Position) {
     return load.promise.then(() => original.call(this, position))
   })
   proxy.restore()
