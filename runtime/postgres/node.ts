@@ -157,7 +157,7 @@ export class PostgresNode extends Node implements StartableLog {
     this.divergence = this.processes.divergence
     this.memberQueries = this.processes.queries
     this.ticker = new Ticker(clock, {
-      deadlineMs: () => this.rounds.dueMs,
+      deadlineMs: () => this.rounds.outbox.hintDueMs,
       isAwaited: () => !this.isIdle,
       tick: () => this.#tick(),
       stall: (durationMs) => events.stall(durationMs),
@@ -310,7 +310,7 @@ export class PostgresNode extends Node implements StartableLog {
   /** Tells the other processes of the last entry, leaves the table of processes, and closes the connection. */
   protected async release(): Promise<void> {
     try {
-      this.rounds.announce()
+      this.rounds.outbox.sendHint()
       await Promise.all([this.processes.leave(), this.sharedSnapshots.stop()])
       await this.ports.changeLog?.stop()
     } finally {
