@@ -1,4 +1,5 @@
 /** The "report" that each process of a store in PostgreSQL keeps about itself, as JSON in its row (process-table.ts). */
+import { hash } from 'node:crypto'
 import type { MemberState } from '../../core/api/status.ts'
 import { memberStateOf } from '../../engine/node/member-checks/member-data.ts'
 import type { Support, SupportQuestion } from '../../engine/node/member-checks/support-check.ts'
@@ -28,6 +29,9 @@ export interface Report {
   /** The settings and plugins that the process is about to activate. It does so only if the others support them. */
   readonly announced: readonly SupportQuestion[]
 }
+
+/** Stands for a text that a report need not hold in full. */
+export const digest = (text: string): string => hash('sha256', text, 'base64url').slice(0, 22)
 
 /**
  * Writes the fields in a fixed order, with `memory` as the last field of `state`. The server relies on that order,

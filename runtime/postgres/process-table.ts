@@ -32,13 +32,6 @@ interface StoredRow {
   readonly report: string
 }
 
-interface Heartbeat {
-  readonly id: string
-  readonly report: Report
-  /** This process has tried in vain to reach the database for longer than `HEARTBEAT_MS` since its last heartbeat. */
-  readonly isAfterOutage: boolean
-}
-
 export class ProcessTable {
   readonly #database: Database
   readonly #store: number
@@ -64,8 +57,11 @@ export class ProcessTable {
     return this.#querySummary(listStatement(this.#database.schema), [])
   }
 
-  /** Sends a heartbeat, and resolves like `list`, without the processes that it has removed. */
-  beat({ id, report, isAfterOutage }: Heartbeat): Promise<ListedProcess[]> {
+  /**
+   * Sends a heartbeat, and resolves like `list`, without the processes that it has removed. `isAfterOutage` means that
+   * this process has tried in vain to reach the database for longer than `HEARTBEAT_MS` since its last heartbeat.
+   */
+  beat(id: string, report: Report, { isAfterOutage }: { isAfterOutage: boolean }): Promise<ListedProcess[]> {
     const statement = heartbeatStatement(this.#database.schema)
     return this.#querySummary(statement, [id, encodeReport(report), isAfterOutage])
   }

@@ -17,8 +17,6 @@
  * A process is "live" until its last heartbeat is 12 s old, and "silent" after that. After 20 s it can become
  * "overdue", which means that its row is about to be removed. process-sql.ts has the exact rules.
  */
-import { hash } from 'node:crypto'
-import { hostname, networkInterfaces } from 'node:os'
 import type { Member, MemberState, MemberStatus } from '../../core/api/status.ts'
 import { keepAliveDuring, within } from '../../engine/helpers/deadline.ts'
 import { retry } from '../../engine/helpers/retry.ts'
@@ -36,21 +34,17 @@ import type {
 } from '../../engine/node/member-checks/support-check.ts'
 import type { NodeStart, NodeState } from '../../engine/node/node-state.ts'
 import type { CallDeadline } from '../../engine/node/replicated-log.ts'
-import { bootId, isSameBoot } from '../system/boot.ts'
-import { isRunning, pidNamespace } from '../system/pids.ts'
 import type { Database } from './connection/database.ts'
+import { HeartbeatSchedule, SOON_MS } from './heartbeat-schedule.ts'
+import { hasEnded, placeOfThisProcess } from './process-place.ts'
+import { type Place, type Report, digest } from './process-report.ts'
+import { type Roster, nameOf, rosterOf } from './process-roster.ts'
 import type { ListedProcess } from './process-summary.ts'
-import type { Place, Report } from './process-report.ts'
 import { HEARTBEAT_MS, NOTICE_MS, REMOVE_MS, SILENT_MS } from './process-sql.ts'
 import { type ProcessRow, ProcessTable } from './process-table.ts'
 import type { StoreRow } from './schema.ts'
 import { StateHashes } from './state-hashes.ts'
 
-/**
- * The short interval of heartbeats. It is used for a while after events such as joining, an announcement or a failed
- * heartbeat.
- */
-const SOON_MS = 1000
 /**
  * After a slice has failed, heartbeats use the short interval for this long. The failure leads to a snapshot, so the
  * processes should compare their state hashes soon.
@@ -65,13 +59,11 @@ const POLL_MS = 100
 /** A starting process at once removes the rows whose last heartbeat is older than this. */
 const ABANDONED_MS = 600_000
 
-/** What a reading of the table must include. */
-interface Needs {
-  /** Write this process's row as part of the reading. */
-  readonly heartbeat?: true
-  /** Fetch the whole reports, not just a summary. Their total size grows with the number of processes. */
-  readonly rows?: true
-}
+/**
+ * What a reading of the table must include. Every reading renews the `roster`. `heartbeat` also writes this process's
+ * row. `reports` also fetches the whole reports, whose total size grows with the number of processes.
+ */
+type Need = 'roster' | 'heartbeat' | 'reports'
 
 export class Processes implements OtherMembers {
   readonly queries: MemberQueries
@@ -79,50 +71,32 @@ export class Processes implements OtherMembers {
   readonly divergence: NodeState['divergence'] = {
     applied: (index, _table, replay, isRequested) => {
       this.#hashes.applied(index, stateHash(this.#node.machine), isRequested === true)
-      if (isRequested && !replay) this.#beatOftenFor(COMPARE_MS)
+      if (isRequested && !replay) this.#schedule.hurryFor(COMPARE_MS)
       if (this.#announced.size > 0) this.#withdraw((question) => !this.#couldStopOthers(question))
     },
   }
-  /** The store's processes, including this one, as of the last reading of the table. */
-  members: readonly Member[]
-  /**
-   * Whether this is the oldest live process. It is only a hint: for some seconds, it may be true in two processes, or
-   * in none.
-   */
-  isFirst = false
 
   readonly #node: NodeState
   readonly #clock: Clock
   readonly #table: ProcessTable
   readonly #place: Place
   readonly #hashes: StateHashes
+  readonly #schedule: HeartbeatSchedule
   /** The questions that this process announces, each with the monotonic time at which its announcement ends. */
   readonly #announced = new Map<SupportQuestion, number>()
   #phase: 'new' | 'joining' | 'joined' | 'left' = 'new'
-  #others: readonly ListedProcess[] = []
-  /** The other processes' whole rows, from the last reading that fetched them. `#others` may be more recent. */
-  #rows: readonly ProcessRow[] = []
-  #rowsAtMs = 0
-  /**
-   * Readings of the table run one at a time. `#reading` resolves when the last requested reading has ended.
-   * `#nextReading` is the reading that has not begun yet, if any, and `#needs` collects what its callers have asked
-   * for.
-   */
-  #reading: Promise<unknown> = Promise.resolve()
-  #nextReading: Promise<void> | undefined
-  #needs: Needs = {}
-  /** Since when this process has tried in vain to reach the database. */
-  #awaySinceMs = Infinity
+  #roster: Roster
+  /** The other processes' rows, from the last reading that fetched whole reports. */
+  #reports = { rows: [] as readonly ProcessRow[], readAtMs: 0 }
+  /** Readings run one at a time. This is the one that has not begun yet, with what its callers have asked for. */
+  #queuedReading: { readonly needs: Set<Need>; readonly done: Promise<void> } | undefined
+  #allReadingsEnded: Promise<unknown> = Promise.resolve()
+  /** Set while this process tries in vain to reach the database. */
+  #disconnectedAtMs: number | undefined
   /** The database is back after an outage longer than `HEARTBEAT_MS`, and no heartbeat has succeeded since. */
   #hasSeenOutage = false
-  #beatAtMs = -Infinity
-  /** Until this time, heartbeats use the short interval. */
-  #oftenUntilMs = -Infinity
-  /** When the last "upkeep" began: a heartbeat, followed by `#agree`. -Infinity makes the next upkeep due at once. */
-  #upkeepAtMs = -Infinity
+  #lastHeartbeatMs: number | undefined
   #isInUpkeep = false
-  /** The revision up to which the history was compacted at the last tick. */
-  #compacted = 0
 
   constructor(node: NodeState, start: NodeStart, database: Database, store: StoreRow) {
     this.#node = node
@@ -131,7 +105,21 @@ export class Processes implements OtherMembers {
     this.#place = placeOfThisProcess(this.#clock)
     this.#hashes = new StateHashes(node.id, [start.machine.appliedIndex, stateHash(start.machine)])
     this.queries = new MemberQueries(node, this, start)
-    this.members = [memberOf(node.id, this.#place)]
+    this.#schedule = new HeartbeatSchedule(this.#clock)
+    this.#roster = { ...rosterOf([], node.id, this.#place), isFirst: false }
+  }
+
+  /** The store's processes, including this one, as of the last reading of the table. */
+  get members(): readonly Member[] {
+    return this.#roster.members
+  }
+
+  /**
+   * Whether this is the oldest live process. It is only a hint: for some seconds, it may be true in two processes, or
+   * in none.
+   */
+  get isFirst(): boolean {
+    return this.#roster.isFirst
   }
 
   // ------------------------------------------------------------------------------------ life cycle
@@ -147,12 +135,12 @@ export class Processes implements OtherMembers {
 
   async #join(deadline: CallDeadline): Promise<void> {
     this.#phase = 'joining'
-    await this.#refreshBy(deadline, { heartbeat: true })
+    await this.#refreshBy(deadline, 'heartbeat')
     // This process's row is now written. Wait while another process announces something that this one does not support.
     // The strong read then catches up with the log, so this process stops here if such an entry was written.
     for (;;) {
-      await this.#refreshBy(deadline, { rows: true })
-      const mustWait = this.#rows.some((row) => this.#announcesUnsupported(row))
+      await this.#refreshBy(deadline, 'reports')
+      const mustWait = this.#reports.rows.some((row) => this.#announcesUnsupported(row))
       await this.#node.readPoint('strong', 0, deadline)
       if (!mustWait) break
       await sleep(this.#clock, POLL_MS, { keepAlive: true })
@@ -160,41 +148,41 @@ export class Processes implements OtherMembers {
     await this.#agree(deadline)
     if (this.#phase === 'joining') this.#phase = 'joined'
     // Plugins add their URLs to the report next, so send the following heartbeats soon.
-    this.#upkeepAtMs = this.#node.nowMs()
-    this.#beatOftenFor(2 * SOON_MS)
+    this.#schedule.beginInterval()
+    this.#schedule.hurryFor(2 * SOON_MS)
   }
 
   /** Starts an upkeep if one is due. Called at the ticks of the node's regular timer, while the database answers. */
   tick(): void {
     if (this.#phase !== 'joined' || this.#isInUpkeep) return
-    const nowMs = this.#node.nowMs()
-    // Report a compaction at once, because a caller of `compactHistory` waits until every live process reports it.
-    const compacted = this.#node.ports.changeLog?.compaction.erasedThrough ?? 0
-    if (compacted > this.#compacted) this.#upkeepAtMs = -Infinity
-    this.#compacted = compacted
-    const intervalMs = this.#upkeepAtMs < this.#oftenUntilMs ? SOON_MS : HEARTBEAT_MS
-    if (nowMs < this.#upkeepAtMs + intervalMs) return
-    this.#upkeepAtMs = nowMs
+    this.#schedule.noteCompaction(this.#node.ports.changeLog?.compaction.erasedThrough ?? 0)
+    if (this.#schedule.isDue) void this.#runUpkeep()
+  }
+
+  /** Sends a heartbeat, and then tries again to put the config into effect. */
+  async #runUpkeep(): Promise<void> {
     this.#isInUpkeep = true
-    void this.#refresh({ heartbeat: true })
-      .then(
-        () => this.#agree({ deadlineMs: this.#node.nowMs() + HEARTBEAT_MS }),
-        () => this.#beatOftenFor(0),
-      )
-      // If `#agree` fails, the next upkeep tries again.
-      .catch(() => undefined)
-      .finally(() => (this.#isInUpkeep = false))
+    this.#schedule.beginInterval()
+    try {
+      await this.#refresh('heartbeat')
+      // If this fails, the next upkeep tries again.
+      await this.#agree({ deadlineMs: this.#node.nowMs() + HEARTBEAT_MS }).catch(() => undefined)
+    } catch {
+      // The heartbeat has failed, so repeat it soon.
+      this.#schedule.hurryFor(0)
+    }
+    this.#isInUpkeep = false
   }
 
   disconnected(): void {
-    this.#awaySinceMs = this.#node.nowMs()
+    this.#disconnectedAtMs = this.#node.nowMs()
   }
 
   /** Makes a heartbeat due at once after an outage or a failover, because the server may have lost the last one. */
   reconnected(): void {
     this.#hasSeenOutage = this.#isAfterOutage
-    this.#awaySinceMs = Infinity
-    this.#upkeepAtMs = -Infinity
+    this.#disconnectedAtMs = undefined
+    this.#schedule.makeDue()
   }
 
   /** Removes this process's row. Never rejects: if the row stays, another process removes it later. */
@@ -211,11 +199,8 @@ export class Processes implements OtherMembers {
    * attempts count. A mere gap in this process's heartbeats may mean that the process itself was frozen.
    */
   get #isAfterOutage(): boolean {
-    return this.#hasSeenOutage || this.#node.nowMs() - this.#awaySinceMs > HEARTBEAT_MS
-  }
-
-  #beatOftenFor(forMs: number): void {
-    this.#oftenUntilMs = Math.max(this.#oftenUntilMs, this.#node.nowMs() + forMs + 1)
+    if (this.#hasSeenOutage) return true
+    return this.#disconnectedAtMs !== undefined && this.#node.nowMs() - this.#disconnectedAtMs > HEARTBEAT_MS
   }
 
   /** Writes the settings and slices that this process's config asks for to the log, unless another process objects. */
@@ -231,15 +216,16 @@ export class Processes implements OtherMembers {
   // ------------------------------------------------------------------------------------- questions
 
   async readMembers(deadline: CallDeadline): Promise<Member[]> {
-    await this.#waitBriefly(this.#refresh(), deadline)
+    await this.#waitBriefly(this.#refresh('roster'), deadline)
     return [...this.members]
   }
 
   async statuses(ownState: MemberState, deadline: CallDeadline): Promise<MemberStatus[]> {
-    await this.#waitBriefly(this.#refresh({ rows: true }), deadline)
-    const sinceReadMs = this.#node.nowMs() - this.#rowsAtMs
+    await this.#waitBriefly(this.#refresh('reports'), deadline)
+    const { rows, readAtMs } = this.#reports
+    const sinceReadMs = this.#node.nowMs() - readAtMs
     const states = new Map([[this.#node.id, ownState]])
-    for (const { id, report, ageMs } of this.#rows) {
+    for (const { id, report, ageMs } of rows) {
       if (report === undefined || ageMs + sinceReadMs > SILENT_MS) continue
       states.set(id, { ...report.state, wallMs: Math.round(report.state.wallMs + ageMs + sinceReadMs) })
     }
@@ -261,10 +247,10 @@ export class Processes implements OtherMembers {
       // This asks whether the others can start without a slice that was retired (removed from the state). They can,
       // because all processes share the snapshot that drops the slice. The heartbeat publishes the retirement, which
       // keeps new processes from configuring the slice again.
-      await this.#waitBriefly(this.#refresh({ heartbeat: true }), deadline)
+      await this.#waitBriefly(this.#refresh('heartbeat'), deadline)
       return []
     }
-    await this.#refreshBy(deadline)
+    await this.#refreshBy(deadline, 'roster')
     await this.#awaitRemovals(question, deadline)
     const objections = this.#objectionsTo(question)
     if (objections.length > 0 && question.kind === 'sliceSettings')
@@ -273,9 +259,9 @@ export class Processes implements OtherMembers {
     // Announce, and then read again. That reading sees every process that has added its row so far. A process that adds
     // its row later finds the announcement, and waits for the outcome.
     this.#announced.set(question, this.#node.nowMs() + ANNOUNCED_MS)
-    this.#beatOftenFor(ANNOUNCED_MS)
-    await this.#refreshBy(deadline, { heartbeat: true })
-    await this.#refreshBy(deadline)
+    this.#schedule.hurryFor(ANNOUNCED_MS)
+    await this.#refreshBy(deadline, 'heartbeat')
+    await this.#refreshBy(deadline, 'roster')
     const late = this.#objectionsTo(question)
     if (late.length > 0) this.#announced.delete(question)
     return late
@@ -290,17 +276,17 @@ export class Processes implements OtherMembers {
   async #awaitRemovals(question: SupportQuestion, deadline: CallDeadline): Promise<void> {
     const endMs = Math.min(this.#node.nowMs() + NOTICE_MS + 2 * SOON_MS, deadline.deadlineMs - ANSWER_MS / 2)
     const isWorthWaiting = (): boolean => {
-      const awaited = this.#others.filter(({ liveness }) => liveness === 'overdue')
+      const awaited = this.#roster.others.filter(({ liveness }) => liveness === 'overdue')
       const count = this.#objectionsTo(question, awaited).length
       return count > 0 && count === this.#objectionsTo(question).length
     }
     while (isWorthWaiting() && this.#node.nowMs() < endMs) {
       await sleep(this.#clock, POLL_MS, { signal: deadline.signal, keepAlive: true })
-      await this.#refreshBy(deadline)
+      await this.#refreshBy(deadline, 'roster')
     }
   }
 
-  #objectionsTo(question: SupportQuestion, processes = this.#others): Objection[] {
+  #objectionsTo(question: SupportQuestion, processes = this.#roster.others): Objection[] {
     const digestedQuestion =
       question.kind === 'sliceSettings' ? { ...question, settings: digest(question.settings) } : question
     return processes.flatMap(({ id, liveness, brief }) => {
@@ -370,9 +356,9 @@ export class Processes implements OtherMembers {
    *
    * @throws `NOT_READY` - the database has not answered by the deadline. `STOPPED`, `AbortError`.
    */
-  async #refreshBy(deadline: CallDeadline, needs?: Needs): Promise<void> {
+  async #refreshBy(deadline: CallDeadline, need: Need): Promise<void> {
     const late = (): Error => new Error('the database has not answered in time')
-    const attempt = (): Promise<void> => within(this.#clock, deadline, this.#refresh(needs), late)
+    const attempt = (): Promise<void> => within(this.#clock, deadline, this.#refresh(need), late)
     const mayRetry = (): boolean => this.#node.refusal === undefined && deadline.signal?.aborted !== true
     try {
       await retry(this.#clock, deadline, attempt, mayRetry)
@@ -383,42 +369,39 @@ export class Processes implements OtherMembers {
   }
 
   /** Resolves after a reading of the table that began after this call. Concurrent calls share one. */
-  #refresh(needs: Needs = {}): Promise<void> {
-    this.#needs = { ...this.#needs, ...needs }
-    if (this.#nextReading === undefined) {
-      this.#nextReading = this.#reading.then(() => {
-        this.#nextReading = undefined
-        return this.#read()
-      })
-      this.#reading = this.#nextReading.catch(() => undefined)
+  #refresh(need: Need): Promise<void> {
+    if (this.#queuedReading === undefined) {
+      const needs = new Set<Need>()
+      const done = this.#allReadingsEnded.then(() => this.#read(needs))
+      this.#queuedReading = { needs, done }
+      this.#allReadingsEnded = done.catch(() => undefined)
     }
-    return this.#nextReading
+    this.#queuedReading.needs.add(need)
+    return this.#queuedReading.done
   }
 
-  /**
-   * Does one reading. While this process is joining or has joined, the reading includes a heartbeat if one was asked
-   * for, or if the last one is `SOON_MS` old. Whole rows are fetched if they were asked for, if a report in the summary
-   * is unreadable, or if a process on this machine has ended.
-   */
-  async #read(): Promise<void> {
-    const { id } = this.#node
+  /** Does the queued reading. It includes a heartbeat if one was asked for, or if the last one is `SOON_MS` old. */
+  async #read(needs: ReadonlySet<Need>): Promise<void> {
+    this.#queuedReading = undefined
     const nowMs = this.#node.nowMs()
-    const isListed = this.#phase === 'joining' || this.#phase === 'joined'
-    const { heartbeat = false, rows = false } = this.#needs
-    this.#needs = {}
-    let listed: readonly ListedProcess[] | undefined
-    if (isListed && (heartbeat || nowMs - this.#beatAtMs >= SOON_MS)) listed = await this.#beat(nowMs)
-    else if (!rows) listed = await this.#table.list()
-    const needsRow = (entry: ListedProcess): boolean =>
-      entry.id !== id && (entry.brief === undefined || this.#hasEnded(entry))
-    if (listed === undefined || rows || listed.some(needsRow)) await this.#readRows()
-    else this.#update(listed)
+    const hasRow = this.#phase === 'joining' || this.#phase === 'joined'
+    const isRowFresh = this.#lastHeartbeatMs !== undefined && nowMs - this.#lastHeartbeatMs < SOON_MS
+    const sendsHeartbeat = hasRow && (needs.has('heartbeat') || !isRowFresh)
+    if (needs.has('reports')) {
+      if (sendsHeartbeat) await this.#beat(nowMs)
+      return this.#readRows()
+    }
+    const listed = await (sendsHeartbeat ? this.#beat(nowMs) : this.#table.list())
+    // The summary is not enough if a report in it is unreadable, or if a row must be removed.
+    const others = listed.filter(({ id }) => id !== this.#node.id)
+    if (others.some((entry) => entry.brief === undefined || this.#hasEnded(entry))) return this.#readRows()
+    this.#update(listed)
   }
 
   async #beat(nowMs: number): Promise<ListedProcess[]> {
     const isAfterOutage = this.#isAfterOutage
-    this.#beatAtMs = nowMs
-    const listed = await this.#table.beat({ id: this.#node.id, report: this.#report(nowMs), isAfterOutage })
+    this.#lastHeartbeatMs = nowMs
+    const listed = await this.#table.beat(this.#node.id, this.#report(nowMs), { isAfterOutage })
     if (isAfterOutage) this.#hasSeenOutage = false
     return listed
   }
@@ -430,8 +413,7 @@ export class Processes implements OtherMembers {
     const isAbandoned = ({ ageMs }: ProcessRow): boolean => this.#phase === 'joining' && ageMs > ABANDONED_MS
     const ended = all.filter((row) => row.id !== id && (isAbandoned(row) || this.#hasEnded(row)))
     const rows = all.filter((row) => !ended.includes(row))
-    this.#rowsAtMs = this.#node.nowMs()
-    this.#rows = rows.filter((row) => row.id !== id)
+    this.#reports = { rows: rows.filter((row) => row.id !== id), readAtMs: this.#node.nowMs() }
     this.#update(rows)
     if (ended.length > 0) await this.#table.remove(ended)
   }
@@ -460,20 +442,13 @@ export class Processes implements OtherMembers {
    * restarted process need not wait until its predecessor's row times out.
    */
   #hasEnded({ brief }: ListedProcess): boolean {
-    if (brief?.place.machine !== this.#place.machine) return false
-    return !isRunning(brief.place.pid) && isSameBoot(brief.place.boot, bootId(this.#clock))
+    return brief !== undefined && hasEnded(brief.place, this.#place, this.#clock)
   }
 
   #update(listed: readonly ListedProcess[]): void {
-    const self = this.#node.id
-    this.#others = listed.filter(({ id }) => id !== self)
-    const members = listed.map(({ id, brief }) => memberOf(id, brief?.place))
-    if (listed.length === this.#others.length) members.push(memberOf(self, this.#place))
-    this.members = members
-    this.isFirst =
-      (listed.find(({ id, liveness }) => id === self || liveness === 'live')?.id ?? self) === self
+    this.#roster = rosterOf(listed, this.#node.id, this.#place)
     this.#node.memory.setOthers(
-      this.#others.flatMap(({ id, brief }) =>
+      this.#roster.others.flatMap(({ id, brief }) =>
         brief?.memory === undefined ? [] : { name: nameOf(id), limits: brief.memory },
       ),
     )
@@ -487,13 +462,13 @@ export class Processes implements OtherMembers {
   #compareHashes(): void {
     const node = this.#node
     if (node.refusal !== undefined) return
-    const others = this.#others.flatMap(({ id, liveness, brief }) =>
+    const others = this.#roster.others.flatMap(({ id, liveness, brief }) =>
       brief === undefined || liveness !== 'live' ? [] : { id, hashes: brief.hashes },
     )
     try {
-      const { isInDoubt, found } = this.#hashes.compare(others)
+      const { isInDoubt, found: difference } = this.#hashes.compare(others)
       node.snapshots.inDoubt = isInDoubt
-      if (found !== undefined) node.events.differing(found)
+      if (difference !== undefined) node.events.differing(difference)
     } catch (error) {
       // Read the log before stopping. A failover may have lost entries that this process has applied, which would
       // explain the other hashes. The read then detects the loss, and the node can start again by itself. If the read
@@ -514,35 +489,4 @@ export function needsRaft({ kind }: AdminRequest): ConcordError {
       ? 'a store on PostgreSQL has no leader to transfer'
       : `cannot ${kind} a member of a store on PostgreSQL: it has no voters, and a process is a member from open() until close()`
   return new ConcordError('UNSUPPORTED', message, { outcome: 'not-applied', details: { operation: kind } })
-}
-
-const nameOf = (id: string): string => id.split('/')[0]!
-
-const digest = (text: string): string => hash('sha256', text, 'base64url').slice(0, 22)
-
-const memberOf = (id: string, place: Place | undefined): Member => ({
-  id,
-  name: nameOf(id),
-  address: place?.host ?? '',
-  role: 'process',
-  leader: false,
-})
-
-/**
- * Describes where this process runs. The digest `machine` includes the network addresses, because clones of a virtual
- * machine have the same host name and boot id.
- */
-function placeOfThisProcess(clock: Clock): Place {
-  const host = hostname()
-  const machine = digest(JSON.stringify([host, pidNamespace(), addresses()]))
-  return { host, pid: process.pid, machine, boot: bootId(clock) }
-}
-
-function addresses(): string[] {
-  try {
-    return Object.values(networkInterfaces()).flatMap((all = []) => all.map(({ address }) => address))
-  } catch {
-    // Some sandboxes refuse the call.
-    return []
-  }
 }
