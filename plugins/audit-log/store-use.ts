@@ -1,5 +1,5 @@
 /** Tells the writer how much of its volume the store uses. */
-import { storeNeeds } from '../../engine/helpers/volume-plan.ts'
+import { storeNeeds } from '../../engine/helpers/volume-sizes.ts'
 import type { Context } from '../../engine/plugin.ts'
 import type { StoreUse } from './writer/room.ts'
 

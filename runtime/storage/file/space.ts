@@ -22,13 +22,8 @@
 import { dirname, join } from 'node:path'
 
 import { Backoff } from '../../../core/base/time.ts'
-import {
-  SMALL_SEGMENT_BYTES,
-  type VolumePlan,
-  type VolumeUse,
-  planVolume,
-  withSlack,
-} from '../../../engine/helpers/volume-plan.ts'
+import { type VolumePlan, planVolume } from '../../../engine/helpers/volume-plan.ts'
+import { SMALL_SEGMENT_BYTES, type VolumeUse, withSlack } from '../../../engine/helpers/volume-sizes.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { Clock, LogRoom, Timer } from '../../../engine/ports.ts'
 import { isDiskFull } from '../../../engine/helpers/disk-full.ts'

@@ -1,7 +1,8 @@
 // H37: the division of a volume. `planVolume` asserts its other invariants itself.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type VolumeUse, planVolume, quotaOf } from '../../../engine/helpers/volume-plan.ts'
+import { planVolume } from '../../../engine/helpers/volume-plan.ts'
+import { type VolumeUse, quotaOf } from '../../../engine/helpers/volume-sizes.ts'
 import { seeded, seeds } from '../../support/seeds.ts'
 
 const MiB = 2 ** 20
