@@ -33,7 +33,7 @@ import type {
 } from '../../../engine/ports.ts'
 import { isSameBoot } from '../../system/boot.ts'
 import { corrupted, newerFormat } from './errors.ts'
-import type { FsyncMode } from './log/log-store.ts'
+import type { FsyncMode } from './log/record-buffer.ts'
 
 const FORMAT = 1
 

@@ -6,13 +6,8 @@
  * it turns a spare file from `Space` into the next segment. A spare file is either filled with zeros in advance, or
  * sparse, which means that its space is allocated only when it is written.
  *
- * With `fsync: 'always'`, a batch is durable when `append` resolves. On Linux it costs one positioned write on a
- * descriptor opened with O_DSYNC, where write and fdatasync would be two system calls (for measurements, see
- * docs/internals). In the other modes, `append` normally resolves before the fsync.
- *
- * A mark is a record which says that all of the log before it is on stable storage. A clean stop writes a closing mark.
- * With `fsync: 'interval'`, a pause in the writes leads to an idle mark. After a power failure, a mark at the end of
- * the log shows that no acknowledged write was lost.
+ * With `fsync: 'always'`, a batch is durable when `append` resolves. In the other modes, `append` normally resolves
+ * before the fsync, and a mark at the end of the log shows that no write was lost (log-marks.ts).
  *
  * A failed write or fsync is final, because the contents of the disk are unknown after a failed fsync (H34 in
  * docs/internals/hazards.md). The exception is a full disk while a sparse segment is created, or a batch is written to
@@ -20,37 +15,28 @@
  * `STORAGE_FULL`, and the log does not fail. A mark for which the disk has no space is left out.
  */
 import { assert } from '../../../../core/base/assert.ts'
-import { Writer } from '../../../../core/codec/bytes.ts'
 import type { ConcordError } from '../../../../core/errors.ts'
 import type { Clock, Entropy, LogBatch, LogRoom, LogStore, RecoveredLog } from '../../../../engine/ports.ts'
 import type { Entry, HardState, Index, SnapshotMeta, Term } from '../../../../core/raft/types.ts'
 import { isDiskFull } from '../../../../engine/helpers/disk-full.ts'
-import { type Disk, diskFull, shortWrite } from '../disk.ts'
+import type { Disk } from '../disk.ts'
 import { type Damage, storageFailed } from '../errors.ts'
 import { EntryPositions } from './entry-positions.ts'
 import { IntervalSync } from './interval-sync.ts'
 import { logDir } from '../layout.ts'
 import { isBehind, type ReadLog, readLogForRecovery } from './recovery.ts'
-import {
-  createSegment,
-  frameOf,
-  type OpenSegment,
-  reopenSegment,
-  roomIn,
-  sealSegment,
-  syncSegment,
-} from './open-segment.ts'
-import { type RecordSpan, writeBatch, writeClose, writeIdleMark } from './record.ts'
+import { LogMarks } from './log-marks.ts'
+import { createSegment, type OpenSegment, reopenSegment, roomIn, syncSegment } from './open-segment.ts'
+import { type FsyncMode, RecordBuffer } from './record-buffer.ts'
 import type { SegmentHeader } from './segment.ts'
 import type { Space, Spare } from '../space.ts'
 import type { DataFile } from '../watchdog.ts'
 
-export type FsyncMode = 'always' | 'interval' | 'never'
+/** Whether a new segment may be a sparse file, or must have its space allocated. */
+type SpareKind = 'may-be-sparse' | 'allocated'
 
 /** The space that a batch needs beside its entries: record headers, a hard state, and the start of a new segment. */
 const BATCH_OVERHEAD_BYTES = 2048
-/** A writer whose buffer has grown beyond this for a large batch is replaced. */
-const KEEP_WRITER_BYTES = 16 * 1024 * 1024
 
 /**
  * A segment ends after this many entries even if it has room, provided that the volume can afford it. This keeps
@@ -102,7 +88,8 @@ export class FileLog implements LogStore {
   readonly failed: Promise<ConcordError>
   readonly #options: LogOptions
   readonly #dir: string
-  #writer = new Writer()
+  readonly #batchBuffer: RecordBuffer
+  readonly #marks: LogMarks
   /** The segment to which batches are appended. */
   #current: OpenSegment | undefined
   /** The current segment, kept after the log is closed. */
@@ -111,25 +98,11 @@ export class FileLog implements LogStore {
   #older: ClosedSegment[] = []
   /** Where each entry lies on disk, for `readEntries`. */
   #positions = new EntryPositions()
-  /** Where the record of each entry lies, for the batch that was encoded last. */
-  #spans: RecordSpan[] = []
   #hardState: HardState = { term: 0, votedFor: null }
   #nextIndex: Index = 1
   /** The `append` or `reset` in progress. Only one may run at a time. */
   #busy: Promise<void> | undefined
-  /**
-   * A write has failed, and may have left more data after the end of the current segment than a mark would cover. While
-   * this is true, no mark is written. A roll clears it.
-   */
-  #writeFailed = false
   #hasClosingMark = false
-  /**
-   * The log ends with an idle mark, or with the closing mark of an earlier start. While this is true, the next batch is
-   * fsynced in every mode. So if a mark ends the log after a power failure, nothing was acknowledged after that mark.
-   */
-  #atRest = false
-  /** The write of an idle mark, in progress. Never rejects. */
-  #markingIdle: Promise<void> | undefined
   #failure: ConcordError | undefined
   #resolveFailed!: (failure: ConcordError) => void
   readonly #background: IntervalSync
@@ -137,6 +110,8 @@ export class FileLog implements LogStore {
   constructor(options: LogOptions) {
     this.#options = options
     this.#dir = logDir(options.dir)
+    this.#batchBuffer = new RecordBuffer(options.fsync)
+    this.#marks = new LogMarks(options)
     this.#background = new IntervalSync(options.clock, options.fsyncIntervalMs, {
       failed: (error) => void this.#fail(error, 'fsync'),
       idle: () => this.#markIdle(),
@@ -162,7 +137,7 @@ export class FileLog implements LogStore {
       this.#nextIndex = image.next
       this.#positions = log.positions
       const cut = await this.#resume(log)
-      this.#atRest = log.isMarked
+      if (log.isMarked) this.#marks.noteLastRecord('mark')
       await this.#remove(log.leftovers.map(({ path }) => path))
       // The node stopped after a snapshot from the leader had become durable, but before the log was reset to the index
       // of that snapshot. Do the reset now (Figure 5.3 of the Raft dissertation).
@@ -172,7 +147,7 @@ export class FileLog implements LogStore {
       }
       await this.#options.recovered()
       this.#options.space.work()
-      if (!this.#atRest) this.#planSync()
+      if (!this.#marks.endsWithMark) this.#planSync()
       const { hardState, entries } = image
       return { hardState, entries, cleanStop: log.cleanStop, ...(cut && { cut }) }
     })
@@ -189,7 +164,8 @@ export class FileLog implements LogStore {
       return undefined
     }
     const current = await reopenSegment(disk, newest, log, this.#syncsEach)
-    this.#last = this.#current = current
+    this.#current = current
+    this.#last = current
     this.#older = log.segments
       .slice(0, -1)
       .map(({ file, maxIndex, bytes }) => ({ path: file.path, maxIndex, bytes }))
@@ -204,9 +180,9 @@ export class FileLog implements LogStore {
   append(batch: LogBatch): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure)
     assert(this.#current !== undefined && this.#busy === undefined, 'one call in flight, after recovery')
-    const resting = this.#markingIdle
-    this.#busy =
-      resting === undefined ? this.#append(batch) : resting.then(() => this.#appendAfterMark(batch))
+    const { idleWrite } = this.#marks
+    if (idleWrite === undefined) this.#busy = this.#append(batch)
+    else this.#busy = idleWrite.then(() => this.#appendAfterMark(batch))
     return this.#busy
   }
 
@@ -216,62 +192,48 @@ export class FileLog implements LogStore {
     return Promise.reject(this.#failure)
   }
 
+  /** Every write passes through here. It is not `async`, so that the usual batch costs no further promise. */
   #append(batch: LogBatch): Promise<void> {
     const current = this.#current!
-    const chain = this.#encode(current, batch)
-    const done =
-      this.#fits(current) && !this.#hasEnoughEntries(current)
-        ? this.#write(current, chain, batch.mustSync)
-        : this.#rollAndWrite(batch, true)
-    return done
+    this.#batchBuffer.encodeBatch(current, batch)
+    const staysInSegment = this.#batchBuffer.fitsInto(current) && !this.#hasEnoughEntries(current)
+    const written = staysInSegment ? this.#write(current, batch) : this.#rollAndWrite(batch, 'may-be-sparse')
+    return written
       .catch((error: unknown) => this.#retryIfDiskFull(error, batch))
       .then(
-        () => this.#appended(batch),
+        () => this.#finishAppend(batch),
         (error: unknown) => {
           this.#busy = undefined
-          this.#writeFailed = true
+          this.#marks.noteFailedWrite()
           throw this.#fail(error, 'append to')
         },
       )
   }
 
   /** Updates the state in memory after a batch has been written. */
-  #appended({ entries, truncateFrom, hardState }: LogBatch): void {
+  #finishAppend({ entries, truncateFrom, hardState }: LogBatch): void {
+    const current = this.#current!
     this.#busy = undefined
-    this.#atRest = false
+    this.#marks.noteLastRecord('batch')
     this.#planSync()
-    this.#options.space.wrote(this.#writer.length, this.#current!.sparse)
+    this.#options.space.wrote(this.#batchBuffer.bytes, current.sparse)
     if (truncateFrom !== undefined) {
       this.#nextIndex = truncateFrom
       this.#positions.truncate(truncateFrom)
     }
     for (const [at, { index }] of entries.entries())
-      this.#positions.add(this.#current!, index, this.#spans[at]!)
+      this.#positions.add(current, index, this.#batchBuffer.spans[at]!)
     const last = entries.at(-1)
     if (last !== undefined) {
       this.#nextIndex = last.index + 1
-      this.#current!.maxIndex = Math.max(this.#current!.maxIndex, last.index)
+      current.maxIndex = Math.max(current.maxIndex, last.index)
     }
     if (hardState !== undefined) this.#hardState = hardState
-    if (this.#writer.buffer.length > KEEP_WRITER_BYTES) this.#writer = new Writer()
-  }
-
-  /**
-   * Encodes the batch into `#writer`, for the end of `current`. Returns the chain (the running checksum of the segment)
-   * as it will be after the batch.
-   */
-  #encode(current: OpenSegment, batch: LogBatch): number {
-    this.#writer.truncate(0)
-    this.#spans = []
-    return writeBatch(this.#writer, frameOf(current), batch, this.#spans)
+    this.#batchBuffer.releaseLargeMemory()
   }
 
   #hasEnoughEntries({ header }: OpenSegment): boolean {
     return this.#nextIndex - header.firstIndex >= SEGMENT_ENTRIES && this.#options.space.hasSegmentToSpare
-  }
-
-  #fits(current: OpenSegment): boolean {
-    return this.#writer.length <= roomIn(current)
   }
 
   /**
@@ -284,87 +246,29 @@ export class FileLog implements LogStore {
   #retryIfDiskFull(error: unknown, batch: LogBatch): Promise<void> {
     if (!isDiskFull(error) || this.#current?.sparse !== true) throw error
     this.#options.space.foundFull()
-    return this.#rollAndWrite(batch, false)
+    return this.#rollAndWrite(batch, 'allocated')
   }
 
-  async #rollAndWrite(batch: LogBatch, sparse: boolean): Promise<void> {
-    await this.#roll(this.#writer.length + BATCH_OVERHEAD_BYTES, sparse)
+  async #rollAndWrite(batch: LogBatch, kind: SpareKind): Promise<void> {
+    await this.#roll(this.#batchBuffer.bytes + BATCH_OVERHEAD_BYTES, kind)
+    // The encoding depends on the segment, so it has to be repeated.
     const current = this.#current!
-    const chain = this.#encode(current, batch)
-    assert(this.#fits(current), 'the new segment is large enough')
-    await this.#write(current, chain, batch.mustSync)
+    this.#batchBuffer.encodeBatch(current, batch)
+    assert(this.#batchBuffer.fitsInto(current), 'the new segment is large enough')
+    await this.#write(current, batch)
   }
 
-  /**
-   * Appends the contents of `#writer` to the segment, in one write. With `always`, the file was opened so that each
-   * write is durable. In the other modes, this fsyncs only if `mustSync` is set or the log ended with a mark.
-   */
-  #write(current: OpenSegment, chain: number, mustSync: boolean): Promise<void> {
-    const { fsync } = this.#options
-    const { buffer, length } = this.#writer
-    return new Promise((resolve, reject) => {
-      current.file.write(buffer, length, current.end, (error, written) => {
-        if (error) return reject(error)
-        if (written !== length) return reject(diskFull(shortWrite(written, length)))
-        current.end += length
-        current.chain = chain
-        if (fsync === 'always') {
-          current.durable = current.end
-          resolve()
-        } else if (mustSync || this.#atRest) {
-          syncSegment(current).then(resolve, reject)
-        } else {
-          resolve()
-        }
-      })
-    })
+  #write(current: OpenSegment, { mustSync }: LogBatch): Promise<void> {
+    return this.#batchBuffer.appendTo(current, mustSync || this.#marks.endsWithMark)
   }
 
   #planSync(): void {
     if (this.#options.fsync === 'interval') this.#background.schedule(this.#current!)
   }
 
-  /**
-   * Appends an idle mark, unless the log is busy, has failed or has no room, or `#writeFailed` is set. The next append
-   * waits for the mark.
-   */
   #markIdle(): void {
-    const current = this.#current
-    if (current === undefined || this.#busy !== undefined || this.#failure !== undefined || this.#writeFailed)
-      return
-    this.#writer.truncate(0)
-    const chain = writeIdleMark(this.#writer, frameOf(current), this.#options.runId)
-    if (!this.#fits(current)) return
-    const marked = (isWritten: boolean): void => {
-      if (isWritten) this.#atRest = true
-      this.#options.space.wrote(this.#writer.length, current.sparse)
-    }
-    const failed = (error: unknown): void => {
-      this.#writeFailed = true
-      this.#fail(error, 'append to')
-    }
-    this.#markingIdle = this.#writeMark(current, chain)
-      .then(marked, failed)
-      .finally(() => (this.#markingIdle = undefined))
-  }
-
-  /**
-   * Appends the mark in `#writer`, and makes the segment durable. Resolves with false if the disk has no space for the
-   * mark. The log is then complete, but cannot prove that after a power failure.
-   *
-   * A full disk may cut the mark off at the end of a block. Recovery treats that part like a torn batch, and later
-   * writes overwrite it. A closing mark covers all of it, although an idle mark can be 8 bytes longer: marks begin and
-   * end at multiples of 8 bytes, so the part lacks at least 8 bytes.
-   */
-  async #writeMark(current: OpenSegment, chain: number): Promise<boolean> {
-    try {
-      await this.#write(current, chain, true)
-      return true
-    } catch (error) {
-      if (!isDiskFull(error)) throw error
-      await syncSegment(current)
-      return false
-    }
+    if (this.#current === undefined || this.#busy !== undefined || this.#failure !== undefined) return
+    this.#marks.startIdleMark(this.#current, (error) => this.#fail(error, 'append to'))
   }
 
   get #syncsEach(): boolean {
@@ -374,7 +278,7 @@ export class FileLog implements LogStore {
   /** Stops the background fsyncs and waits for an idle mark that is being written, so that the file can be closed. */
   async #settleSync(): Promise<void> {
     await this.#background.settle()
-    await this.#markingIdle
+    await this.#marks.idleWrite
     if (this.#failure !== undefined) throw this.#failure
   }
 
@@ -384,31 +288,31 @@ export class FileLog implements LogStore {
    * Begins a new segment of at least `bytes`. The old segment is made durable first. Once the new segment is durable,
    * the old segment gets a seal, a record which says that another segment follows. A full disk may prevent the seal.
    */
-  async #roll(bytes: number, sparse: boolean): Promise<void> {
+  async #roll(bytes: number, kind: SpareKind): Promise<void> {
     const old = this.#current!
     const { space } = this.#options
     await this.#settleSync()
     if (old.durable < old.end) await syncSegment(old)
     const link = { end: old.end, chain: old.chain }
-    await this.#withSpare(bytes, sparse, (spare) => this.#makeSegment(spare, link))
-    this.#writeFailed = false
+    await this.#withSpare(bytes, kind, (spare) => this.#makeSegment(spare, link))
+    this.#marks.noteRoll()
     this.#older.push({ path: old.path, maxIndex: old.maxIndex, bytes: old.end })
-    await sealSegment(old, this.#writer)
+    await this.#batchBuffer.seal(old)
     await old.file.close()
     if (old.maxIndex + 1 - old.header.firstIndex >= SEGMENT_ENTRIES) space.segmentEndedEarly(old.end)
     space.work()
   }
 
   /**
-   * Calls `use` with a spare file for a new segment. If `sparse` allowed a sparse file and the disk turns out to be
+   * Calls `use` with a spare file for a new segment. If that could be a sparse file and the disk turns out to be
    * full, tries once more with a file whose space is allocated.
    */
-  async #withSpare(bytes: number, sparse: boolean, use: (spare: Spare) => Promise<void>): Promise<void> {
+  async #withSpare(bytes: number, kind: SpareKind, use: (spare: Spare) => Promise<void>): Promise<void> {
     const { space } = this.#options
     try {
-      await use(await space.take(bytes, sparse))
+      await use(await space.take(bytes, kind === 'may-be-sparse'))
     } catch (error) {
-      if (!sparse || !isDiskFull(error)) throw error
+      if (kind === 'allocated' || !isDiskFull(error)) throw error
       space.foundFull()
       await use(await space.take(bytes, false))
     }
@@ -426,8 +330,9 @@ export class FileLog implements LogStore {
       incarnation,
     }
     const place = { disk, dir: this.#dir, durable: this.#syncsEach }
-    this.#last = this.#current = await createSegment(place, spare, header, this.#hardState, this.#writer)
-    this.#atRest = false
+    this.#current = await createSegment(place, spare, header, this.#hardState, this.#batchBuffer.scratch)
+    this.#last = this.#current
+    this.#marks.noteLastRecord('batch')
     space.segmentOpened(spare.bytes)
   }
 
@@ -486,8 +391,8 @@ export class FileLog implements LogStore {
   }
 
   async compact(index: Index): Promise<void> {
-    const firstKeptAt = this.#older.findIndex(({ maxIndex }) => maxIndex > index)
-    const dropped = this.#older.splice(0, firstKeptAt < 0 ? this.#older.length : firstKeptAt)
+    const firstNeededAt = this.#older.findIndex(({ maxIndex }) => maxIndex > index)
+    const dropped = this.#older.splice(0, firstNeededAt < 0 ? this.#older.length : firstNeededAt)
     if (dropped.length === 0) return
     await this.#guarded('compact', () => this.#remove(dropped.map(({ path }) => path)))
     this.#options.space.work()
@@ -521,7 +426,7 @@ export class FileLog implements LogStore {
   async #beginAfresh(firstIndex: Index, hardState: HardState): Promise<void> {
     const old = this.#current!
     await this.#settleSync()
-    await this.#withSpare(BATCH_OVERHEAD_BYTES, true, (spare) => {
+    await this.#withSpare(BATCH_OVERHEAD_BYTES, 'may-be-sparse', (spare) => {
       this.#nextIndex = firstIndex
       this.#hardState = hardState
       return this.#makeSegment(spare, undefined)
@@ -542,16 +447,14 @@ export class FileLog implements LogStore {
     const current = this.#current
     this.#current = undefined
     if (current === undefined) return
-    if (!clean || this.#failure !== undefined || this.#writeFailed) {
+    if (!clean || this.#failure !== undefined || this.#marks.mayHaveDebris) {
       await this.#settleSync().catch(() => undefined)
       await current.file.close()
       return
     }
     await this.#guarded('close', async () => {
       await this.#settleSync()
-      this.#writer.truncate(0)
-      const chain = writeClose(this.#writer, frameOf(current), this.#options.runId)
-      this.#hasClosingMark = await this.#writeMark(current, chain)
+      this.#hasClosingMark = await this.#marks.writeClosingMark(current)
       await current.file.close()
     })
   }
@@ -571,7 +474,7 @@ export class FileLog implements LogStore {
    * acknowledged is missing.
    */
   get isIdle(): boolean {
-    return this.#atRest
+    return this.#marks.endsWithMark
   }
 
   /** Whether `close` has written the closing mark. */

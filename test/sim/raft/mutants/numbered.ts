@@ -202,7 +202,7 @@ export const nodeMutants: readonly Mutant[] = [
     needs: 'node',
     edits: [
       {
-        file: 'runtime/storage/file/log/log-store.ts',
+        file: 'runtime/storage/file/log/record-buffer.ts',
         find: '        if (error) return reject(error)\n        if (written !== length)',
         put: '        if (!error && written !== length)',
       },
