@@ -8,7 +8,7 @@
  * through every mount. For example, a process in a virtual machine may get the locks of a shared directory while a
  * process on the host is still using that directory.
  *
- * So a process that finds a holder file asks `judgeHolder`. Where that cannot tell, file-claim.ts sends a "challenge",
+ * So a process that finds a holder file asks `judgeHolder`. Where that cannot tell, challenger.ts sends a "challenge",
  * which is a file that a living holder answers by deleting it.
  */
 import fs from 'node:fs'
