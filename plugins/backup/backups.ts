@@ -37,7 +37,7 @@ import { Catalogue, type Listed, isRecentName, mustFind, nameOf, recentNameOf } 
 import { formatFor, type Header } from './format/header.ts'
 import { Keyring } from './format/keyring.ts'
 import { type Origin, descentOf, originOf } from './founding.ts'
-import type { Choice } from './history/decide.ts'
+import type { Choice } from './history/questions.ts'
 import { fallbackOf, inheritedBy } from './history/deletable.ts'
 import { EvidencePlace } from './history/evidence.ts'
 import type { BackupInfo, BackupReport, RestoreReport, RestoreRequest } from './methods.ts'

@@ -14,7 +14,8 @@
  * backups, the earlier choices, and the records, which are small files that each say that a cluster was founded.
  */
 import { invalidArgument } from '../../../engine/plugin.ts'
-import { type Choice, type Evidence, type Reached, historyOf } from './decide.ts'
+import { historyOf } from './history.ts'
+import type { Choice, Evidence, Reached } from './questions.ts'
 
 /**
  * Builds the choice that keeps the cluster `chosen`, and gives up the other clusters of the same name.
@@ -37,19 +38,20 @@ export function choiceOf(
     const expected = `the id of a cluster with backups: ${idsOf(named).join(', ') || 'there is none'}`
     return { field: over === undefined ? 'cluster' : 'over', expected }
   }
-  // - `own`: the backups of this cluster name, the highest revision first.
-  // - `counted`: the backups in `own` that no operator has given up.
+  const clusterName = namedBackup.clusterName ?? undefined
+  // - `ownBackups`: the backups of this cluster name, the highest revision first.
+  // - `countedBackups`: the backups in `ownBackups` that no operator has given up.
   // - `lineage`: tells which cluster continues which, and whether one backup comes after another.
   // - `choice`: the earlier choice that is in force, if any.
-  const { own, counted, lineage, records, choice } = historyOf(evidence, namedBackup.clusterName ?? undefined)
-  const others = own.filter(({ cluster }) => cluster !== chosen)
+  const { ownBackups, countedBackups, lineage, records, choice } = historyOf(evidence, clusterName)
+  const others = ownBackups.filter(({ cluster }) => cluster !== chosen)
   // Look for a successor of the chosen cluster. `next` is a backup of another cluster that has made writes of its own,
   // and whose history includes every backup of the chosen cluster.
-  const next = counted.find(
+  const next = countedBackups.find(
     (successor) =>
       successor.cluster !== chosen &&
       successor.isUnchanged !== true &&
-      own.every((backup) => backup.cluster !== chosen || lineage.isAfter(successor, backup)),
+      ownBackups.every((backup) => backup.cluster !== chosen || lineage.isAfter(successor, backup)),
   )
   if (over === undefined && next !== undefined)
     return {
@@ -98,21 +100,21 @@ export function lossesOf(evidence: Evidence, { chosen, over, exists, clusterName
       over === undefined ? 'cluster' : 'over',
       `the id of a cluster named "${clusterName}", not "${name}"`,
     )
-  const { own, lineage, choice: earlier } = historyOf(evidence, name)
+  const { ownBackups, lineage, choice: earlier } = historyOf(evidence, name)
   // An id is known if its cluster has a backup, or if a cluster with a backup continues it.
-  const knownIds = new Set(own.flatMap(({ cluster }) => lineage.lineOf(cluster)))
+  const knownIds = new Set(ownBackups.flatMap(({ cluster }) => lineage.lineOf(cluster)))
   if (exists !== true && !knownIds.has(chosen))
     refuse(
       'cluster',
       'an id that a waiting node has printed. No backup mentions this id. If it is right, run the command on a node that has its data, or add --force',
       'unknownCluster',
     )
-  const keptBackups = own.filter(({ cluster }) => cluster === chosen)
+  const keptBackups = ownBackups.filter(({ cluster }) => cluster === chosen)
   // This choice replaces an earlier one, so the cluster chosen then is given up too, even if it has no backups.
   const others = new Set([...choice.givenUp, earlier?.chosen ?? chosen])
   others.delete(chosen)
   return [...others].map((cluster) => {
-    const lost = own.filter(
+    const lost = ownBackups.filter(
       (backup) => backup.cluster === cluster && !keptBackups.some((state) => lineage.contains(state, backup)),
     )
     const [newest] = lost

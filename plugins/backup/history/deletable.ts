@@ -3,17 +3,11 @@
  * or the destination would fill up. But if all instances are lost, the leader of a new cluster (the "founder") decides
  * from these files which backup to restore. If the wrong file were missing, it would lose writes, or wait for an operator.
  *
- * Retention, which deletes old backups, asks `inheritedBy` and `fallbackOf`. keeper.ts asks `spentRecords`. decide.ts
- * has the founder's rules, and defines the terms "line", "fork", "mark" and "record".
+ * Retention, which deletes old backups, asks `inheritedBy` and `fallbackOf`. keeper.ts asks `spentRecords`.
+ * founder-rules.ts has the founder's rules, and decide.ts defines the terms "line", "fork", "mark" and "record".
  */
-import {
-  type Backup,
-  type Evidence,
-  type StoredRecord,
-  farFutureOf,
-  markedBy,
-  withoutUploads,
-} from './decide.ts'
+import { farFutureOf, markedBy, withoutUploads } from './history.ts'
+import type { Backup, Evidence, StoredRecord } from './questions.ts'
 import { type Descent, Lineage } from './lineage.ts'
 import { NO_BACKUP } from './marks.ts'
 

@@ -1,7 +1,8 @@
 /** Keeps fencing tokens rising in a cluster that does not continue the state with the highest revision of its name. */
 import type { Context, FoundingCall } from '../../../engine/plugin.ts'
 import type { Point } from '../format/header.ts'
-import { type Evidence, historyOf } from './decide.ts'
+import { historyOf } from './history.ts'
+import type { Evidence } from './questions.ts'
 
 async function* nothing(): AsyncGenerator<Uint8Array> {}
 

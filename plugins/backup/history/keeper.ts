@@ -21,17 +21,9 @@
  * answer.
  */
 import type { DiskCall, DiskVerdict, EndCall, EndKeeper } from '../../../engine/plugin.ts'
-import {
-  type Answer,
-  type Asker,
-  type Backup,
-  type Damaged,
-  type Disk,
-  type Evidence,
-  type Reached,
-  decide,
-  historyOf,
-} from './decide.ts'
+import { decide } from './decide.ts'
+import { historyOf } from './history.ts'
+import type { Answer, Asker, Backup, Damaged, Disk, Evidence, Reached } from './questions.ts'
 import { spentRecords } from './deletable.ts'
 import { type Mark, NO_BACKUP, includes, newestOf, spentMarks } from './marks.ts'
 
@@ -105,7 +97,7 @@ export class Keeper implements EndKeeper {
    */
   async claim(call: Parameters<EndKeeper['claim']>[0]): Promise<boolean> {
     const asker = (): Asker => ({ role: 'claimant', disk: this.#disk(call), mayClaim: call.mayClaim })
-    return (await this.#askOrThrow(asker, call.signal)).action === 'startEmpty'
+    return (await this.#askOrThrow(asker, call.signal)).action === 'giveUpDisk'
   }
 
   /**

@@ -46,6 +46,13 @@ export const find = <T extends Mark>(marks: readonly T[], kind: MarkKind): T | u
 export const includes = (marks: readonly Mark[], { clusterId, term, kind }: Mark): boolean =>
   marks.some((mark) => mark.clusterId === clusterId && mark.term === term && mark.kind === kind)
 
+/** False if the cluster ended before it had received its first state, and so stored no last backup. */
+export const hasLastBackup = ({ backupMs }: Mark): boolean => backupMs !== NO_BACKUP
+
+/** Whether the file has the time of the mark's last backup. A mark has that time in whole ms, and has no file name. */
+export const namesFile = (mark: Mark, file: { readonly createdMs: number }): boolean =>
+  mark.backupMs === Math.trunc(file.createdMs)
+
 /** The marks of the cluster's last stop. */
 export function newestOf<T extends Mark>(all: readonly T[], clusterId: string): T[] {
   const ownMarks = all.filter((mark) => mark.clusterId === clusterId)

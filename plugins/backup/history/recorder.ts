@@ -5,7 +5,7 @@
 import { type Context, untraced, withDeadline } from '../../../engine/plugin.ts'
 import { whenReady } from '../leftovers.ts'
 import type { Backups } from '../backups.ts'
-import type { FoundingRecord } from './decide.ts'
+import type { FoundingRecord } from './questions.ts'
 import { tagOf } from './records.ts'
 
 const AGAIN_MS = 15_000

@@ -3,7 +3,7 @@
  * no backup yet: which cluster name its marks belong to, which revision it has reached, and how it began.
  */
 import { createHash } from 'node:crypto'
-import type { FoundingRecord, StoredRecord } from './decide.ts'
+import type { FoundingRecord, StoredRecord } from './questions.ts'
 
 export const RECORD_PREFIX = 'concord_founding_'
 const NAME = /^concord_founding_([0-9a-f]+)\.([\w-]+)\.(\d+)\.(\d+)\.[0-9a-z]+\.(restored|empty|requested)$/

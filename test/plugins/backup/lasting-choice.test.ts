@@ -1,7 +1,8 @@
 // A hundred foundings of real clusters take minutes, so this test asks the decision itself.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Backup, decide } from '../../../plugins/backup/history/decide.ts'
+import { decide } from '../../../plugins/backup/history/decide.ts'
+import type { Backup } from '../../../plugins/backup/history/questions.ts'
 import { inheritedBy } from '../../../plugins/backup/history/deletable.ts'
 import { MAX_LISTED } from '../../../plugins/backup/history/lineage.ts'
 

@@ -3,7 +3,9 @@ import type { Mutant } from './mutant.ts'
 
 const POLICY = 'plugins/autopilot/policy.ts'
 const MANAGED = 'engine/raft-driver/managed'
-const DECIDE = 'plugins/backup/history/decide.ts'
+const DISK_RULES = 'plugins/backup/history/disk-rules.ts'
+const FOUNDER_RULES = 'plugins/backup/history/founder-rules.ts'
+const HISTORY = 'plugins/backup/history/history.ts'
 const DELETABLE = 'plugins/backup/history/deletable.ts'
 const LINEAGE = 'plugins/backup/history/lineage.ts'
 const OPEN = 'runtime/lifecycle/managed'
@@ -168,7 +170,7 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A30',
     'lets the last voter ignore a claim',
-    [DECIDE, "? end : find(marks, 'claimed')", '? end : undefined'],
+    [DISK_RULES, "? end : find(marks, 'claimed')", '? end : undefined'],
     [TOTAL_STOP, /returns unseen after a claim/],
   ),
   mutant(
@@ -186,31 +188,31 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A33',
     'does not look for the last voter again after its claim',
-    [DECIDE, 'const end = openEnd(newest)', 'const end = question.written[0] ?? openEnd(newest)'],
+    [DISK_RULES, 'const end = openEnd(stopMarks)', 'const end = question.written[0] ?? openEnd(stopMarks)'],
     [TOTAL_STOP, /a claim that arrives after/],
   ),
   tested(
     'A34',
     'trusts a mark despite a later log',
-    [DECIDE, 'newest.some((mark) => mark.term < term)', 'false'],
+    [DISK_RULES, 'pastMark !== undefined', 'false'],
     [TOTAL_STOP, /a mark is void/],
   ),
   tested(
     'A35',
     'trusts a mark despite a later backup',
-    [DECIDE, 'if (later !== undefined) return', 'if (false) return'],
+    [DISK_RULES, 'if (later !== undefined) return', 'if (false) return'],
     [TOTAL_STOP, /a mark is void/],
   ),
   tested(
     'A36',
     'claims an end without verifying the last backup',
-    [DECIDE, "return requireIntact(head, 'its last backup', question)", 'return undefined'],
+    [DISK_RULES, "return requireIntact(head, 'its last backup', question)", 'return undefined'],
     [TOTAL_STOP, /gives up its data for a damaged last backup/],
   ),
   tested(
     'A37',
     'restores an older backup than the claimed one',
-    [DECIDE, 'promised.length + lost.length > 0', 'false'],
+    [FOUNDER_RULES, 'fileNames.length === 0', 'true'],
     [TOTAL_STOP, /damaged after the claim/],
   ),
   tested(
@@ -226,7 +228,7 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A39',
     'passes over a newer backup that is archived',
-    [DECIDE, 'archived !== undefined', 'false'],
+    [FOUNDER_RULES, 'unreadable !== undefined', 'false'],
     [LAST_SAVE, /that is archived/],
   ),
   tested(
@@ -288,7 +290,7 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A48',
     'continues a cluster that stopped before its restore',
-    [DECIDE, 'claimed = end?.backupMs === NO_BACKUP', 'claimed = false'],
+    [DISK_RULES, 'end !== undefined && !hasLastBackup(end)', 'false'],
     [TOTAL_STOP, /stopped before its restore/],
   ),
   mutant(
@@ -300,7 +302,7 @@ export const deployMutants: readonly Mutant[] = [
   mutant(
     'A50',
     'continues a disk beside the writes of another cluster',
-    [DECIDE, 'rival !== undefined', 'false'],
+    [DISK_RULES, 'rival !== undefined', 'false'],
     'forks',
   ),
   mutant(
@@ -309,7 +311,7 @@ export const deployMutants: readonly Mutant[] = [
     [LINEAGE, 'same.isUnchanged !== true', 'true'],
     'forks',
   ),
-  mutant('A52', 'ignores the choice of an operator', [DECIDE, '!isGivenUp(backup)', 'true'], 'forks'),
+  mutant('A52', 'ignores the choice of an operator', [HISTORY, '!isGivenUp(backup)', 'true'], 'forks'),
   mutant(
     'A53',
     'tries the last backup only once',
@@ -325,7 +327,7 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A55',
     'takes a side of a fork',
-    [DECIDE, '`)\n  if (heads.length > 1) return wait(forkText(heads))', '`)'],
+    [FOUNDER_RULES, "if (heads.kind === 'fork') return wait(forkText(heads))", ''],
     ENUMERATION,
   ),
   tested(
@@ -349,7 +351,7 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A59',
     'gives up a disk that has the only copy of a write',
-    [DECIDE, 'hasDisk(point) && ', ''],
+    [DISK_RULES, 'hasDisk(point) && ', ''],
     ENUMERATION,
   ),
   tested(
@@ -383,25 +385,25 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A64',
     'takes an upload for evidence',
-    [DECIDE, 'file.isUploaded !== true ||', 'true ||'],
+    [HISTORY, 'file.isUploaded !== true ||', 'true ||'],
     [INTENT, /an upload holds up/],
   ),
   tested(
     'A65',
     'starts empty beside backups that were given up',
-    [DECIDE, 'ofChoice !== undefined', 'false'],
+    [FOUNDER_RULES, 'choiceText !== undefined', 'false'],
     [INTENT, /chosen cluster has no backup/],
   ),
   tested(
     'A66',
     'ignores the revision of a cluster without backups',
-    [DECIDE, '[...ownBackups, ...records].toSorted', 'ownBackups.toSorted'],
+    [HISTORY, '[...ownBackups, ...records].toSorted', 'ownBackups.toSorted'],
     ENUMERATION,
   ),
   tested(
     'A67',
     'ignores the marks of a cluster without backups',
-    [DECIDE, '[...own, ...records].flatMap', 'own.flatMap'],
+    [FOUNDER_RULES, '[...ownBackups, ...records].flatMap', 'ownBackups.flatMap'],
     ENUMERATION,
   ),
   tested(
