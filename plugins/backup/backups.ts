@@ -36,7 +36,7 @@ import { forksOf } from './forks.ts'
 import { Catalogue, type Listed, isRecentName, mustFind, nameOf, recentNameOf } from './catalogue.ts'
 import { formatFor, type Header } from './format/header.ts'
 import { Keyring } from './format/keyring.ts'
-import { type Origin, descentOf, originOf } from './founding.ts'
+import { type Origin, descentOf, originOf } from './origin.ts'
 import type { Choice } from './history/questions.ts'
 import { fallbackOf, inheritedBy } from './history/deletable.ts'
 import { EvidencePlace } from './history/evidence.ts'
@@ -48,7 +48,7 @@ import { type BackupPlace, directoryOf, placeAt } from './targets/place.ts'
 import { readBackup } from './format/read-file.ts'
 import { checkRequest, LEFT_OUT, Restorer } from './restorer.ts'
 import { type Retention, type Selection, isRemovableBy, removeOld, selectOld } from './retention.ts'
-import type { SaveTime } from './save-time.ts'
+import { SaveTime } from './save-time.ts'
 import { Spool } from './spool.ts'
 import { TemporaryFiles } from './temporary-files.ts'
 import { type Received, receive, withinFreeSpace } from './transfers.ts'
@@ -169,7 +169,7 @@ export class Backups {
   readonly parts: PartUploads
   readonly temporary: TemporaryFiles
   /**
-   * Estimates how long a last backup would take. Set during `setup`, if a last backup is made when the cluster stops.
+   * Estimates how long a last backup would take. Undefined unless `expectLastBackup` was called.
    */
   saveTime: SaveTime | undefined
 
@@ -191,6 +191,11 @@ export class Backups {
     )
     this.temporary = new TemporaryFiles(ctx.clock, this.spool)
     this.outcomes = new Outcomes(ctx, place.name)
+  }
+
+  /** Call this during `setup`, if a last backup is made when the cluster stops. */
+  expectLastBackup(): void {
+    this.saveTime = new SaveTime(this.#ctx)
   }
 
   /**
