@@ -23,9 +23,10 @@ import type { CallRules } from '../../../engine/calls/call-options.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
 import { leaveMsOf } from './departure.ts'
 import { EndWatch } from './end-watch.ts'
-import { FOUNDING_SPACE, FirstState, awaitsState } from './first-state.ts'
+import { FirstState, awaitsState } from './first-state.ts'
 import { saveLast } from './last-save.ts'
 import { OtherClusterWatch } from './other-cluster-watch.ts'
+import { FOUNDING_SPACE } from './progress-key.ts'
 import { RemovalWatch } from './removal-watch.ts'
 
 interface OpeningNode {

@@ -177,7 +177,8 @@ export class EndWatch {
   attach(node: RaftNode): void {
     const { identity, firstState, logger } = this.#parts
     this.#node = node
-    this.#floor = firstState.floor = new RevisionFloor(this.#parts, node)
+    this.#floor = new RevisionFloor(this.#parts, node)
+    firstState.useFloor(this.#floor)
     this.#isReturning = identity.clusterId !== '' && firstState.keeper?.end?.judge !== undefined
     // `endTerm` is the term in which this node recorded the end as the last voter. Every new leader appends an entry of
     // its own term. So if the log still ends in `endTerm`, the node has seen no write since the end.

@@ -321,7 +321,7 @@ export const deployMutants: readonly Mutant[] = [
   mutant(
     'A54',
     'takes a cluster that has written for an unchanged one',
-    [`${OPEN}/first-state.ts`, 'now[name] === restored[name]', 'true'],
+    [`${OPEN}/first-state.ts`, 'hashes[name] === restoredHashes[name]', 'true'],
     'forks',
   ),
   tested(

@@ -1,0 +1,145 @@
+/**
+ * The leader's part in giving a new cluster its first state (first-state.ts). An attempt takes over the progress key,
+ * lets a plugin's "keeper" restore the state, and marks the key as done. A failed attempt is repeated after a pause.
+ */
+import { Backoff } from '../../../core/base/time.ts'
+import { ConcordError, messageOf } from '../../../core/errors.ts'
+import { LATER_REVISIONS, type Machine, STAGED_PREFIX, pluginSpace } from '../../../core/machine/index.ts'
+import type { KeepingPlugin } from '../../../engine/plugin-host/restore/state-keeping.ts'
+import type { FirstStatePorts } from './first-state.ts'
+import { FOUNDING_SPACE, PROGRESS_KEY, type Progress, hashesOf, progressOf } from './progress-key.ts'
+
+/** The pause after a failed attempt to restore. It doubles each time, since an attempt may download a whole backup. */
+const FIRST_PAUSE_MS = 1000
+const LONGEST_PAUSE_MS = 15_000
+const MAX_REASON_LENGTH = 1000
+
+/** The end of each warning that a cluster restores no backup. */
+export const RISK_AND_REMEDY =
+  'if all instances are lost with their disks, a new cluster starts empty, and issues fencing tokens again that were used before. Give plugins.backup a schedule and a backup destination outside the data directory, and leave its atFounding at "restore"'
+
+/**
+ * Whether a restore has taken effect in a new cluster, even if the progress key does not say so yet. A restore skips
+ * `LATER_REVISIONS` (a billion) revisions, and a new cluster gets that far in no other way.
+ */
+export const isRestored = (machine: Machine): boolean => machine.revision > LATER_REVISIONS
+
+export class RestoreAttempts {
+  readonly #ports: FirstStatePorts
+  readonly #plugin: () => KeepingPlugin | undefined
+  readonly #pauses = new Backoff(FIRST_PAUSE_MS, LONGEST_PAUSE_MS)
+  /** Aborts the attempt that is running. There is at most one. */
+  #running: AbortController | undefined
+  #lastFailure: { readonly problem: string; readonly retryAtMs: number } | undefined
+  /**
+   * The revision of this node's last write of the progress key. While the key has that revision, this node holds it,
+   * and no other leader's restore can take effect. Undefined if the next attempt has to take over the key in any case.
+   */
+  #ownRevision: number | undefined
+
+  constructor(ports: FirstStatePorts, plugin: () => KeepingPlugin | undefined) {
+    this.#ports = ports
+    this.#plugin = plugin
+  }
+
+  startIfDue(): void {
+    if (this.#running !== undefined) return
+    if (this.#lastFailure !== undefined && this.#ports.clock.monotonicMs() < this.#lastFailure.retryAtMs)
+      return
+    this.#running = new AbortController()
+    const { signal } = this.#running
+    void this.#attempt(signal)
+      .catch((error: unknown) => this.#handleFailure(error, signal))
+      .finally(() => (this.#running = undefined))
+  }
+
+  /** `reason` is called only if an attempt is running. */
+  abort(reason: () => Error): void {
+    this.#running?.abort(reason())
+  }
+
+  async #attempt(signal: AbortSignal): Promise<void> {
+    const { space, log } = this.#ports
+    const entry = await space.getEntry<Progress>(PROGRESS_KEY, { consistency: 'strong', signal })
+    if (entry?.value.isDone === true) return
+    // Take over the key, so that no restore that was begun earlier can still take effect.
+    if (entry === undefined) await this.#writeKey({}, 0, signal)
+    else if (entry.revision !== this.#ownRevision) await this.#writeKey(entry.value, entry.revision, signal)
+    const origin = isRestored(log().machine) ? entry?.value.origin : await this.#restore(signal)
+    await this.#writeKey(this.#finalProgress(origin), this.#ownRevision!, signal)
+  }
+
+  /** Lets the keeper restore its state. Resolves with that state's origin, or with undefined if there is none. */
+  async #restore(signal: AbortSignal): Promise<object | undefined> {
+    const { log, logger } = this.#ports
+    if (log().machine.users.count > 0) {
+      logger.error('no backup is restored: a member with another config has accepted writes already')
+      return undefined
+    }
+    const plugin = this.#plugin()
+    if (plugin === undefined) {
+      logger.warn(`this new cluster starts empty, since its leader restores no backup: ${RISK_AND_REMEDY}`)
+      return undefined
+    }
+    let restoredOrigin: object | undefined
+    await plugin.keeper.restore({
+      signal,
+      restore: async (state, options, origin) => {
+        const revision = await this.#writeKey(origin ? { origin } : {}, this.#ownRevision!, signal)
+        // A restore first uploads the state in parts, as keys. Delete the parts that an interrupted restore has left,
+        // because they would count against the memory quota for hours.
+        const partKeys = Array.from(plugin.space.local.scan({ prefix: STAGED_PREFIX }), ({ key }) => key)
+        for (const key of partKeys) await plugin.space.delete(key, { signal })
+        const guard = { space: pluginSpace(log().machine, FOUNDING_SPACE)!.id, key: PROGRESS_KEY, revision }
+        const result = await plugin.restore(state, { ...options, signal }, guard)
+        restoredOrigin = origin
+        return result
+      },
+    })
+    return restoredOrigin
+  }
+
+  #finalProgress(origin: object | undefined): Progress {
+    if (origin) return { isDone: true, origin, hashes: hashesOf(this.#ports.log().machine) }
+    const plugin = this.#plugin()
+    const hasLookedForBackup = plugin !== undefined && plugin.keeper.startsEmpty !== true
+    return hasLookedForBackup ? { isDone: true, foundNone: true } : { isDone: true }
+  }
+
+  /**
+   * Writes the progress key, and resolves with its new revision.
+   *
+   * @throws `CONFLICT` - the key no longer has `expectedRevision`.
+   */
+  async #writeKey(value: Progress, expectedRevision: number, signal: AbortSignal): Promise<number> {
+    const key = PROGRESS_KEY
+    const { succeeded, revision } = await this.#ports.space.txn(
+      { compare: [{ key, revision: expectedRevision }], success: [{ op: 'put', key, value }] },
+      { signal },
+    )
+    if (!succeeded) throw new ConcordError('CONFLICT', 'another leader has taken over the restore')
+    this.#ownRevision = revision
+    return revision
+  }
+
+  /** Never rejects. */
+  async #handleFailure(error: unknown, signal: AbortSignal): Promise<void> {
+    const { clock, logger } = this.#ports
+    const progress = progressOf(this.#ports)
+    const ownRevision = this.#ownRevision
+    // A restore was begun, and may still take effect. Make the next attempt take over the key again, to prevent that.
+    if (progress?.origin !== undefined) this.#ownRevision = undefined
+    if (signal.aborted) return
+
+    const problem = messageOf(error).slice(0, MAX_REASON_LENGTH)
+    const isNewProblem = problem !== this.#lastFailure?.problem
+    this.#lastFailure = { problem, retryAtMs: clock.monotonicMs() + this.#pauses.next() }
+    if (isNewProblem)
+      logger.error(`this new cluster serves no calls until its newest backup is restored: ${problem}`)
+
+    // Write the problem into the key, so that all members can say why they wait.
+    const needsReport = progress !== undefined && progress.isDone !== true && progress.problem !== problem
+    if (needsReport && ownRevision !== undefined)
+      await this.#writeKey({ ...progress, problem }, ownRevision, signal).catch(() => undefined)
+  }
+}
