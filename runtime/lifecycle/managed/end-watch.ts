@@ -19,31 +19,25 @@
  *
  * A verdict may also name the "floor": the highest revision of any saved state. A cluster below the floor skips
  * revisions before it accepts writes, so that its fencing tokens keep rising (revision-floor.ts).
+ *
+ * This file decides when to ask the keeper, and when to claim. election-hold.ts tracks what keeps the node out of
+ * elections.
  */
-import { idOf } from '../../../engine/helpers/address.ts'
 import { Backoff } from '../../../core/base/time.ts'
 import { messageOf } from '../../../core/errors.ts'
-import type { Log } from '../../../engine/plugin-host/context-types.ts'
-import type {
-  DiskCall,
-  DiskVerdict,
-  EndKeeper,
-} from '../../../engine/plugin-host/restore/whole-state-types.ts'
+import type { DiskCall, EndKeeper, Log } from '../../../engine/plugin.ts'
 import type { CallDeadline } from '../../../engine/node/replicated-log.ts'
-import { endedError } from '../../../engine/node/state-errors.ts'
 import { LOST_MAJORITY } from '../../../engine/node/waiters.ts'
 import type { Clock, IdentityStore, Timer } from '../../../engine/ports.ts'
 import type { ClusterBootstrap } from '../../../engine/raft-driver/cluster/bootstrap.ts'
 import type { OtherClusters } from '../../../engine/raft-driver/managed/other-clusters.ts'
 import type { RaftNode } from '../../../engine/raft-driver/node.ts'
-import {
-  type NodeInfo,
-  decodeNodeInfo,
-  encodeJoinRequest,
-} from '../../../engine/raft-driver/peers/join-messages.ts'
+import { ElectionHold } from './election-hold.ts'
+import { releaseFormerData, restartEmpty } from './ended-data.ts'
 import type { FirstState } from './first-state.ts'
 import { FoundingClaim } from './founding-claim.ts'
 import { RevisionFloor } from './revision-floor.ts'
+import { hasSurvivor, objectionToClaim } from './running-nodes.ts'
 
 /**
  * How long a node must be without a leader before it claims. A last voter that starts within this time of the others
@@ -51,15 +45,12 @@ import { RevisionFloor } from './revision-floor.ts'
  */
 const LEADERLESS_MS = 5000
 const CHECK_MS = 500
-/**
- * Replaces `CHECK_MS` while a node abstains and has no `#obstacle`, as before its first question to the keeper. The
- * pause is short because the whole cluster may be waiting.
- */
-const RESUME_CHECK_MS = 20
 const LONGEST_PAUSE_MS = 15_000
-const ANSWER_MS = 1000
-/** If there is no verdict after this time, a node other than the last voter also looks for a survivor. */
-const JUDGE_MS = 2000
+/** Replaces `CHECK_MS` while a node abstains, and has yet to ask the keeper. The whole cluster may be waiting. */
+const URGENT_CHECK_MS = 20
+/** If there is no verdict after this time, a node other than the last voter also searches for a survivor. */
+const FIRST_SEARCH_MS = 2000
+const SEARCH_PAUSE_MS = 1000
 const WITHOUT_KEEPER =
   "plugins.backup.atFounding: 'empty' (with a config file: CONCORD_BACKUP_AT_FOUNDING=empty)"
 const NO_ANSWER = 'the backup destination has not answered yet'
@@ -78,34 +69,25 @@ export interface EndWatchParts {
   readonly deleteFormerData: () => Promise<void> | undefined
 }
 
+/** The result of one round of questions to the keeper. With `clear`, the node may go on, and no claim is due yet. */
+type Outcome = { readonly kind: 'ended' | 'clear' } | { readonly kind: 'blocked'; readonly obstacle: string }
+
 export class EndWatch {
   readonly #parts: EndWatchParts
   readonly #stopping = new AbortController()
+  // `attach` sets these three, once the node exists.
   #node!: RaftNode
   #floor!: RevisionFloor
-  /**
-   * True if this node has followed a leader while it was still abstaining, and so may not know the floor. That leader
-   * may not have skipped revisions yet. So this node does not campaign until it has a verdict, or `#confirmFloor`
-   * succeeds.
-   */
-  #lacksFloor = false
+  #hold!: ElectionHold
   #timer: Timer
-  /** This node is the last voter, and the keeper has yet to let it resume. Also cleared when a leader is known. */
-  #mustResume = false
-  /** The node has started on its data, and has since found neither a leader nor a survivor. */
-  #isReturning = false
-  /** The keeper's verdict that is in force, if any. `#hasEnded` sets or drops it, and a known leader clears it. */
-  #verdict: DiskVerdict | undefined
+  /** A question to the keeper, or the release of former data, is under way. */
   #isBusy = false
   #pauses = new Backoff(CHECK_MS, LONGEST_PAUSE_MS)
-  /** The earliest times at which the node next asks the keeper, claims, and looks for a survivor. */
+  /** The earliest times at which the node next asks the keeper, claims, and searches for a survivor. */
   #askAtMs = 0
   #claimAtMs = 0
-  #lookAtMs = 0
-  /**
-   * Why the node is still waiting, as text for `waitsFor`. For example, the keeper has not answered, or there is no
-   * keeper. It is cleared when the node has a leader, or when the keeper's answer leaves nothing to wait for.
-   */
+  #searchAtMs: number | 'running' = 0
+  /** Why the node is still waiting. Undefined until it asks the keeper, and after `#restUntilClaim`. */
   #obstacle: string | undefined
 
   constructor(parts: EndWatchParts) {
@@ -114,16 +96,12 @@ export class EndWatch {
 
   /** Whether the node must neither campaign nor vote. */
   get abstains(): boolean {
-    return this.#mustResume || this.#isUnjudged || this.#verdict?.data === 'outdated'
-  }
-
-  get #isUnjudged(): boolean {
-    return this.#isReturning && this.#verdict === undefined
+    return this.#hold.abstains
   }
 
   /** Whether the node must not campaign. Unlike `abstains`, this does not keep it from voting. */
   get staysFollower(): boolean {
-    return this.#verdict?.data === 'behind' || this.#lacksFloor
+    return this.#hold.staysFollower
   }
 
   /**
@@ -131,7 +109,7 @@ export class EndWatch {
    * returning member would otherwise stop waiting for its verdict, and could lead without knowing the floor.
    */
   get mayBeBelowFloor(): boolean {
-    return this.#isUnjudged || this.#lacksFloor || this.isBelowFloor
+    return this.#hold.awaitsVerdict || this.#hold.lacksFloor || this.isBelowFloor
   }
 
   get isBelowFloor(): boolean {
@@ -143,18 +121,15 @@ export class EndWatch {
    * floor, and during an ordinary election.
    */
   get waitsFor(): string | undefined {
-    if (this.#verdict?.data === 'outdated') return `an operator, because ${this.#verdict.reason}`
-    if (this.#mustResume)
-      return `the backup destination to record that this last voter continues its cluster: ${this.#obstacle ?? NO_ANSWER}. If no other instance has run since it stopped, ${WITHOUT_KEEPER} lets it continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
-    if (this.#obstacle === undefined || this.#node.hasLeader) return this.#floor.waitsFor
-    if (this.#isUnjudged || this.#lacksFloor)
-      return `the backup destination to show that its data is current: ${this.#obstacle}. If it is, ${WITHOUT_KEEPER} lets the node continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
-    const { membership } = this.#node
-    const voters = [...new Set([...membership.voters, ...membership.outgoing])]
-    const names = voters.map((id) => id.split('/')[0]).join(', ')
-    const missing =
-      voters.length === 1 ? `the only voter, ${names}, with its disk` : `a majority of the voters ${names}`
-    return `${missing}. It founds no new cluster from a backup: ${this.#obstacle}. ${LOST_MAJORITY}`
+    const { verdict, mustResume, awaitsVerdict, lacksFloor } = this.#hold
+    const obstacle = this.#obstacle
+    if (verdict?.data === 'outdated') return `an operator, because ${verdict.reason}`
+    if (mustResume)
+      return `the backup destination to record that this last voter continues its cluster: ${obstacle ?? NO_ANSWER}. If no other instance has run since it stopped, ${WITHOUT_KEEPER} lets it continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
+    if (obstacle === undefined || this.#node.hasLeader) return this.#floor.waitsFor
+    if (awaitsVerdict || lacksFloor)
+      return `the backup destination to show that its data is current: ${obstacle}. If it is, ${WITHOUT_KEEPER} lets the node continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
+    return `${missingVotersText(this.#node)}. It founds no new cluster from a backup: ${obstacle}. ${LOST_MAJORITY}`
   }
 
   /**
@@ -178,13 +153,12 @@ export class EndWatch {
     const { identity, firstState, logger } = this.#parts
     this.#node = node
     this.#floor = new RevisionFloor(this.#parts, node)
-    firstState.useFloor(this.#floor)
-    this.#isReturning = identity.clusterId !== '' && firstState.keeper?.end?.judge !== undefined
+    firstState.floor = this.#floor
     // `endTerm` is the term in which this node recorded the end as the last voter. Every new leader appends an entry of
     // its own term. So if the log still ends in `endTerm`, the node has seen no write since the end.
-    if (identity.endTerm !== node.consensus.durable.term) return
-    this.#mustResume = firstState.keeper?.end !== undefined
-    if (!this.#mustResume)
+    const isLastVoter = identity.endTerm === node.consensus.durable.term
+    this.#hold = new ElectionHold(this.#parts, { isLastVoter })
+    if (isLastVoter && firstState.keeper?.end === undefined)
       logger.warn(
         'this last voter continues its cluster, but cannot record that in the backup destination: instances that do not reach it may found a new cluster from its last backup',
       )
@@ -193,8 +167,8 @@ export class EndWatch {
   start(): void {
     const nowMs = this.#parts.clock.monotonicMs()
     this.#claimAtMs = nowMs + LEADERLESS_MS
-    this.#lookAtMs = nowMs + JUDGE_MS
-    if (!this.abstains) this.#askAtMs = this.#claimAtMs
+    this.#searchAtMs = nowMs + FIRST_SEARCH_MS
+    if (!this.abstains) this.#restUntilClaim()
     this.#tick()
   }
 
@@ -203,76 +177,100 @@ export class EndWatch {
     this.#parts.clock.cancel(this.#timer)
   }
 
-  /**
-   * Runs periodically. While the node has a leader or no cluster, it resets the watch. Otherwise it asks the keeper,
-   * if a question is due.
-   */
   #tick(): void {
-    const { clock, identity, firstState, otherClusters } = this.#parts
-    const { signal } = this.#stopping
-    if (signal.aborted || this.#node.isStopped) return
-    this.#timer = clock.after(
-      this.abstains && this.#obstacle === undefined ? RESUME_CHECK_MS : CHECK_MS,
-      () => this.#tick(),
-    )
+    const { clock, identity } = this.#parts
+    if (this.#stopping.signal.aborted || this.#node.isStopped) return
+    const isUrgent = this.abstains && this.#obstacle === undefined
+    this.#timer = clock.after(isUrgent ? URGENT_CHECK_MS : CHECK_MS, () => this.#tick())
     const clusterId = identity.clusterId || identity.formerClusterId
-    if (this.#node.hasLeader || clusterId === undefined) {
-      this.#lacksFloor ||= this.abstains
-      if (this.#lacksFloor) void this.#confirmFloor()
-      this.#mustResume = this.#isReturning = false
-      this.#verdict = undefined
-      this.#askAtMs = this.#claimAtMs = clock.monotonicMs() + LEADERLESS_MS
-      if (this.#obstacle !== undefined) this.#pauses = new Backoff(CHECK_MS, LONGEST_PAUSE_MS)
-      this.#obstacle = undefined
-      if (identity.endedClusterId !== undefined && this.#node.readiness.wasReady)
-        this.#runIfIdle(() => this.#releaseFormerData())
-      return
-    }
-    if (this.#isUnjudged && !this.#mustResume && clock.monotonicMs() >= this.#lookAtMs)
-      void this.#lookForSurvivor()
-    const isLooking = otherClusters?.abstains === true && otherClusters.problem === undefined
-    if (isLooking || clock.monotonicMs() < this.#askAtMs) return
-    const keeper = firstState.keeper?.end
-    if (keeper === undefined) this.#obstacle = 'this node restores none at founding'
-    else {
-      const { durable, lastTimes } = this.#node.consensus
-      this.#runIfIdle(() => this.#ask(keeper, { clusterId, term: durable.term, ...lastTimes, signal }))
-    }
+    if (this.#node.hasLeader || clusterId === undefined) return this.#standDown()
+    if (this.#hold.awaitsVerdict && !this.#hold.mustResume) void this.#searchForSurvivorIfDue()
+    this.#askKeeperIfDue(clusterId)
   }
 
-  /** Clears `#lacksFloor` if a read through the leader succeeds. A leader below its floor refuses followers' reads. */
+  /** While the node has a leader or no cluster, there is no end to watch for. */
+  #standDown(): void {
+    this.#hold.release()
+    if (this.#hold.lacksFloor) void this.#confirmFloor()
+    if (this.#obstacle !== undefined) this.#pauses = new Backoff(CHECK_MS, LONGEST_PAUSE_MS)
+    this.#claimAtMs = this.#parts.clock.monotonicMs() + LEADERLESS_MS
+    this.#restUntilClaim()
+    if (this.#parts.identity.endedClusterId !== undefined && this.#node.readiness.wasReady)
+      this.#runIfIdle(() => releaseFormerData(this.#parts, this.#stopping.signal))
+  }
+
+  #restUntilClaim(): void {
+    this.#obstacle = undefined
+    this.#askAtMs = this.#claimAtMs
+  }
+
+  #askKeeperIfDue(clusterId: string): void {
+    const { clock, firstState, otherClusters } = this.#parts
+    const isLookingForOtherClusters = otherClusters?.abstains === true && otherClusters.problem === undefined
+    if (isLookingForOtherClusters || clock.monotonicMs() < this.#askAtMs) return
+    const keeper = firstState.keeper?.end
+    const { durable, lastTimes } = this.#node.consensus
+    const call = { clusterId, term: durable.term, ...lastTimes, signal: this.#stopping.signal }
+    if (keeper === undefined) this.#obstacle = 'this node restores none at founding'
+    else this.#runIfIdle(() => this.#askKeeper(keeper, call))
+  }
+
+  /** Runs one round, and acts on its outcome. If the cluster has ended, this restarts the node without data. */
+  async #askKeeper(keeper: EndKeeper, call: DiskCall): Promise<void> {
+    const { clock, logger } = this.#parts
+    this.#obstacle ??= NO_ANSWER
+    const formerObstacle = this.#obstacle
+    const outcome = await this.#runRound(keeper, call).catch((error: unknown): Outcome => ({
+      kind: 'blocked',
+      obstacle: messageOf(error),
+    }))
+    if (outcome.kind === 'blocked') this.#obstacle = outcome.obstacle
+    if (outcome.kind === 'clear') this.#restUntilClaim()
+
+    if (call.signal.aborted || this.#node.hasLeader) return
+    this.#askAtMs = Math.max(this.#askAtMs, clock.monotonicMs() + this.#pauses.next())
+    if (outcome.kind === 'ended') return restartEmpty(this.#parts, this.#node, call)
+    if (outcome.kind === 'blocked' && outcome.obstacle !== formerObstacle)
+      logger.warn(`this node waits for ${this.#node.status().waitsFor}`)
+  }
+
+  /** Gets a verdict, and then resumes or claims if that is due. */
+  async #runRound(keeper: EndKeeper, call: DiskCall): Promise<Outcome> {
+    const { clock } = this.#parts
+    const wasHeldBack = this.abstains || this.staysFollower
+    const standing = await this.#hold.askKeeper(keeper, call, this.#floor)
+    if (standing.kind === 'ended') return { kind: 'ended' }
+    if (standing.kind === 'outdated') return { kind: 'blocked', obstacle: standing.reason }
+    if (standing.kind === 'resumed') this.#claimAtMs = clock.monotonicMs() + LEADERLESS_MS
+    if (wasHeldBack && !this.abstains) this.#node.input({ type: 'tick' })
+
+    const isClaimDue = this.#hold.mustResume || clock.monotonicMs() >= this.#claimAtMs
+    if (!isClaimDue) return { kind: 'clear' }
+    const objection = await objectionToClaim(this.#parts, this.#node)
+    const hasClaimed = await keeper.claim({ ...call, mayClaim: objection === undefined })
+    if (hasClaimed) return { kind: 'ended' }
+    const reason = objection ?? 'its last voter has returned'
+    return { kind: 'blocked', obstacle: `the cluster has stopped in order, but ${reason}` }
+  }
+
+  /** Tries a read through the leader. A leader that is below its floor would refuse that read. */
   async #confirmFloor(): Promise<void> {
     const deadline = { deadlineMs: this.#parts.clock.monotonicMs() + CHECK_MS, signal: this.#stopping.signal }
     try {
       await this.#node.readPoint('leader', 0, deadline)
-      this.#lacksFloor = false
+      this.#hold.floorConfirmed()
     } catch {
       // The next tick asks again.
     }
   }
 
-  /**
-   * Asks the members whether one of them is a survivor. If so, this node stops waiting for a verdict, because no new
-   * cluster is founded while DNS lists a survivor. The cluster can thus elect a leader even while the keeper's backup
-   * destination is failing.
-   */
-  async #lookForSurvivor(): Promise<void> {
-    const { clock, identity } = this.#parts
-    this.#lookAtMs = Infinity
-    const addresses = Object.values(this.#node.membership.members).map(({ address }) => address)
-    const nodes = await this.#nodesAt(addresses)
-    this.#lookAtMs = clock.monotonicMs() + ANSWER_MS
-    if (nodes.some(({ isSurvivor, clusterId }) => isSurvivor && clusterId === identity.clusterId))
-      this.#isReturning = false
-  }
-
-  /** Asks the nodes at these addresses who they are, and resolves with the answers that arrive in time. */
-  async #nodesAt(addresses: readonly string[]): Promise<NodeInfo[]> {
-    const { clock, call } = this.#parts
-    const deadline = { deadlineMs: clock.monotonicMs() + ANSWER_MS }
-    const who = async (address: string): Promise<NodeInfo> =>
-      decodeNodeInfo(await call(address, encodeJoinRequest({ kind: 'who' }), deadline))
-    return (await Promise.all(addresses.map((address) => who(address).catch(() => [])))).flat()
+  /** With a survivor, the cluster can elect a leader even while the keeper's backup destination is failing. */
+  async #searchForSurvivorIfDue(): Promise<void> {
+    const { clock } = this.#parts
+    if (this.#searchAtMs === 'running' || clock.monotonicMs() < this.#searchAtMs) return
+    this.#searchAtMs = 'running'
+    if (await hasSurvivor(this.#parts, this.#node)) this.#hold.survivorFound()
+    this.#searchAtMs = clock.monotonicMs() + SEARCH_PAUSE_MS
   }
 
   #runIfIdle(work: () => Promise<void>): void {
@@ -282,121 +280,10 @@ export class EndWatch {
       .catch((error: Error) => this.#node.fail(error))
       .finally(() => (this.#isBusy = false))
   }
+}
 
-  /**
-   * Asks the keeper once. If the node still has no leader afterwards, this sets the time of the next question, and
-   * calls `#startEmpty` if the cluster has ended.
-   */
-  async #ask(keeper: EndKeeper, call: DiskCall): Promise<void> {
-    const { clock, logger } = this.#parts
-    const before = (this.#obstacle ??= NO_ANSWER)
-    let hasEnded = false
-    try {
-      hasEnded = await this.#hasEnded(keeper, call)
-    } catch (error) {
-      this.#obstacle = messageOf(error)
-    }
-    if (call.signal.aborted || this.#node.hasLeader) return
-    this.#askAtMs = Math.max(this.#askAtMs, clock.monotonicMs() + this.#pauses.next())
-    if (hasEnded) return this.#startEmpty(call)
-    if (this.#obstacle !== undefined && this.#obstacle !== before)
-      logger.warn(`this node waits for ${this.#node.status().waitsFor}`)
-  }
-
-  /**
-   * Gets a verdict on the node's data, if it has any, and then resumes or claims if that is due. Resolves with whether
-   * the cluster has ended for good. It reuses no verdict, because another cluster may have come and gone meanwhile.
-   */
-  async #hasEnded(keeper: EndKeeper, call: DiskCall): Promise<boolean> {
-    const { clock, identity, otherClusters } = this.#parts
-    const wasHeldBack = this.abstains || this.staysFollower
-    let verdict: DiskVerdict | undefined
-    try {
-      verdict = await (identity.clusterId === '' ? undefined : keeper.judge?.(call))
-    } catch (error) {
-      if (this.#verdict?.data !== 'outdated') this.#verdict = undefined
-      throw error
-    }
-    if (verdict?.data === 'ended') return true
-    // While another cluster of this name may be running, do not keep a verdict of "current" or "behind", and do not
-    // resume. That cluster can still write, and may be about to restore the last backup.
-    const isBesideOther = otherClusters?.abstains === true
-    this.#verdict = isBesideOther && verdict?.data !== 'outdated' ? undefined : verdict
-    if (verdict?.data === 'outdated') throw new Error(verdict.reason)
-    if (verdict?.highest !== undefined) this.#floor.set(verdict.highest, call.signal)
-    this.#lacksFloor = false
-    if (this.#mustResume && !isBesideOther) {
-      if (!(await keeper.resume(call))) return true
-      this.#mustResume = false
-      this.#claimAtMs = clock.monotonicMs() + LEADERLESS_MS
-    }
-    if (wasHeldBack && !this.abstains) this.#node.input({ type: 'tick' })
-    if (this.#mustResume || clock.monotonicMs() >= this.#claimAtMs) return this.#claim(keeper, call)
-    this.#obstacle = undefined
-    this.#askAtMs = this.#claimAtMs
-    return false
-  }
-
-  async #claim(keeper: EndKeeper, call: DiskCall): Promise<boolean> {
-    const objection = await this.#objection()
-    if (await keeper.claim({ ...call, mayClaim: objection === undefined })) return true
-    this.#obstacle = `the cluster has stopped in order, but ${objection ?? 'its last voter has returned'}`
-    return false
-  }
-
-  /**
-   * Returns why this node should make no claim now, or undefined if it may. A claim from which no new cluster can
-   * follow does harm: it keeps the last voter from resuming, which that voter could do without any other node.
-   */
-  async #objection(): Promise<string | undefined> {
-    const { identity, otherClusters, founders, candidates } = this.#parts
-    if (otherClusters?.problem !== undefined) return 'another cluster of its name runs'
-    const running = new Set([identity, ...(await this.#nodesAt(await candidates()))].map(idOf))
-    const { voters, outgoing } = this.#node.membership
-    // If the only voter is running, leave the cluster to it. This does not apply if that voter is this node, which then
-    // runs on an older copy of its disk.
-    const isOtherOnlyVoter = voters.length === 1 && outgoing.length === 0 && voters[0] !== idOf(identity)
-    if (isOtherOnlyVoter && running.has(voters[0]!)) return 'its last voter has returned'
-    if (running.size < founders)
-      return `a founding needs ${founders} instances, and it reaches ${running.size}, itself included`
-    return undefined
-  }
-
-  /**
-   * Records that the next start must be without data, and fails the node with an error that makes it restart. Does
-   * nothing if the node is leaving, or if its log ends in another term than when the keeper was asked.
-   */
-  async #startEmpty({ clusterId, term }: DiskCall): Promise<void> {
-    const { identity } = this.#parts
-    const node = this.#node
-    if (node.consensus.durable.term !== term || node.autopilot?.isLeaving === true) return
-    // A node that was about to rejoin has no cluster id, and has set its data aside already. So record here which ended
-    // cluster that data belongs to.
-    const endedClusterId = identity.endedClusterId ?? clusterId
-    await identity.update({
-      mustRejoin: true,
-      hasEnded: true,
-      ...(identity.clusterId === '' && { endedClusterId }),
-    })
-    node.fail(endedError(clusterId))
-  }
-
-  /** Deletes the data that was set aside, if the present cluster is known to continue the cluster that had ended. */
-  async #releaseFormerData(): Promise<void> {
-    const { identity, firstState, logger, deleteFormerData } = this.#parts
-    const { clusterId, endedClusterId } = identity
-    const { formerClusters } = Object(firstState.origin) as { readonly formerClusters?: unknown }
-    if ([clusterId, formerClusters].flat().includes(endedClusterId)) {
-      await deleteFormerData()?.catch((err: unknown) =>
-        logger.warn({ err }, 'cannot delete the folder before-rejoin'),
-      )
-    } else {
-      logger.warn(
-        `the folder before-rejoin keeps the data of cluster ${endedClusterId}, which this cluster is not known to continue`,
-      )
-    }
-    // Do not pass `mayDefer`, because a restart must not lose this update. While `endedClusterId` is set, `setAside`
-    // may delete the node's present data instead of keeping it.
-    if (!this.#stopping.signal.aborted) await identity.update({ endedClusterId: undefined })
-  }
+function missingVotersText({ membership }: RaftNode): string {
+  const voters = [...new Set([...membership.voters, ...membership.outgoing])]
+  const names = voters.map((id) => id.split('/')[0]).join(', ')
+  return voters.length === 1 ? `the only voter, ${names}, with its disk` : `a majority of the voters ${names}`
 }
