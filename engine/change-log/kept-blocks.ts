@@ -50,6 +50,16 @@ export interface ChangeGap {
 /** Describes the last Raft entry before a new block. Its `revision` becomes the block's `after`. */
 export type BlockStart = Omit<ChangeBlock, 'after' | 'sizeBytes'>
 
+/** Where the changes of a revision are. */
+type Location =
+  | { readonly kind: 'kept'; readonly block: Block }
+  | { readonly kind: 'missing'; readonly gap: ChangeGap }
+  | { readonly kind: 'dropped'; readonly keptAfter: number }
+  | { readonly kind: 'future' }
+
+/** A constant, because a reader that has caught up gets this location after every batch. */
+const FUTURE: Location = { kind: 'future' }
+
 type KeptWriter = Pick<BlockWriter, 'add' | 'isWritten' | 'keep' | 'forget'>
 
 export class KeptBlocks {
@@ -69,6 +79,8 @@ export class KeptBlocks {
    * is replaced whenever the gap changes, so `fill` can compare it by identity after an `await`.
    */
   #gap: ChangeGap | undefined
+  /** A reader or a search needs the missing changes after this revision. Undefined if none has asked. */
+  #wantedAfter: number | undefined
   #isFreeing = false
   /** A compaction has deleted the changes up to this revision, so they must not be fetched from other members. */
   #unwantedThrough = 0
@@ -125,6 +137,7 @@ export class KeptBlocks {
   beginAfter(snapshot: BlockStart): void {
     const lastRevision = this.#blocks.at(-1)?.revision ?? 0
     this.begin(snapshot)
+    this.#wantedAfter = undefined
     const { revision, index, term } = snapshot
     if (revision > lastRevision) this.#gap = { through: revision, index, term, next: this.open }
   }
@@ -253,6 +266,16 @@ export class KeptBlocks {
     return this.#gap
   }
 
+  /** The gap, if someone has asked for changes in it. */
+  get awaitedGap(): ChangeGap | undefined {
+    if (this.#gap === undefined || this.#wantedAfter === undefined) return undefined
+    return this.#wantedAfter < this.#gap.through ? this.#gap : undefined
+  }
+
+  wantChangesAfter(revision: number): void {
+    if (this.#wantedAfter === undefined || revision < this.#wantedAfter) this.#wantedAfter = revision
+  }
+
   /**
    * Inserts another member's block at the newer end of the gap, and shrinks the gap. If 101 to 500 are missing and the
    * block holds 401 to 520, it is inserted as 401 to 500, and 101 to 400 remain missing.
@@ -300,9 +323,12 @@ export class KeptBlocks {
 
   // -------------------------------------------------------------------------------------------- reading
 
-  /** The first block that ends after a revision. */
-  endingAfter(revision: number): Block | undefined {
-    return this.#blocks[indexAfter(this.#blocks, revision)]
+  locate(revision: number): Location {
+    const block = this.#blocks[indexAfter(this.#blocks, revision - 1)]
+    if (block === undefined) return FUTURE
+    if (block.after < revision) return { kind: 'kept', block }
+    if (block === this.#gap?.next) return { kind: 'missing', gap: this.#gap }
+    return { kind: 'dropped', keptAfter: block.after }
   }
 
   /**

@@ -39,7 +39,9 @@ export const changeMutants: readonly Mutant[] = [
     id: 'W03',
     name: 'drops blocks without reporting that their changes are gone',
     needs,
-    edits: [inLog('this.gap?.next) throw compacted(after, block.after)', 'this.gap?.next) return block')],
+    edits: [
+      inLog('throw compacted(after, location.keptAfter)', 'return this.requestBlock(location.keptAfter, 0)'),
+    ],
   },
   {
     id: 'W04',
@@ -95,8 +97,8 @@ export const changeMutants: readonly Mutant[] = [
     needs,
     edits: [
       inLog(
-        'this.#recordedIndex = last.index',
-        'this.#recordedIndex = found.entries.at(-1)?.index ?? snapshot.index',
+        'this.#recoveredIndex = last.index',
+        'this.#recoveredIndex = recoveredState.entries.at(-1)?.index ?? snapshot.index',
       ),
     ],
   },

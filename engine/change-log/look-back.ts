@@ -1,0 +1,135 @@
+/**
+ * Looks backward from a revision through the blocks of the change log, for the changes of one key or for the last
+ * batch. If it reaches changes that this node is still missing (the "gap"), it waits a while for them to be fetched.
+ *
+ * Blocks can be fetched, dropped or compacted during every `await`. So each step locates its block anew.
+ */
+import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
+import { TimeSlice } from '../../core/base/time.ts'
+import { AbortError } from '../../core/errors.ts'
+import { restoreMarkIn } from '../../core/machine/index.ts'
+import type { Clock } from '../ports.ts'
+import type { NodeChangeLog } from './change-log.ts'
+import { checkRevision } from './errors.ts'
+import type { ChangeGap, KeptBlocks } from './kept-blocks.ts'
+import { changesOfKey, lastBatchIn } from './search.ts'
+import type { ChangeSearch, FoundChanges, LastBatch } from './types.ts'
+
+/** How long a search may run before it yields to the event loop. */
+const SEARCH_SLICE_MS = 2
+/**
+ * How long a search that has reached the gap waits for the next block to be fetched. It needs a limit, because the
+ * member that has the block may be down for a long time.
+ */
+const SEARCH_WAIT_MS = 2000
+const NO_BYTES = Buffer.alloc(0)
+
+export class LookBack {
+  readonly #log: NodeChangeLog
+  readonly #blocks: KeptBlocks
+  readonly #clock: Clock
+  /**
+   * When searches stop waiting for the next block of `gap`. Each fetched block leaves a new, smaller gap, which gets a
+   * new deadline. So searches keep waiting as long as blocks keep arriving.
+   */
+  #deadline: { readonly gap: ChangeGap; readonly atMs: number } | undefined
+
+  constructor(log: NodeChangeLog, blocks: KeptBlocks, clock: Clock) {
+    this.#log = log
+    this.#blocks = blocks
+    this.#clock = clock
+  }
+
+  /**
+   * Finds the changes of one key in the block that contains the revision `through`. To go further back, the caller
+   * calls again with the result's `after`. Resolves with undefined if the node has dropped or compacted that revision.
+   */
+  async search(
+    { key, through: newest, signal }: ChangeSearch,
+    appliedRevision: number,
+  ): Promise<FoundChanges | undefined> {
+    checkRevision('through', newest)
+    const through = Math.min(newest, appliedRevision)
+    const slice = new TimeSlice(this.#clock, SEARCH_SLICE_MS)
+    for (;;) {
+      await slice.next()
+      this.#log.throwIfStopped()
+      if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
+      const location = this.#blocks.locate(through)
+      if (through === 0 || location.kind === 'future') return { batches: [], after: 0, searchedBytes: 0 }
+      if (location.kind === 'dropped') return undefined
+      if (location.kind === 'missing') {
+        // Ask for the whole gap, not only for its next block. A fetch starts only at the node's periodic tick, so the
+        // search would otherwise wait one tick for every block.
+        this.#blocks.wantChangesAfter(0)
+        if (await this.#waitForBlock(location.gap, signal)) continue
+        return { batches: [], after: location.gap.next.after, searchedBytes: 0, isMissing: true }
+      }
+
+      const { block } = location
+      const bytes = await this.#blocks.load(block)
+      if (bytes === undefined) return undefined
+      const batchesOfKey = await changesOfKey(bytes, key, { after: block.after, through }, slice)
+      const after = Math.max(block.after, this.#log.compaction.through)
+      if (through <= after) return undefined
+      const batches = batchesOfKey.filter(({ revision }) => revision > after)
+      const result = { batches, after, searchedBytes: bytes.length }
+      const mark = restoreMarkIn(bytes)
+      const isRestored = mark !== undefined && mark.revision <= through && key.startsWith(mark.prefix)
+      return isRestored ? { ...result, restoredAt: mark.revision } : result
+    }
+  }
+
+  /** Goes back from block to block until one has a batch. If none has, returns the revision at which it had to stop. */
+  async lastBatch(newest: number): Promise<LastBatch> {
+    const blocks = this.#blocks
+    const { compaction } = this.#log
+    while (blocks.gap !== undefined && newest < blocks.gap.through) {
+      this.#log.throwIfStopped()
+      blocks.wantChangesAfter(newest - 1)
+      if (!(await this.#waitForBlock(blocks.gap))) break
+    }
+    const { clusterTime } = blocks.open
+    let through = newest
+    while (through > compaction.through) {
+      const location = blocks.locate(through)
+      if (location.kind !== 'kept') break
+      const { block } = location
+      const bytes = block.sizeBytes === 0 ? NO_BYTES : await blocks.load(block)
+      if (bytes === undefined) break
+      const after = Math.max(block.after, compaction.through)
+      const batch = lastBatchIn(bytes, { after, through })
+      if (batch !== undefined) return batch
+      through = Math.min(through, after)
+    }
+    return { revision: through, clusterTime, wallTime: 0, isKept: false }
+  }
+
+  /**
+   * Waits until the gap's next block may have arrived, and resolves with true. Resolves with false at once if searches
+   * have already waited `SEARCH_WAIT_MS` for this block.
+   */
+  async #waitForBlock(gap: ChangeGap, signal?: AbortSignal): Promise<boolean> {
+    const nowMs = this.#clock.monotonicMs()
+    if (this.#deadline?.gap !== gap) this.#deadline = { gap, atMs: nowMs + SEARCH_WAIT_MS }
+    const leftMs = this.#deadline.atMs - nowMs
+    if (leftMs <= 0) return false
+    await this.#waitForWake(leftMs, signal)
+    return true
+  }
+
+  /** Resolves when there may be more to read, the time is over, or the signal aborts. */
+  #waitForWake(limitMs: number, signal: AbortSignal | undefined): Promise<void> {
+    return new Promise((resolve) => {
+      const done = (): void => {
+        this.#clock.cancel(timer)
+        this.#log.listeners.remove(done)
+        removeAbortListener(signal, done)
+        resolve()
+      }
+      const timer = this.#clock.after(Math.ceil(limitMs), done, { keepAlive: false })
+      this.#log.listeners.add(done)
+      addAbortListener(signal, done)
+    })
+  }
+}
