@@ -29,9 +29,14 @@ export const changeMutants: readonly Mutant[] = [
     needs,
     edits: [
       {
-        file: 'engine/change-log/reader.ts',
-        find: 'if (batch.revision <= this.#after) {',
-        put: 'if (batch.revision < this.#after) {',
+        file: 'engine/change-log/block-cursor.ts',
+        find: 'if (batch.revision > revision) {',
+        put: 'if (batch.revision >= revision) {',
+      },
+      {
+        file: 'engine/change-log/block-cursor.ts',
+        find: 'if (batch.revision > revision) return batch',
+        put: 'if (batch.revision >= revision) return batch',
       },
     ],
   },
