@@ -1,6 +1,6 @@
 /** What the history tells of a change, apart from its value. */
 import type { ChangeBatch } from '../../../engine/plugin.ts'
-import { ttlAt } from '../selected-reading.ts'
+import { ttlAt } from '../batch-selection.ts'
 import type { HistoryChange } from './types.ts'
 
 export type ChangeFacts = Omit<HistoryChange, 'value'>

@@ -5,7 +5,7 @@ import type { Edit, Mutant } from './mutant.ts'
 
 const inLog = (find: string, put: string): Edit => ({ file: 'engine/change-log/change-log.ts', find, put })
 const inSelection = (find: string, put: string): Edit => {
-  return { file: 'plugins/event-stream/selected-reading.ts', find, put }
+  return { file: 'plugins/event-stream/batch-selection.ts', find, put }
 }
 
 const needs = 'node'
@@ -16,10 +16,14 @@ export const changeMutants: readonly Mutant[] = [
     name: 'omits one change of the revision at which a watch continues',
     needs,
     edits: [
-      inSelection('  #at = 0\n', '  #at = 0\n  #isNew = true\n'),
+      {
+        file: 'plugins/event-stream/watch-budget.ts',
+        find: '  #changesUntilCheck: number\n',
+        put: '  #changesUntilCheck: number\n  isNew = true\n',
+      },
       inSelection(
         '      if (match === undefined) continue\n',
-        '      const isOmitted = this.#isNew && changes.length > 1\n      this.#isNew = false\n      if (isOmitted || match === undefined) continue\n',
+        '      const isOmitted = this.#budget.isNew && changes.length > 1\n      this.#budget.isNew = false\n      if (isOmitted || match === undefined) continue\n',
       ),
     ],
   },
