@@ -101,12 +101,14 @@ export function hostPortsOf(
   const stateOf = (plugin: string): PluginState => {
     const cachedState = states.get(plugin)
     if (cachedState !== undefined) return cachedState
-    const state = new PluginState(plugin, logOfPlugins, rules, sliceVersion(plugin), {
+    const version = sliceVersion(plugin)
+    const host = {
       dataDir: description.dataDir,
       isTransient: opening.config.definitions[plugin]?.isTransient,
       isServing: () => opening.host.isServing,
       checkScan: opening.host.scanCheckOf(plugin),
-    })
+    }
+    const state = PluginState.create({ plugin, log: logOfPlugins, rules, sliceVersion: version, host })
     states.set(plugin, state)
     return state
   }
@@ -177,7 +179,7 @@ export function hostPortsOf(
         // `logOfPlugins` waits until the first state is restored, so that restore itself must use the plain `log`.
         first: opening.firstState && {
           state: opening.firstState,
-          space: new PluginState(plugin, log, rules, undefined),
+          space: PluginState.create({ plugin, log, rules }),
           log,
         },
         clusterName: opening.config.cluster?.name,

@@ -97,7 +97,7 @@ export function autopilotPartsOf(node: OpeningNode): AutopilotParts {
           ...node,
           hasAutopilot,
           closeMs,
-          space: new PluginState(FOUNDING_SPACE, log, rules, undefined),
+          space: PluginState.create({ plugin: FOUNDING_SPACE, log, rules }),
         })
       : undefined
   let endWatch: EndWatch | undefined
