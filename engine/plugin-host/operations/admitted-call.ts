@@ -1,6 +1,6 @@
 /**
  * Builds the `call` object that a plugin's operation receives in `run(call, input)`. An operation is a method that a
- * plugin adds to the store, such as `db.tokens.create`. operation-calls.ts creates an `AdmittedCall` once a call is
+ * plugin adds to the store, such as `db.tokens.create`. call-admission.ts creates an `AdmittedCall` once a call is
  * admitted, which means that its input is valid and its caller has the permissions that the operation declares.
  *
  * Through `call`, the operation works on behalf of its caller. It can use the store (`call.store`), the plugin's own
@@ -72,10 +72,10 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   readonly input: object
   readonly permissions: CallPermissions
   /**
-   * The call's place in the order of its caller's writes, which the operation's own writes have to respect. It is set
-   * before `run`, and stays undefined if the call is not ordered.
+   * The call's place in the order of its caller's writes, which the operation's own writes have to respect. Undefined
+   * if the call is not ordered.
    */
-  steps: OperationTurn | undefined
+  readonly steps: OperationTurn | undefined
   readonly #checked: CheckedCall
   readonly #admitted: Admitted | undefined
   readonly #admittedMs: number
@@ -92,15 +92,16 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   #hasRunTaps = false
 
   /** @param admitted the result of the permission check. Undefined if the operation declares no permissions. */
-  constructor(checked: CheckedCall, admitted: Admitted | undefined, admittedMs: number) {
+  constructor(checked: CheckedCall, admitted: Admitted | undefined, nowMs: number, turn?: OperationTurn) {
     const { registered, store, call, input, monitoring, memory } = checked
     const { requestId } = call
     this.call = call
     this.input = input
+    this.steps = turn
     this.permissions = new CallPermissions(registered, store, call, admitted, monitoring)
     this.#checked = checked
     this.#admitted = admitted
-    this.#admittedMs = admittedMs
+    this.#admittedMs = nowMs
     if (admitted?.permissions !== undefined && registered.operation.isStoreOnly === true)
       this.#deferredCheck = new DeferredCheck(store.admission, admitted)
     this.#request = requestId === undefined ? undefined : { requestId, fingerprint: undefined }

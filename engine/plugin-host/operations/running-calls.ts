@@ -150,6 +150,12 @@ export class RunningCalls {
     return this.#closedBy
   }
 
+  /** Returns the node's error if `close` has aborted the call, whose caller has then aborted nothing. Else `error`. */
+  causeOf(error: unknown): unknown {
+    const isAborted = error instanceof AbortError && this.#closedBy !== undefined
+    return isAborted && error.cause === this.#closedBy ? this.#closedBy : error
+  }
+
   /** Aborts all calls that wait for their result, and every call that begins later. */
   close(error: ConcordError): void {
     this.#closedBy ??= error

@@ -1,0 +1,166 @@
+/**
+ * Decides whether a call of a plugin's operation may run. `validate` checks its options and its input. `admit` then
+ * checks the caller's permissions. Both note what they learn in the call's `record`, from which its events are made.
+ *
+ * A guard is a call option that lets writes apply only while a condition holds, such as that a lock is held.
+ */
+import type { Access } from '../../../core/api/hook-events.ts'
+import type { ConcordError } from '../../../core/errors.ts'
+import type { Monitoring } from '../../calls/access-monitor.ts'
+import { type CallRecord, callRecord } from '../../calls/call-events.ts'
+import { type Call, OPTIONS } from '../../calls/call-options.ts'
+import type { CalledStore } from '../../calls/plugin-calls.ts'
+import { memoryIn } from '../../calls/read-memory.ts'
+import { cannotBeGuarded, withGuardAccess } from '../../calls/write/guard.ts'
+import { TOKEN_HOLDER } from '../../private-interfaces/token-holder.ts'
+import { checkAccessList } from '../access-list.ts'
+import { AdmittedCall, type CheckedCall } from './admitted-call.ts'
+import { splitArgument, withTimeOf } from './call-argument.ts'
+import { authorize } from './call-permissions.ts'
+import type { CallParts, Registered } from './operation-calls.ts'
+import { acceptsGuard } from './operation-guard.ts'
+import { checkInput, refuseLocalFields, toleratedFields } from './operation-input.ts'
+import type { OperationTurn } from './operation-turn.ts'
+import { type Operation, targetIn } from './operation.ts'
+import type { CallSignals } from './running-calls.ts'
+
+const WITH_REQUEST_ID: ReadonlySet<string> = new Set([...OPTIONS.with, 'requestId'])
+const NO_FIELDS = {}
+
+/** The operation that is called, or the error that says that its plugin is off. */
+export type Target = Registered | ConcordError
+
+/** A call of an operation as the caller made it, before it is validated. */
+export interface RawCall {
+  readonly registered: Registered
+  /** Holds both the call options and the input fields. */
+  readonly argument: unknown
+  readonly store: CalledStore
+  readonly record: CallRecord
+  /** Whether events report the call. */
+  readonly isReported: boolean
+  /** The stream's entry in the monitor that ends streams whose callers lose their permissions. Only for a stream. */
+  readonly monitoring?: Monitoring
+}
+
+export interface ValidCall extends CheckedCall {
+  readonly call: Call & { readonly record: CallRecord }
+  /** The permissions that the caller needs before `run` starts. Undefined if the operation declares none. */
+  readonly access: readonly Access[] | undefined
+  /** The call options as the caller passed them, without the store's defaults. */
+  readonly options: Record<string, unknown>
+}
+
+/** Creates the record that collects the data for the call's events. A call whose plugin is off counts as a read. */
+export function recordOf(name: string, target: Target, { caller, within }: CalledStore): CallRecord {
+  const effect = target instanceof Error ? 'read' : target.operation.effect
+  return callRecord({ name, effect }, caller, within)
+}
+
+/**
+ * Checks the options and the input. The call's deadline counts from `startedMs`.
+ *
+ * @param signals the signals that belong to this call alone, not the signal that the caller has passed.
+ */
+export function validate(
+  rawCall: RawCall,
+  signals: CallSignals,
+  startedMs: number,
+  { reads, clock }: CallParts,
+): ValidCall {
+  const { registered, argument, store, record, monitoring } = rawCall
+  const { name, operation } = registered
+  const declared = operation.input ?? NO_FIELDS
+  const tolerated = toleratedFields(operation)
+  const { options, input: rawInput } = splitArgument(name, store.rules, argument, tolerated, declared)
+  copyTokenHolder(argument, options)
+  const allowed = operation.requestId === true ? WITH_REQUEST_ID : OPTIONS.with
+  const checked = store.check(options, allowed, { record, startedMs })
+  const guard = guardOf(registered, checked, options)
+  const input = validateInput(rawCall, rawInput, options)
+  // List the fields instead of spreading `checked`, because a spread that adds fields takes ten times as long.
+  const call: ValidCall['call'] = {
+    deadlineMs: withTimeOf(operation, checked, store.rules).deadlineMs,
+    signal: checked.signal,
+    consistency: checked.consistency,
+    ownConsistency: checked.ownConsistency,
+    minRevision: checked.minRevision,
+    requestId: checked.requestId,
+    guard,
+    caller: checked.caller,
+    origin: checked.origin,
+    options: checked.options,
+    record,
+    isDryRun: input['dryRun'] === true,
+  }
+  const access = accessOf(registered, input)
+  const memory = memoryIn(argument)
+  return { registered, store, call, input, signals, monitoring, memory, reads, clock, access, options }
+}
+
+/** A promise only if the check has to wait, which saves time on most calls. */
+type Admitting = AdmittedCall | Promise<AdmittedCall>
+
+/** Checks the caller's permissions. */
+export function admit(valid: ValidCall, nowMs: number, turn?: OperationTurn): Admitting {
+  const { registered, store, call, access, options, clock } = valid
+  if (access === undefined) {
+    // There is nothing to check, but the call's events should still name its caller.
+    call.record.actor = store.actorOf(registered.name, options)
+    return new AdmittedCall(valid, undefined, nowMs, turn)
+  }
+  const admitting = authorize(registered, store, withGuardAccess(access, call.guard), call, turn)
+  if (!(admitting instanceof Promise)) return new AdmittedCall(valid, admitting, nowMs, turn)
+  return admitting.then((admitted) => new AdmittedCall(valid, admitted, clock.monotonicMs(), turn))
+}
+
+/**
+ * Keeps the order of writes when one operation calls another through `call.store`. The inner call has no turn of its
+ * own. So if it may write, it waits until the outer operation is allowed to write.
+ */
+export const waitForOuterCall = ({ effect }: Operation, { steps }: CalledStore): Promise<void> | undefined =>
+  effect === 'read' ? undefined : steps?.waitToWrite()
+
+/** `splitArgument` drops symbols. Without the holder of a client's token, `auth` would hash it at every check. */
+function copyTokenHolder(argument: unknown, options: object): void {
+  const holder = (argument as { readonly [TOKEN_HOLDER]?: object } | undefined)?.[TOKEN_HOLDER]
+  if (holder !== undefined) Object.assign(options, { [TOKEN_HOLDER]: holder })
+}
+
+function guardOf({ name, operation }: Registered, { guard }: Call, passedOptions: object): Call['guard'] {
+  if (guard === undefined) return undefined
+  // A read ignores a guard from its store's defaults. A guard that is passed to the read itself is refused.
+  if (operation.effect === 'read' && !('guard' in passedOptions)) return undefined
+  if (!acceptsGuard(operation)) throw cannotBeGuarded(name)
+  return guard
+}
+
+/** Checks the input, and describes it in the call's record. A call with invalid input is reported too. */
+function validateInput(
+  { registered: { name, operation }, store, record, isReported }: RawCall,
+  rawInput: Record<string, unknown>,
+  passedOptions: Record<string, unknown>,
+): Record<string, unknown> {
+  const declared = operation.input ?? NO_FIELDS
+  if (isReported && operation.target !== undefined) record.target = targetIn(operation.target, rawInput)
+  let input: Record<string, unknown>
+  try {
+    if (store.caller !== 'application') refuseLocalFields(name, declared, rawInput)
+    input = checkInput(name, declared, rawInput)
+  } catch (error) {
+    record.actor = store.actorOf(name, passedOptions)
+    throw error
+  }
+  if (operation.isPart?.(input as never) === true) record.isPart = true
+  if (isReported && operation.isCount?.(input as never) === true) record.isCount = true
+  return input
+}
+
+function accessOf(
+  { plugin, name, options, operation: { access } }: Registered,
+  input: object,
+): readonly Access[] | undefined {
+  if (access === 'public' || access === 'store') return undefined
+  const demanded = typeof access === 'function' ? access(input as never, options) : access
+  return checkAccessList(plugin, `operations.${name}.access`, demanded)
+}

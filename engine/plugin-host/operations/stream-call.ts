@@ -1,0 +1,111 @@
+/**
+ * Runs a call of an operation that returns a stream, such as `db.watch`. The call has no deadline. It is admitted only
+ * when its reader opens the stream, normally by requesting the first record. Until then nothing runs, and no resources
+ * are held.
+ */
+import { AbortError } from '../../../core/errors.ts'
+import type { BegunCall, CallEvents, CallRecord } from '../../calls/call-events.ts'
+import type { CalledStore } from '../../calls/plugin-calls.ts'
+import { describe } from '../../../core/base/arguments.ts'
+import type { Revision } from '../../../core/api/types.ts'
+import type { Monitoring } from '../../calls/access-monitor.ts'
+import { firstBatchMs } from '../../helpers/first-batch.ts'
+import { beginsAtCall } from '../../helpers/stream-rules.ts'
+import { type AdmittedCall, newStreamPause } from './admitted-call.ts'
+import { type Opened, OperationStream, type StreamEnd } from './operation-stream.ts'
+import { type Target, admit, recordOf, validate, waitForOuterCall } from './call-admission.ts'
+import { toCallerError } from './caller-error.ts'
+import { StreamSource } from './open-streams.ts'
+import type { CallParts } from './operation-calls.ts'
+
+export function streamCall(
+  parts: CallParts,
+  name: string,
+  target: Target,
+  argument: unknown,
+  store: CalledStore,
+): OperationStream {
+  const { events, clock, running, streams } = parts
+  const calledAt = store.revision()
+  const replay = store.admission.replay?.isOver === false ? store.admission.replay : undefined
+  const record = recordOf(name, target, store)
+  let begun: BegunCall | undefined
+  let monitoring: Monitoring | undefined
+
+  const open = async (signal: AbortSignal): Promise<Opened> => {
+    begun = reportStart(events, target, record, store)
+    if (target instanceof Error) throw target
+    if (running.closedBy !== undefined) throw running.closedBy
+    const source = new StreamSource(begun?.ended)
+    streams.add(record, stream, store.caller, source.dropped)
+    monitoring = store.monitor.start(stream)
+
+    const outerCall = waitForOuterCall(target.operation, store)
+    const rawCall = { registered: target, argument, store, record, isReported: true, monitoring }
+    const signals = { real: signal, light: signal }
+    const nowMs = clock.monotonicMs()
+    const admitted = await admit(validate(rawCall, signals, nowMs, parts), nowMs)
+    if (outerCall !== undefined) await outerCall
+
+    const { call, input } = admitted
+    stream.endWith(call.signal)
+    // Limit the wait for the first batch of a watch's snapshot. A client applies this limit itself: it sends a
+    // timeout even if its caller has given none, so the node cannot tell whether a limit is wanted.
+    if (store.caller !== 'client') stream.limitFirstBatch(firstBatchMs(name, input, call.options))
+    // A node that has just restarted is at an old revision until it has replayed its log. A stream that begins
+    // "now" waits for the end of that replay, or it would deliver old changes as new ones.
+    const beginsNow = target.operation.resumable === true && beginsAtCall(input)
+    return {
+      source: (revision) => runStream(admitted, source, revision ?? calledAt),
+      calledAt: beginsNow && replay !== undefined ? replay.finalRevision(signal) : calledAt,
+      reauthorize: newRecordCheck(admitted, begun),
+      pause: newStreamPause(clock),
+      takeHasRunTaps: store.admission.hasReadHooks ? () => admitted.takeHasRunTaps() : undefined,
+      toCallerError: (error) => toCallerError(target, error, admitted.hasChanged(error)),
+    }
+  }
+  const ended = ({ error, records }: StreamEnd): void => {
+    streams.delete(record)
+    monitoring?.stop()
+    // Aborting the signal is a normal way to end a stream, like `return`, so it is not reported as an error.
+    begun?.ended({ error: error instanceof AbortError ? undefined : error, records })
+  }
+  const stream = new OperationStream(open, ended, clock)
+  return stream
+}
+
+function reportStart(events: CallEvents, target: Target, record: CallRecord, store: CalledStore) {
+  if (target instanceof Error) return events.isWanted() ? events.begin(record, undefined) : undefined
+  // Do not trace a `resumable` stream, such as a watch. It may run for ever, and its span would then never end.
+  const isTraced = target.operation.resumable !== true
+  const span = isTraced ? events.startSpan(target.name, store.caller, store.within) : undefined
+  return span !== undefined || events.isWanted(events.opened) ? events.begin(record, span) : undefined
+}
+
+async function runStream(admitted: AdmittedCall, source: StreamSource, calledAt: Revision) {
+  try {
+    return source.from(iterableOf(await admitted.run(calledAt)))
+  } finally {
+    admitted.detachMemory()
+  }
+}
+
+/** Returns the check of permissions before each record. The first one that passes reports the stream as opened. */
+function newRecordCheck({ permissions }: AdmittedCall, begun: BegunCall | undefined): () => void {
+  let isFirstRecord = true
+  return () => {
+    permissions.recheck()
+    if (!isFirstRecord) return
+    isFirstRecord = false
+    begun?.opened()
+  }
+}
+
+function iterableOf(result: unknown): AsyncIterable<unknown> {
+  if (typeof result === 'object' && result !== null && Symbol.asyncIterator in result) {
+    return result as AsyncIterable<unknown>
+  }
+  // The promise is discarded, so handle its rejection here. An unhandled rejection would end the process.
+  if (result instanceof Promise) result.catch(() => undefined)
+  throw new TypeError(`run returned ${describe(result)}, expected an async iterable`)
+}
