@@ -17,7 +17,7 @@
 import { inMicrotask } from '../../helpers/deferred.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { PermissionsRevision } from '../../../core/machine/index.ts'
-import { asPromise } from './postponed-writes.ts'
+import { asPromise } from './maybe-promise.ts'
 
 /** Memory of a waiting write, besides its command. */
 const WAITING_BYTES = 512

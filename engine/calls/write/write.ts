@@ -60,7 +60,9 @@ import {
 } from './revocable-write.ts'
 import { enableGuards, mustEnableGuards, withGuardAccess } from './guard.ts'
 import { type RequestedWrite, orFirstResult } from './retried-write.ts'
-import { HELD_CALL_BYTES, type PendingWrite, asPromise } from './postponed-writes.ts'
+import type { PendingWrite } from './lane.ts'
+import { asPromise } from './maybe-promise.ts'
+import { HELD_CALL_BYTES } from './postponed-writes.ts'
 import { PostponedProposal } from '../../node/replicated-log.ts'
 
 /** Memory of each write of a waiting call, besides its key and value. */
@@ -187,7 +189,7 @@ function pendingOf(
   return {
     call,
     isMessage,
-    isInTap,
+    awaitsHooks: isInTap,
     touches: () => touchesOfCall(isMessage ? MESSAGES : touchesOfCommand(writes, reads), call),
   }
 }

@@ -3,7 +3,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type PendingWrite, PostponedWrites } from '../../../engine/calls/write/postponed-writes.ts'
+import type { PendingWrite } from '../../../engine/calls/write/lane.ts'
+import { PostponedWrites } from '../../../engine/calls/write/postponed-writes.ts'
 import { ManualClock } from '../../support/clock.ts'
 import { rejection } from '../../support/outcome.ts'
 
