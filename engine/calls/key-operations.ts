@@ -51,7 +51,8 @@ import type {
   TxnOperation,
   TxnRequest,
 } from '../../core/api/types.ts'
-import { encodeOne, put as runPut, write } from './write/write.ts'
+import { NO_ACCESS } from './write/requested-write.ts'
+import { encodeOne, put as runPut, singleWrite, write } from './write/write.ts'
 
 /** The kind of a parameter that is a key, so that a declaration can say `params: { key }`. */
 const key = 'data'
@@ -98,7 +99,14 @@ const writeBatch = (
   const checkLimit = (): undefined => {
     checkCount(writes, listName, batchLimit(backend))
   }
-  return write(backend, name, writes, call, encodeBatch, toMany, undefined, checkLimit)
+  return write(backend, call, {
+    operation: name,
+    writes,
+    reads: NO_ACCESS,
+    encode: encodeBatch,
+    map: toMany,
+    checkLimits: checkLimit,
+  })
 }
 
 export const put = storeOperation<Key, unknown>({
@@ -182,8 +190,7 @@ export const keyOperations: readonly StoreOperation[] = [
     effect: 'write',
     result: 'data',
     check: (_, name) => void checkKey(name),
-    run: (backend, call, name) =>
-      write(backend, 'delete', [{ op: 'delete', key: checkKey(name) }], call, encodeOne),
+    run: (backend, call, name) => write(backend, call, singleWrite({ op: 'delete', key: checkKey(name) })),
     event: 'api.delete',
     describe: ofKey,
   }),
@@ -197,7 +204,7 @@ export const keyOperations: readonly StoreOperation[] = [
     check: (_, name, ttl) => void [checkTouchTtl(ttl), checkKey(name)],
     run: (backend, call, name, ttl) => {
       const touch = { op: 'touch', key: checkKey(name), ttlMs: checkTouchTtl(ttl) } as const
-      return write(backend, 'touch', [touch], call, encodeOne)
+      return write(backend, call, singleWrite(touch))
     },
     event: 'api.touch',
     describe: ofKey,
@@ -232,7 +239,8 @@ export const keyOperations: readonly StoreOperation[] = [
         toIncrement(done, (value) =>
           resultValue(backend.admission, { key: name, revision: 0, value }, request),
         )
-      return write(backend, 'increment', [change], call, encodeOne, map, [readAccess(name)])
+      const reads = [readAccess(name)]
+      return write(backend, call, { operation: 'increment', writes: [change], reads, encode: encodeOne, map })
     },
     event: 'api.increment',
     describe: ofKey,

@@ -36,10 +36,12 @@ import { type Call, OPTIONS } from '../call-options.ts'
 import { hiddenViolation } from '../hidden-keys.ts'
 import { type Backend, type StoreOperation, storeOperation } from '../operation.ts'
 import type { StoreMethods } from '../store-methods.ts'
+import { andThen } from '../transforms.ts'
 import { checkTxn } from '../txn/conditions.ts'
 import { readsOf } from '../txn/txn.ts'
+import { encodeBare, whenEncoded } from './bare-command.ts'
 import { copyWrites } from './copied-values.ts'
-import { accessOf, prepareWrite } from './write.ts'
+import { accessOf } from './requested-write.ts'
 import { INVOKE } from '../internal.ts'
 
 /**
@@ -151,9 +153,11 @@ async function checkBatch(
     }
     // Wait until this node has caught up with the leader. Then run the hooks, and encode the command.
     await log.readPoint('leader', 0, call)
-    const preparing = prepareWrite(backend, admitted, writes, call, encodeBatch, () => true)
-    const { bare } = await log.within(Promise.resolve(preparing), call)
-    const command = decodeCommand(bare!.command) as Command & { kind: 'batch' }
+    const preparing = andThen(admission.runWriteHooks(admitted.request, writes), (rewritten) =>
+      whenEncoded(encodeBare(backend, rewritten, call, encodeBatch), (bare) => bare.command),
+    )
+    const encoded = await log.within(Promise.resolve(preparing), call)
+    const command = decodeCommand(encoded) as Command & { kind: 'batch' }
     checkMemory(log, run, command)
     if (mayBreakRules(log.machine, command)) {
       run.trial ??= newTrial(log, runs.byId.values())

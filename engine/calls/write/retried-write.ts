@@ -9,7 +9,7 @@
  * call with the same id. How it is computed depends on whether the node has `write` hooks, and the first attempt may
  * have gone through a differently configured node. So several fingerprints are tried (`fingerprintsOf`).
  */
-import type { Access, CallRequest, Write } from '../../../core/api/hook-events.ts'
+import type { Access, CallRequest } from '../../../core/api/hook-events.ts'
 import { MAX_VALUE_BYTES } from '../../../core/codec/format.ts'
 import { openStored, storedOf } from '../../../core/codec/index.ts'
 import { refusedAs } from '../../../core/errors.ts'
@@ -18,31 +18,21 @@ import { unlessCompacted } from '../../../core/machine/compacted.ts'
 import { errorAfterEffect } from '../../node/waiters.ts'
 import type { Call } from '../call-options.ts'
 import type { Backend } from '../operation.ts'
-import type { Encode } from './bare-command.ts'
 import { fingerprintOf } from './copied-values.ts'
 import { mayHideFirstResult, operationFingerprint, recordedResult } from './first-result.ts'
-import { type MapResult, PLAIN_HEADER } from './revocable-write.ts'
-
-/** A write as the caller has requested it, before the hooks of plugins. */
-export interface RequestedWrite<R> {
-  readonly operation: string
-  readonly writes: readonly Write[]
-  /** The permissions to read the keys that the write compares or returns. */
-  readonly reads: readonly Access[]
-  /** All permissions that the call needs. */
-  readonly access: readonly Access[]
-  readonly encode: Encode
-  /** Converts the state machine's result into the result for the caller. */
-  readonly map: MapResult<R> | undefined
-}
+import type { RequestedWrite } from './requested-write.ts'
+import { PLAIN_HEADER } from './revocable-write.ts'
 
 /**
  * Calls `attempt`. If the write is refused but an earlier attempt has taken effect, resolves with the earlier result.
+ *
+ * @param access all permissions that the call needs.
  */
 export function orFirstResult<R>(
   backend: Backend,
-  requested: RequestedWrite<R>,
   originalCall: Call,
+  requested: RequestedWrite<R>,
+  access: readonly Access[],
   attempt: (call: Call) => Promise<R>,
 ): Promise<R> {
   // A plugin's operation (a method that it adds to the store) may be making this write. If the operation has its own
@@ -56,7 +46,7 @@ export function orFirstResult<R>(
   const recover = (error: unknown): Promise<R> => {
     const command = mayHideFirstResult(error) && (hasObjects ? saved : plainCommand(backend, requested))
     if (!command) throw error
-    return firstResult(backend, requested, call, fingerprintsOf(requested, call, command), error)
+    return firstResult(backend, requested, access, call, fingerprintsOf(requested, call, command), error)
   }
   try {
     return attempt(call).catch(recover)
@@ -72,7 +62,8 @@ export function orFirstResult<R>(
  */
 async function firstResult<R>(
   { log, admission }: Backend,
-  { operation, access, map }: RequestedWrite<R>,
+  { operation, map }: RequestedWrite<R>,
+  access: readonly Access[],
   call: Call,
   fingerprints: readonly (string | undefined)[],
   refusal: unknown,

@@ -12,7 +12,7 @@
  * For example, a put is admitted at permissions revision 40, and another user's token is revoked at revision 41. The put is
  * refused, admitted again at revision 41, and applied. Its caller notices only a delay.
  *
- * The callers are write.ts and, for the writes of a plugin to its own space (its private keys),
+ * The callers are propose-write.ts and, for the writes of a plugin to its own space (its private keys),
  * engine/plugin-host/state/space-proposals.ts. permissions-order.ts keeps later writes from overtaking a refused write.
  */
 import { lateRejection } from '../../helpers/late-rejection.ts'
