@@ -100,7 +100,7 @@ export class RevocableWrite<R> implements Observer {
     const trace = isOfPlugin ? undefined : this.#admission.traceOf(request.operation, call)
     const header =
       trace === undefined && call.requestId === undefined && call.guard === undefined
-        ? this.#admission.headerOf(request.actor, permissions!)
+        ? this.#admission.sharedHeaders.headerOf(request.actor, permissions!)
         : headerOf(call, trace, request.actor, permissions)
     this.#admission.permissionsOrder.begin(permissions)
     this.#isInProgress = true
