@@ -26,7 +26,7 @@ export function mayLogGrow(
   { machine, memory }: Pick<NodeState, 'machine' | 'memory'>,
 ): boolean {
   // These are the lowest quotas of all members, and `quotaBytes` covers both memory and disk space.
-  const { usedBytes, quotaBytes, heapUsedBytes, heapQuotaBytes } = memory.status
+  const { usedBytes, quotaBytes, heapUsedBytes, heapQuotaBytes } = memory.measureStatus()
   const mostLogBytes = Math.min(
     usedBytes * SHARE_OF_DATA,
     FITS_AT_START.baseBytes + usedBytes * FITS_AT_START.shareOfData,

@@ -9,7 +9,7 @@
  * `fitsBeside` after each piece.
  */
 import { type MemoryUse, addUse, memoryUse, spacesBeyond } from '../../core/machine/index.ts'
-import { NO_MEMORY_LIMITS } from './memory-quota.ts'
+import { NO_MEMORY_LIMITS } from './quota-limits.ts'
 import type { NodeState } from './node-state.ts'
 
 /** So much of the old data may stay beside a full snapshot: this share of each quota, but at least `leastBytes`. */

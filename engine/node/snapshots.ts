@@ -312,7 +312,8 @@ export class Snapshots {
 
   /** Returns how much log a leader may keep for members that catch up by a snapshot of `sizeBytes`. */
   catchUpRoom(sizeBytes: number): CatchUpRoom {
-    const { status, spareBytes } = this.#node.memory
+    const status = this.#node.memory.measureStatus()
+    const { spareBytes } = this.#node.memory
     const freeBytes = Math.min(spareBytes, status.heapQuotaBytes - status.heapUsedBytes)
     return {
       logBytes: CATCH_UP.factor * (sizeBytes + this.#thresholdBytes),

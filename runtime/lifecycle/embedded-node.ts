@@ -52,7 +52,7 @@ import {
   stateHash,
 } from '../../core/machine/index.ts'
 import type { CallDeadline, StartableLog } from '../../engine/node/replicated-log.ts'
-import { memoryQuotaWarning } from '../../engine/node/memory-quota.ts'
+import { memoryQuotaWarning } from '../../engine/node/quota-reports.ts'
 import type { NodeRun } from './node-run.ts'
 import type { NodeStorage } from './node-storage.ts'
 import { type BuiltParts, Shutdown } from './shutdown.ts'

@@ -389,7 +389,7 @@ export class PostgresNode extends Node implements StartableLog {
       snapshotIndex: this.snapshotIndex,
       stalls: this.ticker.stalls,
       sliceFailures: Object.fromEntries(this.sliceFailures.counts),
-      memory: this.memory.status,
+      memory: this.memory.measureStatus(),
       members: this.processes.members,
     }
   }

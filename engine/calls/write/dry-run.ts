@@ -29,7 +29,7 @@ import {
   memoryUse,
   noUse,
 } from '../../../core/machine/index.ts'
-import { checkFits } from '../../node/memory-quota.ts'
+import { checkFits } from '../../node/large-changes.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import { admitLinearizably } from '../admission.ts'
 import { type Call, OPTIONS } from '../call-options.ts'

@@ -41,7 +41,7 @@ import {
   pluginSpace,
   scan,
 } from '../../../core/machine/index.ts'
-import { checkFits, checkFitsVolume, withLimitsOfHost, withReserves } from '../../node/memory-quota.ts'
+import { checkFits, checkFitsVolume, withLimitsOfHost, withReserves } from '../../node/large-changes.ts'
 import { type Reserve, usesOfPluginSpaces } from '../../node/plugin-reserves.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Clock } from '../../ports.ts'

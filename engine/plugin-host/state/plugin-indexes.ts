@@ -12,7 +12,7 @@ import {
   memoryUseOfIndex,
   indexRanges,
 } from '../../../core/machine/index.ts'
-import { checkFits } from '../../node/memory-quota.ts'
+import { checkFits } from '../../node/large-changes.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import { IndexCheck, indexCheckOf, maxCheckSteps } from '../../calls/scan/index-check.ts'
 import { isSameIndex } from '../../calls/scan/key-scan.ts'

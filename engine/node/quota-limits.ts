@@ -1,0 +1,111 @@
+/**
+ * Works out which limits on the size of the data are in force. Every member holds all data in memory, and in snapshots
+ * on its volume (the disk of its data directory). So the lowest limit of any member applies to the whole cluster.
+ *
+ * The limits come from the members' status reports, not from the log. So a member that restarts with more memory needs
+ * no write to say so, and members of earlier versions, which report no quota, can take part. COMPAT(wire, 1d2f6fa6)
+ */
+import type { MemoryLimits, MemoryStatus } from '../../core/api/status.ts'
+import type { MemoryUse } from '../../core/machine/index.ts'
+import { usedOf, usedShare } from './quota-reports.ts'
+
+export const NO_MEMORY_LIMITS: MemoryLimits = {
+  quotaBytes: Number.MAX_SAFE_INTEGER,
+  heapQuotaBytes: Number.MAX_SAFE_INTEGER,
+  capacityBytes: Number.MAX_SAFE_INTEGER,
+}
+
+/** The limits that another member has reported. */
+export interface MemberLimits {
+  readonly name: string
+  readonly limits: MemoryLimits
+}
+
+/** How much data this node's volume can hold. */
+interface VolumeQuota {
+  /** Ignores unrelated files on the volume. */
+  readonly quotaBytes: number
+  /** Takes unrelated files into account. */
+  readonly quotaBesideOthersBytes: number
+}
+
+export class QuotaLimits {
+  /** This node's limits by memory alone, without its volume. */
+  readonly ofProcess: MemoryLimits
+  /** Undefined if the node has no data directory. */
+  #volume: VolumeQuota | undefined
+  #others: readonly MemberLimits[] = []
+  /** Derived from the three fields above. */
+  #inForce: MemoryLimits
+
+  constructor(ofProcess: MemoryLimits) {
+    this.ofProcess = ofProcess
+    this.#inForce = ofProcess
+  }
+
+  /** The lowest limits of all members. `quotaBytes` covers both memory and volumes. */
+  get inForce(): MemoryLimits {
+    return this.#inForce
+  }
+
+  /**
+   * The limits that this node reports to the other members. They ignore unrelated files on its volume, because one
+   * member's full disk must not stop the writes of the others.
+   */
+  get reported(): MemoryLimits {
+    const limits = withVolume(this.ofProcess, this.#volume?.quotaBytes)
+    // Keep `quotaBytes` at the memory limit. Each receiver takes the minimum with `volumeQuotaBytes` itself. If
+    // `quotaBytes` fell, an earlier version of Concord would delete the past values that it keeps of keys.
+    // COMPAT(wire, 426ee756)
+    return { ...limits, quotaBytes: this.ofProcess.quotaBytes }
+  }
+
+  /** This node's limits for its own callers, who do have to share the volume with unrelated files. */
+  get #local(): MemoryLimits {
+    return withVolume(this.ofProcess, this.#volume?.quotaBesideOthersBytes)
+  }
+
+  setVolume(volume: VolumeQuota): void {
+    this.#volume = volume
+    this.#inForce = this.#lowest()
+  }
+
+  setOthers(others: readonly MemberLimits[]): void {
+    this.#others = others
+    this.#inForce = this.#lowest()
+  }
+
+  /** Compares a size of the data with the limits in force, and names the member that it would fill most. */
+  statusOf(use: MemoryUse, localName: string): MemoryStatus {
+    const used = usedOf(use)
+    let fullest = { name: localName, share: usedShare(used, this.#local) }
+    for (const { name, limits } of this.#others) {
+      const share = usedShare(used, withVolume(limits, limits.volumeQuotaBytes))
+      if (share > fullest.share) fullest = { name, share }
+    }
+    return { ...used, ...this.#inForce, limitedBy: fullest.name }
+  }
+
+  #lowest(): MemoryLimits {
+    const members = [this.#local, ...this.#others.map(({ limits }) => limits)]
+    const least = (bytesOf: (limits: MemoryLimits) => number): number => Math.min(...members.map(bytesOf))
+    const ofMemory = {
+      quotaBytes: least((limits) => limits.memoryQuotaBytes ?? limits.quotaBytes),
+      heapQuotaBytes: least((limits) => limits.heapQuotaBytes),
+      capacityBytes: least((limits) => limits.capacityBytes),
+    }
+    const volumeQuotaBytes = least((limits) => limits.volumeQuotaBytes ?? Infinity)
+    return withVolume(ofMemory, volumeQuotaBytes)
+  }
+}
+
+/**
+ * Combines limits by memory with the quota of a volume. `quotaBytes` becomes the lower of the two, and each is also kept
+ * in a field of its own. A quota that is no safe integer sets no limit: some network file systems report exabytes.
+ */
+function withVolume(ofMemory: MemoryLimits, volumeQuotaBytes: number | undefined): MemoryLimits {
+  if (volumeQuotaBytes === undefined || !Number.isSafeInteger(volumeQuotaBytes)) return ofMemory
+  const memoryQuotaBytes = ofMemory.quotaBytes
+  const quotaBytes = Math.min(memoryQuotaBytes, volumeQuotaBytes)
+  return { ...ofMemory, quotaBytes, memoryQuotaBytes, volumeQuotaBytes }
+}
