@@ -16,7 +16,7 @@ import type { Deadline } from '../../../core/base/time.ts'
 import { Overlaps, type Touches } from './overlaps.ts'
 import { ReadAheadList } from './read-ahead-list.ts'
 import type { Ticks } from './ticks.ts'
-import type { TimedWait, TimedWaits } from './timed-waits.ts'
+import type { TimedWaits } from './timed-waits.ts'
 import { type CallerHolds, type Step, Turn, type TurnRules } from './turn.ts'
 import type { UnappliedWrites } from './unapplied-writes.ts'
 
@@ -27,8 +27,6 @@ export class TurnQueue {
   readonly #waits: TimedWaits
   readonly #holds: CallerHolds
   readonly #queued = new ReadAheadList()
-  /** The calls that wait for permission. A call whose wait has timed out stays here until it is woken or ends. */
-  readonly #blocked = new WeakMap<Turn, { readonly step: Step; readonly wait: TimedWait }>()
   /** The work list of `#wake`. It is empty unless `#wake` is on the stack. */
   readonly #toWake: Turn[] = []
 
@@ -49,7 +47,7 @@ export class TurnQueue {
 
   /** Whether the call has started, and is not waiting for an earlier one. */
   isRunning(turn: Turn): boolean {
-    return turn.hasStarted && !this.#blocked.has(turn)
+    return turn.hasStarted && turn.blocked === undefined
   }
 
   /** Creates the turn of a call, and adds it to the queue unless the call is a dry run. `end` must follow. */
@@ -78,13 +76,13 @@ export class TurnQueue {
    * @throws `TIMEOUT`, `AbortError` - with the outcome `not-applied`.
    */
   wait(turn: Turn, step: Step, deadline: Deadline): Promise<void> | undefined {
-    assert(!this.#blocked.has(turn), 'a turn has one wait at a time')
+    assert(turn.blocked === undefined, 'a turn has one wait at a time')
     if (turn.may(step)) {
       this.#start(turn)
       return undefined
     }
     const wait = this.#waits.add(deadline)
-    this.#blocked.set(turn, { step, wait })
+    turn.blocked = { step, wait }
     return wait.outcome.promise
   }
 
@@ -170,16 +168,15 @@ export class TurnQueue {
 
   #goOnIfAllowed(turn: Turn): void {
     if (turn === this.first && turn.position !== 'front') this.#becomeFirst(turn)
-    const step = this.#blocked.get(turn)?.step
+    const step = turn.blocked?.step
     if (step === undefined || !turn.may(step)) return
     this.#unblock(turn)
     this.#start(turn)
   }
 
   #unblock(turn: Turn): void {
-    const blocked = this.#blocked.get(turn)
-    if (blocked !== undefined) this.#waits.end(blocked.wait)
-    this.#blocked.delete(turn)
+    if (turn.blocked !== undefined) this.#waits.end(turn.blocked.wait)
+    turn.blocked = undefined
   }
 
   #start(turn: Turn): void {

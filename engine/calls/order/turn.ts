@@ -12,6 +12,7 @@
  */
 import type { Linked } from '../../helpers/linked-list.ts'
 import { type Claim, type Overlaps, type Touches, isFree } from './overlaps.ts'
+import type { TimedWait } from './timed-waits.ts'
 import type { UnappliedWrites } from './unapplied-writes.ts'
 
 /** How a call is ordered. */
@@ -60,6 +61,11 @@ export class Turn implements Linked<Turn> {
   /** The neighbours in the queue, which `LinkedList` maintains. */
   earlier: Turn | undefined
   later: Turn | undefined
+  /**
+   * Set by `TurnQueue` while the call waits for permission. After a timeout it stays set until the call is woken or ends.
+   * It is a field, because a map of the blocked turns slows down a large burst.
+   */
+  blocked: { readonly step: Step; readonly wait: TimedWait } | undefined
   readonly rules: TurnRules
   /** The keys that the call reads or writes. Undefined means any key, so that the call overlaps every other call. */
   readonly touches: Touches
