@@ -19,17 +19,9 @@
  * commands. A request id is an option that makes a write safe to retry: the retry gets the result of the first attempt.
  */
 import { secondsLeft, toIncrement, toMany } from './results.ts'
-import {
-  type Call,
-  OPTIONS,
-  checkCount,
-  checkList,
-  checkPutItem,
-  checkTouchItem,
-  checkTouchTtl,
-  checkTtl,
-  isExpiring,
-} from './call-options.ts'
+import { type Call, OPTIONS } from './call-options.ts'
+import { checkCount, checkList, checkPutItem, checkTouchItem } from './batch-items.ts'
+import { checkTouchTtl, checkTtl, isExpiring } from './ttl.ts'
 import { checkKey } from '../../core/codec/index.ts'
 import { checkBy, checkTxn } from './txn/conditions.ts'
 import { type OpResult, encodeBatch } from '../../core/machine/index.ts'

@@ -51,9 +51,9 @@ import {
   OPTIONS,
   type ReportedStart,
   checkCall,
-  checkDefaults,
   mergeOptions,
 } from './call-options.ts'
+import { checkDefaults } from './store-defaults.ts'
 import { wantsEntries } from './entry-reads.ts'
 import { get, getEntry, put } from './key-operations.ts'
 import type { Backend, StoreOperation } from './operation.ts'

@@ -11,7 +11,8 @@
  * caller of an "operation", which is a method that the plugin adds to the store.
  */
 import { readPointOf } from '../../calls/deferred-check.ts'
-import { type Call, type CallRules, OPTIONS, checkCall, checkTtl } from '../../calls/call-options.ts'
+import { type Call, type CallRules, OPTIONS, checkCall } from '../../calls/call-options.ts'
+import { checkTtl } from '../../calls/ttl.ts'
 import { throwIfFailed } from '../../calls/results.ts'
 import { checkTxn } from '../../calls/txn/conditions.ts'
 import type { FirstResult } from '../../calls/write/first-result.ts'

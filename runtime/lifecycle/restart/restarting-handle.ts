@@ -33,7 +33,8 @@ import { MethodRunner, methodsOfPlugins } from '../../../engine/plugin-host/clie
 import type { OperationStream } from '../../../engine/plugin-host/operations/operation-stream.ts'
 import { needsNewIncarnation, restartingError, stoppedError } from '../../../engine/node/state-errors.ts'
 import type { Plugin, PluginName, ServiceOf } from '../../../engine/plugin.ts'
-import { NO_DEFAULTS, OPTIONS, checkCall, checkDefaults } from '../../../engine/calls/call-options.ts'
+import { NO_DEFAULTS, OPTIONS, checkCall } from '../../../engine/calls/call-options.ts'
+import { checkDefaults } from '../../../engine/calls/store-defaults.ts'
 import { callerKeyOf } from '../../../engine/calls/caller-key.ts'
 import {
   CALLER_KEY,
