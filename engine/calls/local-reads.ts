@@ -4,23 +4,24 @@ import { checkKey } from '../../core/codec/index.ts'
 import { expiresAt, find, openAt } from '../../core/machine/index.ts'
 import type { LocalReads } from '../api/store.ts'
 import { stoppedError } from '../node/state-errors.ts'
-import { type Call, checkLocalRead } from './call-options.ts'
-import type { Backend } from './operation.ts'
+import { OPTIONS, checkLocalRead } from './call-options.ts'
 import { NO_SLOT, entryOf, liveRecord, readAccess } from './read.ts'
+import type { StoreContext } from './store-context.ts'
 
 /**
  * If no hook applies and the key exists without a TTL, `get` only looks the key up and decodes its value. It creates no
  * promise, entry or call object. It leaves every other case to `getEntry`.
- *
- * @param check creates a call without options, or throws the error that refuses it.
- * @param isRefused whether the node refuses these reads now.
  */
-export function localReads(backend: Backend, check: () => Call, isRefused: () => boolean): LocalReads {
+export function localReads(store: StoreContext): LocalReads {
+  const { backend, parts } = store
   const { log, admission } = backend
+  const isRefused = (): boolean => parts.refusal() !== undefined || parts.localRefusal?.() !== undefined
   const getEntry = (key: Key, options?: unknown, collection?: unknown): Entry | undefined => {
     checkLocalRead(options, collection)
     checkKey(key)
-    const call = check()
+    const call = store.check(undefined, OPTIONS.read)
+    const refusal = parts.localRefusal?.()
+    if (refusal !== undefined) throw refusal
     if (log.isStopped) throw stoppedError(log.stopCause)
     const now = log.clusterTimeNow()
     const { request } = admission.admit('get', [readAccess(key)], call)
