@@ -6,10 +6,12 @@ import { join } from 'node:path'
 
 import { ConcordError } from '../../../core/errors.ts'
 import type { SnapshotStore } from '../../../engine/ports.ts'
+import { RUN_BYTES } from '../../../runtime/storage/file/snapshots/snapshot-file.ts'
 import { openMemoryStorage } from '../../../runtime/storage/memory.ts'
 import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
 import { omitStacks } from '../../support/stacks.ts'
 import { seeded } from '../../support/seeds.ts'
+import { until } from '../../support/until.ts'
 import { contentsOf, copyDisk, replaceFile } from '../../support/disk-files.ts'
 import { command, DIR, metaAt, openOn, readSnapshot, recoverOn, takeSnapshot } from './fixtures.ts'
 
@@ -97,6 +99,11 @@ test('H38: a half-written snapshot is removed at the next start, and other files
   const { storage } = await recoverOn(disk)
   const writer = await storage.snapshots.create(metaAt(3, 1))
   await writer.write(bytesOf(600_000))
+  // The first storage stays open, so its background work must end before the second one starts on the same disk.
+  // Otherwise the second would delete a temporary file that the first is about to rename.
+  const spareFiles = () => [...disk.names.keys()].filter((path) => /spare-\d+\.zeros$/.test(path))
+  await until('both spare files exist', () => spareFiles().length === 2)
+  await until('a run is written', () => contentsOf(disk, `${SNAPSHOT(3, 1)}.tmp`).length > RUN_BYTES)
   replaceFile(disk, `${DIR}/snapshots/snapshot-3.snap`, Buffer.from('none of ours'))
   replaceFile(disk, `${DIR}/snapshots/notes.tmp`, Buffer.from('none of ours either'))
   const { snapshot } = await recoverOn(disk, { seed: 2 })
