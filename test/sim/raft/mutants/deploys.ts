@@ -327,7 +327,7 @@ export const deployMutants: readonly Mutant[] = [
   tested(
     'A55',
     'takes a side of a fork',
-    [FOUNDER_RULES, "if (heads.kind === 'fork') return wait(forkText(heads))", ''],
+    [FOUNDER_RULES, 'wait(forkText(heads))', 'restoreOrWait(history, heads.head)'],
     ENUMERATION,
   ),
   tested(
