@@ -28,6 +28,8 @@ export interface PendingWrite {
 
 /** A wait for earlier writes. */
 interface Wait {
+  /** Where the claim waits, and so where it must be released. */
+  readonly holds: Overlaps
   /** Releasing this claim cancels the wait. */
   readonly claim: Claim
   readonly ended: Promise<void>
@@ -85,7 +87,7 @@ export class Lane {
   /** Removes a write that has been proposed or has failed, so that the writes behind it can go on. */
   leave(place: Place): void {
     this.#stuckInHooks.delete(place)
-    this.#keyHolds.release(place.keysWait?.claim)
+    place.keysWait?.holds.release(place.keysWait.claim)
     this.#keyHolds.release(place.keysHold)
     this.#messageHolds.release(place.messageWait?.claim)
     this.#messageHolds.release(place.messagesHold)
@@ -96,5 +98,5 @@ export class Lane {
 function waitFor(holds: Overlaps, touches: Touches): Wait | undefined {
   const { promise: ended, resolve } = Promise.withResolvers<void>()
   const claim = holds.wait(touches, resolve)
-  return claim === undefined ? undefined : { claim, ended }
+  return claim === undefined ? undefined : { holds, claim, ended }
 }

@@ -166,3 +166,16 @@ test('a pipelined operation without touches follows a write in a tap, but waits 
   await Promise.all(earlier)
   assert.equal(await db.get('k'), 'last')
 })
+
+test('an operation without declared keys that times out behind a tap does not hold up later calls', async (t) => {
+  const tapEnd = Promise.withResolvers<void>()
+  const { db } = await start(t, () => tapEnd.promise)
+  const tapped = db.txn({
+    compare: [{ key: 'a', revision: 0 }],
+    success: [{ op: 'put', key: 'b', value: 'tapped' }],
+  })
+  await assert.rejects(call(db.with({ timeoutMs: 50 }), 'pipelined'), { code: 'TIMEOUT' })
+  const later = [db.publish('c', 1), call(db, 'pipelined')]
+  tapEnd.resolve()
+  await Promise.all([tapped, ...later])
+})
