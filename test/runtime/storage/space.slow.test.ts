@@ -164,6 +164,25 @@ test('H37: a sparse segment on a full disk is continued in preallocated space', 
   assert.ok(big.equals(Buffer.from(log.entries[2]!.data)))
 })
 
+test('H37: a large batch is refused, and the log goes on, if a full disk prevents two new segments', async () => {
+  const disk = new CrashDisk()
+  disk.totalBytes = 64 * MiB
+  await (await recoverOn(disk, { segmentBytes: 2 * MiB })).storage.close(true)
+  // After a restart, the current segment counts as sparse.
+  const { storage } = await recoverOn(disk, { seed: 2, segmentBytes: 2 * MiB })
+  await settled()
+  let failuresLeft = 2
+  disk.faults.write = (path) => {
+    if (!path.includes('/segment-') && failuresLeft-- > 0) throw errorWith('ENOSPC', 'planted by the test')
+    return undefined
+  }
+  const append = storage.log.append({ entries: [command(1, 1, Buffer.alloc(1_500_000))], mustSync: false })
+  await assert.rejects(append, { code: 'STORAGE_FULL' })
+  await storage.log.append({ entries: [command(1, 1, 'small')], mustSync: false })
+  const { log } = await recoverOn(disk.powerLoss(seeded(1)), { seed: 3 })
+  assert.deepEqual(indexes(log), [1])
+})
+
 test('H37: a command is refused only when it does not fit beside the reserve', async () => {
   const disk = new CrashDisk()
   disk.totalBytes = 32 * MiB

@@ -196,10 +196,14 @@ export class FileLog implements LogStore {
   #append(batch: LogBatch): Promise<void> {
     const current = this.#current!
     this.#batchBuffer.encodeBatch(current, batch)
+    // Note the size now, because creating a segment overwrites the buffer, even if it fails.
+    const batchBytes = this.#batchBuffer.bytes
     const staysInSegment = this.#batchBuffer.fitsInto(current) && !this.#hasEnoughEntries(current)
-    const written = staysInSegment ? this.#write(current, batch) : this.#rollAndWrite(batch, 'may-be-sparse')
+    const written = staysInSegment
+      ? this.#write(current, batch)
+      : this.#rollAndWrite(batch, batchBytes, 'may-be-sparse')
     return written
-      .catch((error: unknown) => this.#retryIfDiskFull(error, batch))
+      .catch((error: unknown) => this.#retryIfDiskFull(error, batch, batchBytes))
       .then(
         () => this.#finishAppend(batch),
         (error: unknown) => {
@@ -243,14 +247,14 @@ export class FileLog implements LogStore {
    * A part of the batch may stay in the old segment. That does no harm: the batch was never acknowledged, and the
    * header of the new segment records that the old segment ended before it.
    */
-  #retryIfDiskFull(error: unknown, batch: LogBatch): Promise<void> {
+  #retryIfDiskFull(error: unknown, batch: LogBatch, batchBytes: number): Promise<void> {
     if (!isDiskFull(error) || this.#current?.sparse !== true) throw error
     this.#options.space.foundFull()
-    return this.#rollAndWrite(batch, 'allocated')
+    return this.#rollAndWrite(batch, batchBytes, 'allocated')
   }
 
-  async #rollAndWrite(batch: LogBatch, kind: SpareKind): Promise<void> {
-    await this.#roll(this.#batchBuffer.bytes + BATCH_OVERHEAD_BYTES, kind)
+  async #rollAndWrite(batch: LogBatch, batchBytes: number, kind: SpareKind): Promise<void> {
+    await this.#roll(batchBytes + BATCH_OVERHEAD_BYTES, kind)
     // The encoding depends on the segment, so it has to be repeated.
     const current = this.#current!
     this.#batchBuffer.encodeBatch(current, batch)
