@@ -4,8 +4,8 @@
  *
  * A plugin reads its own keys through its `space`. `space.get` is as fresh as the call's `consistency` demands, but is
  * always asynchronous. `space.local` is synchronous, but reads this node's copy, which may be out of date.
- * `whenCurrent` combines the two: it says whether the plugin has to wait before it reads `space.local`. The cache uses
- * it like this:
+ * `whenCurrent` combines the two: it says whether the plugin has to wait before it reads `space.local`. It can be used
+ * like this:
  *
  *   whenCurrent(call.space)?.then(read) ?? read()
  */

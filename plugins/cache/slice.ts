@@ -1,7 +1,7 @@
 /**
  * The cache's slice, which is its part of the replicated state machine. Every member of the cluster applies the same
  * commands from the log, in the same order, and must reach the same result. This file checks each command and decides
- * what it does. `Table` changes the records. The changes come from items.ts, operations.ts and budget.ts.
+ * what it does. `Table` changes the records. The changes come from item-writer.ts and budget.ts.
  *
  * Each command carries the budget, the number of bytes that all caches together may take, as the proposing node has
  * computed it. So members may have different options and memory quotas, and still evict the same items.

@@ -27,14 +27,14 @@ export const cacheMutants: readonly Mutant[] = [
   mutant(
     'K03',
     'reads a cache on a node that is behind',
-    'items.ts',
-    'whenCurrent(call.space)?.then(() => this.#read(call, input)) ?? ',
-    '',
+    'item-reader.ts',
+    'const catchingUp = whenCurrent(call.space)',
+    'const catchingUp = undefined',
   ),
   mutant(
     'K04',
     'serves the items of an invalidated tag until they are removed',
-    'items.ts',
+    'item-reader.ts',
     'awaitsSweep(local, generation, item)',
     'false',
   ),

@@ -1,0 +1,288 @@
+/**
+ * Answers the cache's reads from this node's copy of the records. A read never writes, not even to remove an expired
+ * value. So a stored item may have expired, or have been invalidated and still await its removal (a "sweep").
+ *
+ * A key can have both an ordinary item and a wide item, which has too many tags to index (see wide-items.ts). The
+ * ordinary item is preferred. The lookups are synchronous, so what they read belongs to one revision of the store.
+ *
+ * Each answer to `get` has a ticket, which names the store's current revision. After a miss, the caller loads the value
+ * and passes the ticket to its set. That set is refused if the key was invalidated meanwhile.
+ */
+import { HISTORY_KEY } from '../../engine/helpers/cache-tags.ts'
+import { whenCurrent } from '../../engine/private-interfaces/when-current.ts'
+import type { Counter, Revision } from '../../engine/plugin.ts'
+import type { Budget, CacheContext } from './budget.ts'
+import { restoreBuffers } from './buffers.ts'
+import type { Call, Input, Result } from './items.ts'
+import { MAX_CACHED_TAGS } from './limits.ts'
+import {
+  ITEM,
+  type Item,
+  KEPT_LENGTH,
+  OUTDATED_KEY,
+  PREFIX,
+  SMALL_BYTES,
+  STATE,
+  STATE_KEY,
+  type State,
+  TOTALS,
+  type Totals,
+  awaitsSweep,
+  idOf,
+  invalidationKey,
+  invalidationsOf,
+  latestOf,
+  refOf,
+  valueKey,
+} from './records.ts'
+import { readTagHistory } from './tag-history.ts'
+import type { CacheList } from './types.ts'
+import { WIDE_VALUE, type WideValue, wideChangedAt, wideIdOf } from './wide-items.ts'
+
+type Read = Awaited<Result<'get'>>
+
+/** A page of `keys` ends after this many items, or once its keys and wide items exceed this total length. */
+const PAGE = { keys: 1000, length: 2 ** 18 } as const
+
+/** The ticket of a read while the cache is unavailable. No value can be stored with it. */
+export const NO_TICKET = ''
+export const NO_TAGS: readonly string[] = []
+
+export const tagIds = (tags = NO_TAGS): readonly string[] =>
+  tags.length === 0 ? tags : [...new Set(tags)].map(idOf)
+
+/** An item that a read may return, because it is valid and has not expired. */
+interface Servable {
+  readonly item: Item
+  /** The key of the record that has its value. */
+  readonly valueKey: string
+  /** The decoded tags and value of a wide item, which were read to check the tags. Absent for ordinary items. */
+  readonly wide?: WideValue
+}
+
+/** The records that every read needs, decoded once for each revision of the store. */
+interface View {
+  readonly revision: Revision
+  /** The state of all caches; undefined while no item may be served. */
+  readonly state: State | undefined
+  /** Names this revision. After a miss, the caller passes it to its set. */
+  readonly ticket: string
+  /** The generation of each cache that has been read and has items, by name. */
+  readonly generations: Map<string, number>
+}
+
+export class ItemReader {
+  readonly #ctx: CacheContext
+  readonly #local: CacheContext['space']['local']
+  readonly #budget: Budget
+  readonly #hits: Counter<'cache'>
+  readonly #misses: Counter<'cache'>
+  #lastView: View | undefined
+
+  constructor(ctx: CacheContext, budget: Budget) {
+    this.#ctx = ctx
+    this.#budget = budget
+    this.#local = ctx.space.local
+    const labels = ['cache'] as const
+    this.#hits = ctx.metrics.counter({ name: 'hits', help: 'Reads at this node that found a value.', labels })
+    this.#misses = ctx.metrics.counter({
+      name: 'misses',
+      help: 'Reads at this node that found no value.',
+      labels,
+    })
+  }
+
+  /**
+   * Reads an item. If this node is known to be up to date and the value is small, the result is returned without a
+   * promise. The call then needs no timer for its deadline.
+   */
+  get(call: Call, input: Input<'get'>): Read | Promise<Read> {
+    const catchingUp = whenCurrent(call.space)
+    if (catchingUp === undefined) return this.#read(call, input, 'wait-for-memory')
+    return catchingUp.then(() => this.#read(call, input, 'wait-for-memory'))
+  }
+
+  /** Reads at the current revision. A large value may have to wait for memory once, and the read then starts again. */
+  #read(call: Call, input: Input<'get'>, ifLarge: 'wait-for-memory' | 'serve'): Read | Promise<Read> {
+    const { name, key } = input
+    const id = idOf(key)
+    const readTags = tagIds(input.tags)
+    if (!this.#budget.isActive || readTags.length > MAX_CACHED_TAGS) return this.#bypass(name)
+    if (key === HISTORY_KEY && readTags[0] === key) return this.#readHistory(name, readTags.slice(1))
+
+    const smallValue = readTags.length === 0 ? this.#smallValue(name, id) : undefined
+    if (smallValue !== undefined) return this.#hit(name, smallValue)
+
+    const match = this.find(name, key, readTags)
+    if (match === undefined) return this.#miss(name, id, readTags)
+    const bytes = match.item[ITEM.bytes]
+    const isLarge = bytes > SMALL_BYTES
+    const memoryWait = isLarge && ifLarge === 'wait-for-memory' ? call.memory.wait(bytes) : undefined
+    if (memoryWait !== undefined) return memoryWait.then(() => this.#read(call, input, 'serve'))
+
+    const value = match.wide === undefined ? this.#local.get(match.valueKey) : match.wide[WIDE_VALUE.value]
+    if (value === undefined) return this.#miss(name, id, readTags)
+    restoreBuffers(value, match.item[ITEM.byteKinds])
+    const hit = this.#hit(name, value)
+    if (!isLarge) return hit
+    // The node limits the memory that the results of reads take at once. Returning a promise keeps this value counted
+    // while the other reads of a burst start, so that they wait for room.
+    return Promise.resolve({ ticket: hit.ticket, value: call.memory.keep(value, bytes) })
+  }
+
+  #hit(name: string, value: unknown): Read {
+    this.#hits.add(1, { cache: name })
+    return { ticket: this.view().ticket, value }
+  }
+
+  /** `getOrSet` uses the `changedAt` of a miss to decide whether a load that is already running can be shared. */
+  #miss(name: string, id: string, readTags: readonly string[]): Read {
+    this.#misses.add(1, { cache: name })
+    const { state, ticket } = this.view()
+    if (state === undefined) return { ticket }
+    const floor = this.#floorOf(state, name, id)
+    return { ticket, changedAt: latestOf(this.#local, floor, invalidationsOf(name, id, readTags)) }
+  }
+
+  /** Answers with a miss, without looking for the item. */
+  #bypass(name: string): Read {
+    this.#misses.add(1, { cache: name })
+    return { ticket: this.#budget.isActive ? this.view().ticket : NO_TICKET }
+  }
+
+  /** Answers a read of the reserved key `HISTORY_KEY`, which asks when these tags were last invalidated. */
+  #readHistory(name: string, tags: readonly string[]): Read {
+    const { state, ticket } = this.view()
+    if (state === undefined || this.#budget.isOutdated) return { ticket }
+    return { ticket, value: readTagHistory(this.#ctx, state, name, tags) }
+  }
+
+  async keys(call: Call, { name, prefix = '', after }: Input<'keys'>): Result<'keys'> {
+    const generation = (await call.space.get<Totals>(PREFIX.totals + name))?.[TOTALS.generation]
+    if (generation === undefined) return { keys: [], next: null }
+    const start = PREFIX.item + refOf(generation, '')
+    // The id of a long key keeps only the key's first characters, so scan for no more of the prefix than those. The cut
+    // may split a surrogate pair, so drop a half that is left at the end.
+    const idPrefix = prefix.slice(0, KEPT_LENGTH).replace(/\p{Surrogate}$/u, '')
+    const records = this.#local.scan<Item>({
+      prefix: start + idPrefix,
+      after: after === undefined ? undefined : start + after,
+    })
+    const keys: string[] = []
+    const scanned = { items: 0, length: 0 }
+    for (const { key: recordKey, value: item } of records) {
+      const id = recordKey.slice(start.length)
+      const key = item[ITEM.key] ?? id
+      const isServed = this.find(name, key)?.item[ITEM.serial] === item[ITEM.serial]
+      if (isServed && key.startsWith(prefix)) keys.push(key)
+      // Checking a wide item reads its whole value, so count the item's size towards the end of the page.
+      const isWide = id !== idOf(key)
+      scanned.items++
+      scanned.length += key.length + (isWide ? item[ITEM.bytes] : 0)
+      if (scanned.items === PAGE.keys || scanned.length > PAGE.length) return { keys, next: id }
+    }
+    return { keys, next: null }
+  }
+
+  async list(call: Call): Promise<CacheList> {
+    const caches = []
+    for await (const { key, value: totals } of call.space.scan<Totals>({ prefix: PREFIX.totals })) {
+      const name = key.slice(PREFIX.totals.length)
+      if (call.mayRead({ key: `cache/${name}` }))
+        caches.push({ name, items: totals[TOTALS.items], bytes: totals[TOTALS.bytes] })
+    }
+    return { caches, bytes: this.#budget.usedBytes, maxBytes: this.#budget.bytes }
+  }
+
+  view(): View {
+    const revision = this.#local.storeRevision()
+    if (this.#lastView?.revision === revision) return this.#lastView
+    const isMarkedOutdated = this.#local.revision(OUTDATED_KEY) > 0
+    const state = isMarkedOutdated ? undefined : this.#local.get<State>(STATE_KEY)
+    const ticket = state === undefined ? NO_TICKET : `${state[STATE.epoch]}.${revision}`
+    this.#lastView = { revision, state, ticket, generations: new Map() }
+    return this.#lastView
+  }
+
+  /**
+   * The fast path for most hits: reads a small value from its own record, without the `Item` that describes it. That is
+   * safe while there is no sweep, because every item of the current generation is then valid. Returns undefined if the
+   * caller has to look more closely.
+   */
+  #smallValue(name: string, id: string): unknown {
+    const generation = this.#generationOf(name)
+    if (generation === undefined || this.view().state?.[STATE.sweeps] !== 0) return undefined
+    return this.#local.get(PREFIX.smallValue + refOf(generation, id))
+  }
+
+  /** Returns the stored item, which may be invalid or have expired. */
+  stored(name: string, id: string): Item | undefined {
+    const generation = this.#generationOf(name)
+    return generation === undefined ? undefined : this.#local.get<Item>(PREFIX.item + refOf(generation, id))
+  }
+
+  /** Returns the item that a read of the key would serve. `readTags` are the tags that the reader has passed. */
+  find(name: string, key: string, readTags = NO_TAGS): Servable | undefined {
+    return this.findById(name, idOf(key), readTags) ?? this.findWide(name, key, readTags)
+  }
+
+  findById(name: string, id: string, readTags = NO_TAGS): Servable | undefined {
+    const local = this.#local
+    const { state } = this.view()
+    const generation = this.#generationOf(name)
+    if (state === undefined || generation === undefined) return undefined
+    const ref = refOf(generation, id)
+    const item = local.get<Item>(PREFIX.item + ref)
+    if (item === undefined) return undefined
+    if (state[STATE.sweeps] > 0 && awaitsSweep(local, generation, item)) return undefined
+    if (this.#isOutdatedByReadTags(state, name, item, readTags)) return undefined
+    const key = valueKey(ref, item)
+    const hasExpired = local.revision(key) === 0
+    return hasExpired ? undefined : { item, valueKey: key }
+  }
+
+  /** Returns the key's wide item, unless its key, one of its tags or its cache has changed since it was loaded. */
+  findWide(name: string, key: string, readTags = NO_TAGS): Servable | undefined {
+    const { state } = this.view()
+    const match = this.findById(name, wideIdOf(key), readTags)
+    if (state === undefined || match?.item[ITEM.key] !== key) return undefined
+    const wide = this.#local.get<WideValue>(match.valueKey)
+    if (wide === undefined) return undefined
+    const changedAt = wideChangedAt(this.#local, this.#floorOf(state, name, idOf(key)), name, key, wide)
+    return changedAt > match.item[ITEM.loadedAt] ? undefined : { ...match, wide }
+  }
+
+  /**
+   * A reader may pass tags that the item was not stored with. Sweeps do not cover those tags, so this checks whether
+   * one of them was invalidated after the item was loaded.
+   */
+  #isOutdatedByReadTags(state: State, name: string, item: Item, readTags: readonly string[]): boolean {
+    const invalidationKeys = readTags
+      .filter((tag) => !item[ITEM.tags].includes(tag))
+      .map((tag) => invalidationKey(name, 'tag', tag))
+    if (invalidationKeys.length === 0) return false
+    return latestOf(this.#local, state[STATE.tagFloor], invalidationKeys) > item[ITEM.loadedAt]
+  }
+
+  /**
+   * Returns a revision before which any load of the key is outdated. That is the later of two revisions: the one up to
+   * which invalidations have been forgotten, and the one at which the key's stored item was loaded or set. The stored
+   * item counts even if it has expired.
+   */
+  #floorOf(state: State, name: string, id: string): Revision {
+    return Math.max(state[STATE.floor], this.stored(name, id)?.[ITEM.loadedAt] ?? 0)
+  }
+
+  /**
+   * Returns the number in the record keys of a cache's items, which changes when the cache is cleared. Returns
+   * undefined if the cache has no item to serve.
+   */
+  #generationOf(name: string): number | undefined {
+    const { state, generations } = this.view()
+    if (state === undefined || this.#budget.isOutdated) return undefined
+    const generation =
+      generations.get(name) ?? this.#local.get<Totals>(PREFIX.totals + name)?.[TOTALS.generation]
+    if (generation !== undefined) generations.set(name, generation)
+    return generation
+  }
+}
