@@ -16,9 +16,10 @@
  */
 import { systemPorts } from '../../system/system-ports.ts'
 import { type Build, readBuiltPage } from './build.ts'
+import type { Freshness } from './freshness.ts'
 import type { RequestCache } from './request-cache.ts'
 import { type CallContext, type Entry, type Value, tagsOf, withoutData } from './response-values.ts'
-import type { Found } from './shared-cache.ts'
+import type { Found, NewItem } from './shared-cache.ts'
 
 /** Takes the place of the built page if the result during the build was a 404. */
 const NOT_FOUND: Entry = { value: null, lastModified: 0 }
@@ -27,10 +28,24 @@ const NOT_FOUND: Entry = { value: null, lastModified: 0 }
  * new render, which would lack the variables that were set during the build.
  */
 const OUTAGE_GRACE_MS = 60_000
+/** Next.js renders a page again if its entry has this `lastModified`. */
+const RENDER_AGAIN = -1
 
 /** Returns the tag that a page has in all builds. Revalidating this tag expires the page for each of them. */
 const pageTag = (key: string): string => `_concord/page${key}`
 const pathOf = (key: string): string => key.replace(/^\/route-cache\/.*?\/\$(?=\/)/, '')
+
+const itemOf = (key: string, tags: readonly string[]): Pick<NewItem, 'tags' | 'label'> => ({
+  tags: [pageTag(key), ...tags],
+  label: `the page ${JSON.stringify(pathOf(key))}`,
+})
+
+/** Next.js before 16.4 ignores the `cacheControl` of an entry, so write it into the `lifetimes` table of Next.js. */
+function publishLifetimes({ modules }: Build, key: string, { cacheControl }: Entry): void {
+  if (cacheControl === undefined || !modules.isBefore(16, 4)) return
+  // The earliest versions look it up by the path: `/`, not `/index`.
+  modules.get('lifetimes')?.set(key === '/index' ? '/' : key, cacheControl)
+}
 
 export class PageCache {
   readonly #request: RequestCache
@@ -62,22 +77,12 @@ export class PageCache {
 
   async get(key: string, context: CallContext): Promise<Entry | null> {
     let lookup = await this.#find(key, context)
-    const isExpiredShell = context.isFallback && lookup.freshness === 'expired'
-    const shell = isExpiredShell
-      ? (lookup.value ?? (await readBuiltPage(this.#request.server, this.#build, key, context)))
-      : null
-    if (shell?.value?.html === '' && shell.value.postponed) {
-      // If an empty shell has expired and its render fails, Next.js answers 500. So keep serving the old shell. Report
-      // it as stale once, which makes Next.js try one render in the background, and as fresh after that.
-      const { ticket, shared } = this.#request
-      lookup = {
-        value: withoutData(shell),
-        freshness: ticket && !shared.triedShells.has(key) ? 'stale' : 'fresh',
-      }
-      if (ticket) shared.triedShells.add(key)
+    if (context.isFallback && lookup.freshness === 'expired') {
+      const shell = lookup.value ?? (await readBuiltPage(this.#request.server, this.#build, key, context))
+      if (shell?.value?.html === '' && shell.value.postponed) lookup = this.#reuseEmptyShell(key, shell)
     }
     const page = this.#request.entryFor(lookup, context)
-    if (page === null) {
+    if (lookup.value === undefined || page === null) {
       // For `res.revalidate()`, expire the page now instead of waiting for `set`. After a miss Next.js may render
       // nothing. Also, Next.js tells the caller about an outage only if the error comes from `get`.
       if (this.#isOnDemand) await this.#expire(key)
@@ -86,79 +91,110 @@ export class PageCache {
     // Report a miss: Next.js then answers with the 404 of the build and stores it, which begins the lifetime of that
     // 404.
     if (page === NOT_FOUND && !this.#isOnDemand) return null
-    // Next.js before 16.4 ignores the `cacheControl` of an entry, so write it into the `lifetimes` table of Next.js.
-    // The earliest versions look it up there by the path: `/`, not `/index`.
-    const { modules } = this.#build
-    if (page.cacheControl !== undefined && modules.isBefore(16, 4))
-      modules.get('lifetimes')?.set(key === '/index' ? '/' : key, page.cacheControl)
-    if (page.value !== null) this.#returned.set(page.value, lookup.value!.lastModified)
+    publishLifetimes(this.#build, key, page)
+    if (page.value !== null) this.#returned.set(page.value, lookup.value.lastModified)
     return page
   }
 
   async set(key: string, value: Value | null, context: CallContext): Promise<void> {
     // This value is a placeholder from `#miss` that Next.js has passed back. It must not be stored.
     if (value?.isExpired) return
-    const [request, itemKey, tags] = [this.#request, this.#itemKey(key), tagsOf(value)]
-    const hasFailed = value !== null && this.#returned.has(value)
-    if (hasFailed) {
-      // The render has failed, so `value` is the old page. Do not store it over a page that was rendered meanwhile.
-      const { value: current, freshness } = await request.lookup(itemKey)
-      if (freshness === 'fresh' && current!.lastModified !== this.#returned.get(value)) return
-    } else if (this.#isOnDemand && !(await this.#supersedeOthers(key, tags))) return
-    if (!hasFailed) request.shared.triedShells.delete(key)
-    const label = `the page ${JSON.stringify(pathOf(key))}`
-    const isStored = await request.set(itemKey, value, context, { tags: [pageTag(key), ...tags], label })
-    // Retire the built page, so that it does not come back when the new item is evicted. Keep it if the request has no
-    // ticket, if the page is a 404 as it was in the build, or if a failed render has stored nothing.
-    const isAsBuilt = value === null ? this.#build.notFound.has(pathOf(key)) : hasFailed && !isStored
-    if (request.ticket && !isAsBuilt && this.#replacesBuilt.delete(key))
-      await request.shared.replaceBuilt(this.#build, itemKey)
+    const hasRenderFailed = value !== null && this.#returned.has(value)
+    if (hasRenderFailed) await this.#storeOldPage(key, value, context)
+    else await this.#storeRender(key, value, context)
+  }
+
+  /** @param value null for a 404. */
+  async #storeRender(key: string, value: Value | null, context: CallContext): Promise<void> {
+    const tags = tagsOf(value)
+    if (this.#isOnDemand && !(await this.#supersedeOthers(key, tags))) return
+    this.#request.shared.triedShells.delete(key)
+    await this.#request.set(this.#itemKey(key), value, context, itemOf(key, tags))
+    const isStillNotFound = value === null && this.#build.notFound.has(pathOf(key))
+    if (!isStillNotFound) await this.#retireBuilt(key)
+  }
+
+  /** Stores the old page again after a failed render, but not over a page that was rendered meanwhile. */
+  async #storeOldPage(key: string, value: Value, context: CallContext): Promise<void> {
+    const tags = tagsOf(value)
+    const { value: current, freshness } = await this.#request.lookup(this.#itemKey(key))
+    if (freshness === 'fresh' && current?.lastModified !== this.#returned.get(value)) return
+    const isStored = await this.#request.set(this.#itemKey(key), value, context, itemOf(key, tags))
+    if (isStored) await this.#retireBuilt(key)
+  }
+
+  /**
+   * Records that a render has replaced the built page, which would otherwise come back when the new item is evicted. A
+   * request without a ticket has stored nothing, and leaves the built page.
+   */
+  async #retireBuilt(key: string): Promise<void> {
+    const { ticket, shared } = this.#request
+    if (ticket && this.#replacesBuilt.delete(key)) await shared.replaceBuilt(this.#build, this.#itemKey(key))
+  }
+
+  /**
+   * If an empty shell has expired and its render fails, Next.js answers 500. So keep serving the old shell. Report it
+   * as stale once, which makes Next.js try one render in the background, and as fresh after that.
+   */
+  #reuseEmptyShell(key: string, shell: Entry): Found<Entry> {
+    const { ticket, shared } = this.#request
+    if (!ticket || shared.triedShells.has(key)) return { value: withoutData(shell), freshness: 'fresh' }
+    shared.triedShells.add(key)
+    return { value: withoutData(shell), freshness: 'stale' }
   }
 
   /** Looks the page up in the store, and falls back to the built page. Returns the page with its freshness. */
   async #find(key: string, context: CallContext): Promise<Found<Entry>> {
-    const [request, itemKey] = [this.#request, this.#itemKey(key)]
+    const request = this.#request
+    const itemKey = this.#itemKey(key)
     const isNotFound = this.#build.notFound.has(pathOf(key))
     const lookup = await request.lookup(itemKey)
     if (isNotFound && lookup.value?.value === null) this.#replacesBuilt.add(key)
-    const { outagePages } = request.shared.revalidations
     if (lookup.freshness !== undefined) {
-      outagePages.delete(itemKey)
+      request.shared.revalidations.outagePages.delete(itemKey)
       return lookup
     }
     const built = isNotFound ? NOT_FOUND : await readBuiltPage(request.server, this.#build, key, context)
     if (built === null) return {}
     this.#replacesBuilt.add(key)
+    return { value: built, freshness: await this.#freshnessOfBuilt(key, built, lookup.ticket) }
+  }
+
+  /** @param ticket the ticket of the page's lookup; undefined in an outage. */
+  async #freshnessOfBuilt(key: string, built: Entry, ticket: string | undefined): Promise<Freshness> {
+    const itemKey = this.#itemKey(key)
+    const { outagePages } = this.#request.shared.revalidations
     // `outagePages` lists the built pages that may be served during an outage. Add the page before checking its
     // freshness, so that a revalidation during the check can remove it again.
     const page = outagePages.get(itemKey) ?? { tags: [pageTag(key), ...tagsOf(built.value)], untilMs: 0 }
     outagePages.set(itemKey, page)
     const nowMs = systemPorts.clock.monotonicMs()
-    const { freshness } = lookup.ticket
-      ? await request.checkBuilt(itemKey, built, page.tags, lookup.ticket)
-      : lookup
-    if (freshness === 'fresh') page.untilMs = nowMs + OUTAGE_GRACE_MS
-    else if (freshness !== undefined) outagePages.delete(itemKey)
-    const wasFresh = outagePages.get(itemKey) === page && nowMs < page.untilMs && !this.#isOnDemand
-    return { value: built, freshness: freshness ?? (wasFresh ? 'fresh' : 'expired') }
+    const answer = ticket ? await this.#request.checkBuilt(itemKey, built, page.tags, ticket) : undefined
+    if (answer?.freshness === undefined) {
+      const isWithinGrace = outagePages.get(itemKey) === page && nowMs < page.untilMs
+      return isWithinGrace && !this.#isOnDemand ? 'fresh' : 'expired'
+    }
+    if (answer.freshness === 'fresh') page.untilMs = nowMs + OUTAGE_GRACE_MS
+    else outagePages.delete(itemKey)
+    return answer.freshness
   }
 
   /**
-   * Returns the answer for a miss, usually null. Where Next.js would turn null into a 404, it is an entry with
-   * `lastModified` -1, which makes Next.js render the page.
+   * Returns the answer for a miss, usually null. Where Next.js would turn null into a 404, it is a placeholder
+   * that makes Next.js render the page.
    */
   async #miss(key: string, context: CallContext, outdated: Entry | undefined): Promise<Entry | null> {
     const { notFound, withoutFallback, modules } = this.#build
-    const isListed =
+    const lacksFallback =
       context.kind === 'APP_PAGE' && withoutFallback.has(pathOf(key)) && modules.isBefore(16, 4)
-    if (!isListed && !notFound.has(pathOf(key))) return null
-    if (!modules.isBefore(16, 3)) return { value: { isExpired: true }, lastModified: -1 }
+    if (!lacksFallback && !notFound.has(pathOf(key))) return null
+    if (!modules.isBefore(16, 3)) return { value: { isExpired: true }, lastModified: RENDER_AGAIN }
     // Next.js before 16.3 serves the entry while it renders.
     modules.warnOnce(
       'Next.js before 16.3 serves an expired page once more if it has dynamicParams = false, or was not found by the build. Upgrade Next.js',
     )
     const last = outdated ?? (await readBuiltPage(this.#request.server, this.#build, key, context))
-    return { value: last?.value ? { ...last.value, isExpired: true } : null, lastModified: -1 }
+    return { value: last?.value ? { ...last.value, isExpired: true } : null, lastModified: RENDER_AGAIN }
   }
 
   /**
