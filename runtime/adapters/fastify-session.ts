@@ -2,8 +2,10 @@
 import '../../engine/helpers/supported-node.cts'
 import { invalidArgument } from '../../core/base/arguments.ts'
 import type { StoreSource } from './arguments.ts'
+import { type Callback, settle } from './session-callbacks.ts'
+import { isOfRequest } from './session-data.ts'
 import type { SessionLike, SessionRead } from './session-read.ts'
-import { type Callback, type SessionStoreOptions, Sessions, isOfRequest, settle } from './sessions.ts'
+import { type SessionStoreOptions, Sessions } from './sessions.ts'
 
 export type { SessionStoreOptions }
 
