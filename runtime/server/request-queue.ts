@@ -4,7 +4,7 @@
  * `RequestLimit` that all clients share.
  *
  * The waiting requests take memory too, so `hasRoomToWait` limits them as well. Beyond that limit, the client's session
- * stops reading from the socket. The session (session.ts) has two of these queues, for normal and for urgent requests,
+ * stops reading from the socket. client-requests.ts has two of these queues, for normal and for urgent requests,
  * and it starts the requests itself. The limits in this file apply to each of the two kinds separately.
  *
  * Concord's client also limits itself. A "window" is its budget for the requests that it has sent and that are not
