@@ -1,5 +1,5 @@
 /**
- * Estimates how long a restart would take, so that snapshots.ts can decide whether a new snapshot is worth its cost.
+ * Estimates how long a restart would take, so that snapshot-schedule.ts can decide whether a snapshot is worth its cost.
  *
  * A node recovers its state in two parts. It loads the last snapshot, and then replays (applies again) the log entries
  * after that snapshot. This file estimates the time to replay those entries, and the time to load a snapshot of the

@@ -38,7 +38,7 @@ export class EntryReads {
     if (node.isStopped) return
     const answer = (): void => node.input({ type: 'entriesRead', to, from, entries })
     if (entries.length > 0) return answer()
-    if (from > node.snapshotIndex) node.snapshots.cover(from)
+    if (from > node.snapshotIndex) node.snapshots.schedule.cover(from)
     clock.after(RETRY_MS, answer)
   }
 }

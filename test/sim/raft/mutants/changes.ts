@@ -118,7 +118,7 @@ export const changeMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'engine/node/snapshots.ts',
-        find: 'await this.#changeLog?.flush()',
+        find: 'await changeLog?.flush()',
         put: 'await undefined',
       },
     ],
