@@ -16,19 +16,15 @@
  *
  * If the events were handed to Socket.IO, it would send them before the middlewares. A client whose attempt then failed
  * would keep them, and get them again at its next attempt.
- *
- * Commands (calls that make sockets join rooms, leave rooms or disconnect) are not replayed. A client that has missed
- * one gets a new session. So does a client that has missed a loss notice, which says that a server could not publish a
- * message.
  */
 import type { Session as RestoredSession } from 'socket.io-adapter'
 import { systemPorts } from '../../system/system-ports.ts'
-import type { Backlog, Item } from './backlog.ts'
-import { decode, encodedBytes } from './encoding.ts'
+import type { Backlog } from './backlog.ts'
 import type { Link } from './link.ts'
-import { type Position, covers, offsetOf, parseOffset, withPosition } from './position.ts'
-import type { Broadcast, Envelope, LossEffect, Packet } from './protocol.ts'
-import { type Session, Sessions } from './sessions.ts'
+import { MissedEvents, type Replay } from './missed-events.ts'
+import { type Position, parseOffset, withPosition } from './position.ts'
+import type { Envelope, LossEffect, Packet } from './protocol.ts'
+import { type LoadedSession, type Session, Sessions } from './sessions.ts'
 
 /** What the adapter uses of a socket. */
 export interface Socket {
@@ -42,34 +38,34 @@ export interface Socket {
   disconnect(): unknown
 }
 
+/** A session goes through these stages in this order. A new session skips `restored`. */
+type Stage =
+  /** A new socket is passing the middlewares, or `restore` is in progress. */
+  | { readonly name: 'connecting' }
+  /** `restore` has selected the missed events, and the socket is passing the middlewares. */
+  | { readonly name: 'restored'; readonly replay: Replay }
+  /** The only stage in which the session is saved. */
+  | { readonly name: 'connected'; readonly socket: Socket }
+  /** The socket has missed a message, so its client must not recover the session. */
+  | { readonly name: 'interrupted'; readonly socket: Socket }
+
 /** A session as this server keeps it in memory, while its socket is connected or is being recovered. */
 interface Tracked extends Session {
-  /** Undefined until the socket has connected. */
-  socket?: Socket
-  /** The missed events, with the server's position and the backlog's version at the time they were selected. */
-  replayed?: { readonly events: unknown[][]; readonly position: Position; readonly version: number }
-  /** Set if the socket has missed a message. Its session is then no longer saved. */
-  isInterrupted?: true
+  stage: Stage
 }
-
-/** Limits on the missed events of one client. A client that has missed more gets a new session. */
-const MAX_EVENTS = 10_000
-const MAX_BYTES = 16 * 1024 * 1024
 
 export class Recovery {
   readonly #link: Link
   readonly #backlog: Backlog
   readonly #namespace: string
   readonly #sessions: Sessions
+  readonly #missedEvents: MissedEvents
   /** The sessions of connected and recovering sockets, by socket id. */
   readonly #tracked = new Map<string, Tracked>()
   /** The ids of the sockets whose sessions are about to be saved. */
   readonly #changed = new Set<string>()
-  /**
-   * The clients that may be ahead of this server, see `aheadOf`. The outer key is the id of a client's former server,
-   * and the inner key is the socket id. The value is the former server's message number in the client's position.
-   */
-  readonly #ahead = new Map<string, Map<string, number>>()
+  /** For `aheadOf`: by former server and socket id, the number of that server's last message which the client has. */
+  readonly #clientsAhead = new Map<string, Map<string, number>>()
   #isClosed = false
 
   constructor(link: Link, backlog: Backlog, namespace: string) {
@@ -77,6 +73,7 @@ export class Recovery {
     this.#backlog = backlog
     this.#namespace = namespace
     this.#sessions = new Sessions(link, namespace)
+    this.#missedEvents = new MissedEvents(link, backlog, namespace)
   }
 
   /**
@@ -91,29 +88,35 @@ export class Recovery {
       return []
     }
     const { position } = this.#link
-    const tracked: Tracked = this.#tracked.get(sid) ?? {
-      rooms: new Map(),
-      seen: [],
-      arrival: position,
-      offset: '',
-    }
-    this.#tracked.set(sid, tracked)
-    for (const room of rooms) if (!tracked.rooms.has(room)) tracked.rooms.set(room, position)
+    const session = this.#tracked.get(sid) ?? newSession(position)
+    this.#tracked.set(sid, session)
+    for (const room of rooms) if (!session.rooms.has(room)) session.rooms.set(room, position)
     if (socket === undefined) return []
     this.#saveSoon(sid)
-    if (tracked.socket !== undefined) return []
-    tracked.socket = socket
-    if (!socket.recovered) tracked.seen = [position]
-    const { replayed } = tracked
-    const missed = replayed?.events.splice(0) ?? []
-    if (!socket.recovered || replayed?.version === this.#backlog.version) return missed
-    // The backlog has changed since `restore`, so select the events that arrived meanwhile. But if `replayed` is
-    // missing, another connection has taken over the session and now saves it. Then this socket is closed.
-    if (replayed === undefined) this.forget(sid)
-    const events =
-      replayed && this.#replay(tracked, withPosition(tracked.seen, replayed.position), () => true)
-    if (events === undefined) interrupt(tracked)
-    return events === undefined ? [] : missed.concat(events)
+    return 'socket' in session.stage ? [] : this.#connect(sid, session, socket)
+  }
+
+  /** Gives a session its socket, and returns the events that the client has missed. */
+  #connect(sid: string, session: Tracked, socket: Socket): unknown[][] {
+    const previous = session.stage
+    session.stage = { name: 'connected', socket }
+    if (!socket.recovered) {
+      session.seen = [this.#link.position]
+      return []
+    }
+    if (previous.name !== 'restored') {
+      // Another connection has taken over the session since this one restored it, and saves it from here on.
+      this.forget(sid)
+      interrupt(session, socket)
+      return []
+    }
+    const replay = this.#missedEvents.update(session, previous.replay)
+    if (replay === undefined) {
+      interrupt(session, socket)
+      return []
+    }
+    session.offset = replay.offset
+    return replay.events
   }
 
   left(sid: string, room: string): void {
@@ -122,21 +125,21 @@ export class Recovery {
 
   /** Records the offset of the latest event that was sent to a socket. */
   sent(sid: string, offset: string): void {
-    const tracked = this.#tracked.get(sid)
-    if (tracked !== undefined) tracked.offset = offset
+    const session = this.#tracked.get(sid)
+    if (session !== undefined) session.offset = offset
   }
 
   /**
-   * Returns the ids of the sockets that must not get this event, because their clients have it already. A server
-   * delivers its own events before it has published them. So a client can get an event on server A, and move to server
-   * B before the event arrives there.
+   * Returns the ids of the sockets that must not get this event, because their clients have it already. Forgets the
+   * clients that the event has caught up with. A server delivers its own events before it has published them. So a
+   * client can get an event on server A, and move to server B before the event arrives there.
    */
   aheadOf({ from, number }: Envelope): Iterable<string> {
-    const sockets = this.#ahead.get(from)
-    if (sockets === undefined) return []
-    for (const [sid, last] of sockets) if (last < number) sockets.delete(sid)
-    if (sockets.size === 0) this.#ahead.delete(from)
-    return sockets.keys()
+    const clients = this.#clientsAhead.get(from)
+    if (clients === undefined) return []
+    for (const [sid, lastNumber] of clients) if (lastNumber < number) clients.delete(sid)
+    if (clients.size === 0) this.#clientsAhead.delete(from)
+    return clients.keys()
   }
 
   /**
@@ -144,17 +147,18 @@ export class Recovery {
    * message. The adapter calls `ended` next.
    */
   disconnected(sid: string): void {
-    const tracked = this.#tracked.get(sid)
-    if (tracked?.isInterrupted) return
-    this.#save(tracked, false)
+    const session = this.#tracked.get(sid)
+    if (session?.stage.name === 'interrupted') return
+    if (session?.stage.name === 'connected') this.#sessions.save(session.stage.socket, session, false)
     this.forget(sid)
   }
 
   /** Deletes the session of a closed socket, unless `disconnected` has saved it. */
   ended(sid: string): void {
-    const socket = this.#tracked.get(sid)?.socket
+    const stage = this.#tracked.get(sid)?.stage
     this.forget(sid)
-    if (socket === undefined) return
+    if (stage === undefined || !('socket' in stage)) return
+    const { socket } = stage
     this.#sessions.delete(socket.pid)
     // A socket that is still connected afterwards was removed by mistake, so close it. When Socket.IO cleans up an
     // abandoned attempt to recover, it also removes the connected socket that has the same id.
@@ -173,8 +177,9 @@ export class Recovery {
   /** Stops tracking a socket. Its saved session stays in the store. */
   forget(sid: string): void {
     for (const { server } of this.#tracked.get(sid)?.seen ?? []) {
-      const sockets = this.#ahead.get(server)
-      if (sockets?.delete(sid) === true && sockets.size === 0) this.#ahead.delete(server)
+      const clients = this.#clientsAhead.get(server)
+      clients?.delete(sid)
+      if (clients?.size === 0) this.#clientsAhead.delete(server)
     }
     this.#tracked.delete(sid)
   }
@@ -184,18 +189,19 @@ export class Recovery {
    * `ends` is `connections`, it closes the connection too.
    */
   missed(sid: string, ends: LossEffect): void {
-    const tracked = this.#tracked.get(sid)
-    if (tracked?.socket === undefined) return
-    if (ends === 'connections') return interrupt(tracked)
+    const session = this.#tracked.get(sid)
+    if (session === undefined || !('socket' in session.stage)) return
+    const { socket } = session.stage
+    if (ends === 'connections') return interrupt(session, socket)
     // Delete the saved session now, because this server may be killed before the socket disconnects. Later events move
     // the client's offset past the loss notice, so another server would not see that the client lacks a message.
-    if (!tracked.isInterrupted) this.#sessions.delete(tracked.socket.pid)
-    tracked.isInterrupted = true
+    if (session.stage.name === 'connected') this.#sessions.delete(socket.pid)
+    session.stage = { name: 'interrupted', socket }
   }
 
   /** Saves the sessions that have changed. Runs at each heartbeat, because a change to `socket.data` emits no event. */
   saveAll(): void {
-    for (const tracked of this.#tracked.values()) this.#save(tracked, true)
+    for (const session of this.#tracked.values()) this.#saveIfConnected(session)
   }
 
   /**
@@ -210,116 +216,90 @@ export class Recovery {
     offset: string,
     dropSocket: (sid: string) => void,
   ): Promise<RestoredSession | undefined> {
-    const position = parseOffset(offset)
-    if (position === undefined) return undefined
-    const link = this.#link
-    const db = await link.store
+    const parsedOffset = parseOffset(offset)
+    if (parsedOffset === undefined) return undefined
+    const db = await this.#link.store
     const loaded = await this.#sessions.load(db, pid)
     if (loaded === undefined) return undefined
     const { sid, data, rooms, savedAt } = loaded
-    let seen = withPosition(loaded.seen, position)
-    // If the client has the last event that was sent to it before the session was saved, it has missed nothing up to
-    // that save. So a client that got no events for a long time can still recover.
-    if (offset === loaded.offset) seen = withPosition(seen, savedAt)
-    const { position: returnedAt } = link
-    const arrival = loaded.arrival.server === link.id ? loaded.arrival : returnedAt
-    const tracked: Tracked = { rooms, seen, arrival, offset }
-    const isOwner = (): boolean => this.#tracked.get(sid) === tracked
-    await new Promise<void>((resolve) =>
-      link.sendAndReadBack({ type: 'takeover', nsp: this.#namespace, sid }, (outcome) => {
-        resolve()
-        if (typeof outcome !== 'number') return
-        dropSocket(sid)
-        this.#tracked.set(sid, tracked)
-      }),
-    )
+    const returnedAt = this.#link.position
+    const arrival = loaded.arrival.server === this.#link.id ? loaded.arrival : returnedAt
+    const seen = seenBy(loaded, offset, parsedOffset)
+    const session: Tracked = { stage: { name: 'connecting' }, rooms, seen, arrival, offset }
+
+    await this.#takeOver(sid, session, dropSocket)
+    // During each wait, another connection of the client may take the session over in turn.
+    const isOwner = (): boolean => this.#tracked.get(sid) === session
+    if (!isOwner()) return undefined
     try {
-      if (isOwner()) await this.#backlog.extend(db, seen[0]!.revision)
-      // Another connection of the client may have taken the session meanwhile.
+      await this.#backlog.extend(db, seen[0]!.revision)
       if (!isOwner()) return undefined
-      // Refuse while this server has a loss that it has not announced. The loss may concern this client, and it shows
-      // in the backlog only once its notice is being sent.
-      if (link.outbox.hasWaitingLosses) return undefined
-      // A command counts as missed if it came after the session was saved. But a command with the flag `local` is only
-      // for the clients that are on this server at the time, so it counts only if it came after the client returned.
-      const isMissed = (command: Item): boolean =>
-        !covers(command.audience.flags?.local ? returnedAt : savedAt, command)
-      const events = this.#replay(tracked, seen, isMissed)
-      if (events === undefined) return undefined
-      tracked.replayed = { events, position: link.position, version: this.#backlog.version }
-      for (const { server, number } of seen)
-        if (server !== link.id && server !== '')
-          this.#ahead.set(server, (this.#ahead.get(server) ?? new Map<string, number>()).set(sid, number))
+      this.#prepareReplay(sid, session, savedAt, returnedAt)
+      if (session.stage.name !== 'restored') return undefined
       return { sid, pid, rooms: [...rooms.keys()], data, missedPackets: [] }
     } finally {
-      if (tracked.replayed === undefined && isOwner()) this.forget(sid)
+      if (isOwner() && session.stage.name !== 'restored') this.forget(sid)
     }
   }
 
-  /**
-   * Returns the events for the socket that come after the positions in `seen`, each as its arguments plus its offset.
-   *
-   * Returns undefined if this server may lack some of them, or if they exceed the limits. It also does so if the socket
-   * has missed a command, because the socket might otherwise stay in a room that it was told to leave.
-   */
-  #replay(
-    tracked: Tracked,
-    seen: readonly Position[],
-    isMissed: (command: Item) => boolean,
-  ): unknown[][] | undefined {
-    const { rooms, arrival } = tracked
-    const { revision } = seen[0]!
-    const ownNumber = Math.max(
-      arrival.number,
-      seen.find(({ server }) => server === this.#link.id)?.number ?? 0,
-    )
-    const backlog = this.#backlog
-    if (
-      !backlog.reaches(revision) ||
-      revision > this.#link.position.revision ||
-      ownNumber < backlog.lostNumber
-    )
-      return undefined
-    const items = backlog.select(this.#namespace, rooms.keys(), (item) => {
-      if (item.revision <= revision || (item.isLocal && item.number <= ownNumber)) return false
-      return !seen.some((at) => covers(at, item)) && isFor(rooms, item) && (!item.isCommand || isMissed(item))
+  /** Step 2. The session is tracked from the moment that the takeover is read back, and not at all if that fails. */
+  #takeOver(sid: string, session: Tracked, dropSocket: (sid: string) => void): Promise<void> {
+    return new Promise((resolve) => {
+      this.#link.sendAndReadBack({ type: 'takeover', nsp: this.#namespace, sid }, (outcome) => {
+        resolve()
+        if (typeof outcome !== 'number') return
+        dropSocket(sid)
+        this.#tracked.set(sid, session)
+      })
     })
-    if (items.length > MAX_EVENTS || items.some((item) => item.isCommand || item.envelope === undefined))
-      return undefined
-    if (items.reduce((sum, { envelope }) => sum + encodedBytes(envelope!), 0) > MAX_BYTES) return undefined
-    if (items.length > 0) tracked.offset = offsetOf(items.at(-1)!.position)
-    return items.map((item) => [
-      ...decode<Broadcast>(item.envelope!).data.packet.data,
-      offsetOf(item.position),
-    ])
+  }
+
+  /** Step 3. Moves the session to the stage `restored`, unless its client would miss an event. */
+  #prepareReplay(sid: string, session: Tracked, savedAt: Position, returnedAt: Position): void {
+    // Refuse while this server has a loss that it has not announced. The loss may concern this client, and it shows in
+    // the backlog only once its notice is being sent.
+    if (this.#link.outbox.hasWaitingLosses) return
+    const replay = this.#missedEvents.select(session, savedAt, returnedAt)
+    if (replay === undefined) return
+    session.stage = { name: 'restored', replay }
+    session.offset = replay.offset
+    for (const { server, number } of session.seen) {
+      if (server === this.#link.id || server === '') continue
+      const clients = this.#clientsAhead.get(server) ?? new Map<string, number>()
+      this.#clientsAhead.set(server, clients.set(sid, number))
+    }
   }
 
   /** Saves a session in the next turn of the event loop, so that several changes share a write. */
   #saveSoon(sid: string): void {
     if (this.#changed.size === 0) {
       systemPorts.clock.after(0, () => {
-        for (const id of this.#changed) this.#save(this.#tracked.get(id), true)
+        for (const id of this.#changed) this.#saveIfConnected(this.#tracked.get(id))
         this.#changed.clear()
       })
     }
     this.#changed.add(sid)
   }
 
-  #save(tracked: Tracked | undefined, isConnected: boolean): void {
-    if (tracked?.socket !== undefined && !tracked.isInterrupted)
-      this.#sessions.save(tracked.socket, tracked, isConnected)
+  #saveIfConnected(session: Tracked | undefined): void {
+    if (session?.stage.name === 'connected') this.#sessions.save(session.stage.socket, session, true)
   }
 }
 
-/** Closes the connection and ends the session. The client reconnects, and learns from `recovered` that it has missed events. */
-function interrupt(tracked: Tracked): void {
-  tracked.isInterrupted = true
-  tracked.socket!.conn.close()
+function newSession(arrival: Position): Tracked {
+  return { stage: { name: 'connecting' }, rooms: new Map(), seen: [], arrival, offset: '' }
 }
 
-/** Whether the item is addressed to a socket with these rooms. A room counts only if it was joined before the item. */
-function isFor(rooms: Session['rooms'], item: Item): boolean {
-  const wasIn = (room: string): boolean => rooms.has(room) && !covers(rooms.get(room)!, item)
-  const { audience } = item
-  return (audience.rooms.length === 0 || audience.rooms.some(wasIn)) && !audience.except.some(wasIn)
+/** Returns how far a returning client has got, from its saved session and the `offset` that it has sent. */
+function seenBy(loaded: LoadedSession, offset: string, parsedOffset: Position): Position[] {
+  const seen = withPosition(loaded.seen, parsedOffset)
+  // If the client has the last event that was sent to it before the session was saved, it has missed nothing up to that
+  // save. So a client that got no events for a long time can still recover.
+  return offset === loaded.offset ? withPosition(seen, loaded.savedAt) : seen
+}
+
+/** Closes the connection and ends the session. The client reconnects, and learns from `recovered` that it has missed events. */
+function interrupt(session: Tracked, socket: Socket): void {
+  session.stage = { name: 'interrupted', socket }
+  socket.conn.close()
 }
