@@ -20,7 +20,7 @@ import { packageRoot } from '../package-root.ts'
 import { readCertificates } from '../../transport/certificates.ts'
 import type { Cli } from '../cli.ts'
 import { CliError, COMMAND, EXIT } from '../failure.ts'
-import { loadNodeConfig } from '../connection.ts'
+import { loadNodeConfig } from '../load-config.ts'
 import { missingPackages, textOf } from '../missing-packages.ts'
 import { facts, inCell } from '../text.ts'
 
