@@ -2,7 +2,8 @@
 import type { NodeHello } from '../protocol/messages.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { type Dialer, EndpointClient } from './client.ts'
-import { LazyClient, type LazyParts } from './lazy-store.ts'
+import type { Assembled } from './lazy-connection.ts'
+import { LazyClient } from './lazy-store.ts'
 import { ReadSpread } from './read-spread.ts'
 import { type RemoteMethodsParts, remoteMethods } from './remote-methods.ts'
 import { type Remote, RemoteStore } from './remote-store.ts'
@@ -39,11 +40,7 @@ export function openLazyClient(parts: ClientParts): Remote {
   })
 }
 
-function assemble(
-  client: EndpointClient,
-  hello: NodeHello,
-  parts: ClientParts,
-): ReturnType<LazyParts['assemble']> {
+function assemble(client: EndpointClient, hello: NodeHello, parts: ClientParts): Assembled {
   const { readDialers, token } = parts
   const reconnect = (): Promise<unknown> | undefined =>
     client.mayLearn ? client.link({ deadlineMs: client.nowMs() + parts.timeoutMs }) : undefined
