@@ -39,7 +39,7 @@ import { membershipPortOf } from './managed/membership-port.ts'
 import type { NodeStorage } from './node-storage.ts'
 import { lockPluginDirectory } from './plugin-directories.ts'
 
-/** A node that is being opened. Components that do not exist yet are undefined. */
+/** A node that is being opened. `host` and `rules` exist only after `hostPortsOf` has returned. */
 export interface OpeningNode {
   readonly clock: Clock
   readonly config: WithContact & {
@@ -49,28 +49,33 @@ export interface OpeningNode {
     readonly cluster?: { readonly name: string } | undefined
   }
   /** What the options of a call are checked against, including the options that plugins add. */
-  readonly rules: CallRules
-  readonly host: {
+  readonly rules: () => CallRules
+  readonly host: () => {
     readonly hooks: Hooks
     readonly isServing: boolean
     scanCheckOf(plugin: string): ScanCheck
   }
   /** Limits the memory that the results of reads may take. */
   readonly reads: ReadBudget
-  readonly storage: NodeStorage | undefined
-  readonly log: StartableLog | undefined
+  readonly late: Readonly<LateParts>
+}
+
+/** The components that open.ts adds while it opens the node. Each is absent until its step has run. */
+export interface LateParts {
+  storage?: NodeStorage | undefined
+  log?: StartableLog | undefined
   /**
    * A new cluster may have to restore a backup, its "first state", before it serves calls. This component tracks that
    * restore. If it is undefined when the plugins are set up, no such restore is pending.
    */
-  readonly firstState: FirstState | undefined
+  firstState?: FirstState | undefined
   /** A wrapper of `log` that makes reads and writes wait until the first state has been restored. */
-  readonly logOfPlugins: ReplicatedLog | undefined
-  readonly node: OpenNode | undefined
+  logOfPlugins?: ReplicatedLog | undefined
+  node?: OpenNode | undefined
   /** The connections of clients in other processes. */
-  readonly sessions: Sessions | undefined
+  sessions?: Sessions | undefined
   /** The history of changes to keys, which watches read. */
-  readonly changeLog: NodeChangeLog | undefined
+  changeLog?: NodeChangeLog | undefined
 }
 
 const ADMIN = [{ permission: 'admin' }] as const
@@ -90,12 +95,12 @@ export function hostPortsOf(
   entropy: Entropy,
   sliceVersion: (plugin: string) => number | undefined,
 ): HostPorts {
-  const { clock, rules } = opening
-  const running = (): OpenNode => present(opening.node)
-  const log = (): StartableLog => present(opening.log)
-  const logOfPlugins = (): ReplicatedLog => opening.logOfPlugins ?? log()
+  const { clock, rules, late } = opening
+  const running = (): OpenNode => present(late.node)
+  const log = (): StartableLog => present(late.log)
+  const logOfPlugins = (): ReplicatedLog => late.logOfPlugins ?? log()
   // Calls accept the option `token` only if a plugin has added it.
-  const hasTokens = (): boolean => rules.pluginOptions.has('token')
+  const hasTokens = (): boolean => rules().pluginOptions.has('token')
   const states = new Map<string, PluginState>()
   // Returns the object through which a plugin uses its space and slice. It is created at the first use.
   const stateOf = (plugin: string): PluginState => {
@@ -105,10 +110,16 @@ export function hostPortsOf(
     const host = {
       dataDir: description.dataDir,
       isTransient: opening.config.definitions[plugin]?.isTransient,
-      isServing: () => opening.host.isServing,
-      checkScan: opening.host.scanCheckOf(plugin),
+      isServing: () => opening.host().isServing,
+      checkScan: opening.host().scanCheckOf(plugin),
     }
-    const state = PluginState.create({ plugin, log: logOfPlugins, rules, sliceVersion: version, host })
+    const state = PluginState.create({
+      plugin,
+      log: logOfPlugins,
+      rules: rules(),
+      sliceVersion: version,
+      host,
+    })
     states.set(plugin, state)
     return state
   }
@@ -135,7 +146,7 @@ export function hostPortsOf(
     // Starts tracing, and emits the events, for a call that does not go through the store, such as a request to a
     // plugin's HTTP route. `by` is the kind of caller to report.
     begin: (called, by) => {
-      const { node } = opening
+      const { node } = late
       const stores = {
         application: node,
         client: node?.[CONTROL].forClients,
@@ -145,7 +156,7 @@ export function hostPortsOf(
     },
     contactMs: (options) => {
       const contactMs =
-        (options?.withoutStalls === true ? opening.log?.silenceMs() : opening.log?.contactMs()) ?? Infinity
+        (options?.withoutStalls === true ? late.log?.silenceMs() : late.log?.contactMs()) ?? Infinity
       return options?.withoutPause === true
         ? Math.max(0, contactMs - contactPauseMs(opening.config))
         : contactMs
@@ -160,13 +171,13 @@ export function hostPortsOf(
     changes: () => {
       // Throws if the node does not run yet.
       running()
-      return present(opening.changeLog)
+      return present(late.changeLog)
     },
     lockDirectory: (dir, pluginLog) =>
       lockPluginDirectory(dir, {
-        storage: present(opening.storage),
+        storage: present(late.storage),
         log: pluginLog,
-        isRunning: opening.node !== undefined,
+        isRunning: late.node !== undefined,
         isSimulated: description.isSimulated === true,
       }),
     endpoint: endpointOf(opening),
@@ -177,35 +188,35 @@ export function hostPortsOf(
         space: stateOf(plugin),
         log: logOfPlugins,
         // `logOfPlugins` waits until the first state is restored, so that restore itself must use the plain `log`.
-        first: opening.firstState && {
-          state: opening.firstState,
-          space: PluginState.create({ plugin, log, rules }),
+        first: late.firstState && {
+          state: late.firstState,
+          space: PluginState.create({ plugin, log, rules: rules() }),
           log,
         },
         clusterName: opening.config.cluster?.name,
         plugins: opening.config.definitions,
-        hooks: () => opening.host.hooks,
+        hooks: () => opening.host().hooks,
         nextId: () => entropy.id(),
-        clusterId: () => opening.storage?.identity.clusterId || undefined,
+        clusterId: () => late.storage?.identity.clusterId || undefined,
         admit: async (operation, token) =>
           running()[CONTROL].forClients[AUTHORIZE_CALL](operation, ADMIN, hasTokens() ? { token } : {}, true),
       }),
-    indexes: (plugin) => pluginIndexes(plugin, logOfPlugins, () => opening.host.hooks),
+    indexes: (plugin) => pluginIndexes(plugin, logOfPlugins, () => opening.host().hooks),
     sliceSettings: (plugin) => activeSlice(log().machine, plugin)?.settings?.value,
     confirmEveryMember: (plugin, { timeoutMs, signal }) =>
-      log().confirmEveryMember(plugin, checkCall(rules, {}, { timeoutMs, signal }, OPTIONS.call)),
+      log().confirmEveryMember(plugin, checkCall(rules(), {}, { timeoutMs, signal }, OPTIONS.call)),
     proposeSlice: (plugin, command, options) => stateOf(plugin).proposeSlice(command, options),
   }
 }
 
 /** Lets a plugin hand over clients' sockets to the node, and count their reads against the node's memory budget. */
-function endpointOf(opening: OpeningNode): EndpointPort {
+function endpointOf({ late, reads }: OpeningNode): EndpointPort {
   return Object.freeze({
     get refusal() {
-      return opening.node?.[CONTROL].refusalOfClients ?? present(opening.sessions).refusal
+      return late.node?.[CONTROL].refusalOfClients ?? present(late.sessions).refusal
     },
-    accept: (socket: Socket) => present(opening.sessions).accept(socket, false),
-    memoryFor: (client: string) => new ReadMemory(opening.reads, client, true),
+    accept: (socket: Socket) => present(late.sessions).accept(socket, false),
+    memoryFor: (client: string) => new ReadMemory(reads, client, true),
   })
 }
 

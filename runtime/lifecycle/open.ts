@@ -1,34 +1,24 @@
 /**
- * Assembles a node from its config, and starts it. This is the only place that knows all components of a node. The
- * public `open` ends up here, in the thread and process that will run the node. So do the command line and the test
- * helpers.
+ * Assembles a node from its config, and starts it. The public `open` ends up here, in the thread and process that will
+ * run the node. So do the command line and the test helpers.
  *
- * `NodeBuilder.open` takes these steps. If one fails, `abandon` closes what has been started.
- * 1. It opens the storage, which locks the data directory.
- * 2. It sets up the plugins in the "host", the object that runs them. After that, no hook can be added.
- * 3. In a cluster, it prepares the connections to the other nodes, the "peers".
- * 4. It recovers the state, and starts the replicated log, which is either Raft or a log in PostgreSQL.
- * 5. It creates the "sessions", which serve clients in other processes, and tells the plugins that the node runs.
- * 6. It opens the local socket for those clients, the "endpoint", and watches for the deletion of the node's files.
+ * `NodeBuilder.open` lists the steps in their order. If one fails, `abandon` closes what has been started.
  *
  * "Ports" are not network ports here. They are the node's dependencies on the outside world, such as the clock and the
- * disk, which tests replace. `autopilot` holds the parts that are needed if a plugin such as `autopilot` adds and removes
- * the cluster's members. A "shared" node (`shared: true`) serves several processes. One of them runs it, and the
- * "succession" decides which one runs it next. A "slice" is a plugin's part of the replicated state machine.
+ * disk, which tests replace.
  */
 import { type StartAct, checkAct } from './accept-loss.ts'
 import { idOf } from '../../engine/helpers/address.ts'
-import { type ResolvedConfig, filesIn, postgresIn, storageKindOf } from '../config/index.ts'
+import { type ResolvedConfig, filesIn, postgresIn } from '../config/index.ts'
 import { withPackages } from '../config/packages/unmet.ts'
 import { type Endpoint, type RepairableEndpoint, openEndpoint } from '../server/socket-server.ts'
 import type { Sessions } from '../server/sessions.ts'
 import { NodeChangeLog } from '../../engine/change-log/change-log.ts'
 import { ConcordError } from '../../core/errors.ts'
-import { MethodRunner, methodsOfPlugins } from '../../engine/plugin-host/client-methods.ts'
 import { valuePlugins } from '../../core/hooks/hooks.ts'
 import type { Machine } from '../../core/machine/index.ts'
-import { PluginHost } from '../../engine/plugin-host/host.ts'
-import { type NodeLog, createLog } from './node-log.ts'
+import { type BaseParts, basePartsOf } from './base-parts.ts'
+import type { Succession } from '../server/succession.ts'
 import type { StartableLog } from '../../engine/node/replicated-log.ts'
 import { emitStatus, nodeListener } from './node-events.ts'
 import {
@@ -40,22 +30,15 @@ import {
   openTransport,
   peersOf,
 } from './node-peers.ts'
-import { ReadRoom, memoryOfProcess } from './memory-limits.ts'
 import type { NodeRun } from './node-run.ts'
 import { sessionsOf } from './node-sessions.ts'
 import { successionOf } from './node-succession.ts'
 import { type NodeStorage, type OpenStorage, openStorage } from './node-storage.ts'
 import { OpenNode } from './embedded-node.ts'
 import { FirstStateLog } from './managed/first-state-log.ts'
-import type { FirstState } from './managed/first-state.ts'
 import { type AutopilotParts, autopilotPartsOf } from './managed/autopilot-parts.ts'
-import { hostPortsOf, present } from './host-ports.ts'
+import { type LateParts, present } from './host-ports.ts'
 import type { Clock, IdentityStore } from '../../engine/ports.ts'
-import type { CallRules } from '../../engine/calls/call-options.ts'
-import { memoryUse } from '../../core/machine/memory-use.ts'
-import { ReadBudget } from '../../engine/calls/read-budget.ts'
-import { addMethodsOfOffPlugins } from '../../engine/calls/store-methods.ts'
-import { type Telemetry, createTelemetry } from '../../core/telemetry.ts'
 import { CONTROL } from '../../engine/calls/internal.ts'
 import type { LogParts, OpenedLog } from './replicated-log/log-parts.ts'
 import { openRaftLog } from './replicated-log/raft-log.ts'
@@ -99,11 +82,11 @@ export async function openResolved(
   act: StartAct = {},
 ): Promise<OpenNode> {
   checkAct(act)
-  const node = new NodeBuilder(config, { ...SYSTEM, ...system }, act)
+  const builder = new NodeBuilder(config, { ...SYSTEM, ...system }, act)
   try {
-    return await outside(() => node.open())
+    return await outside(() => builder.open())
   } catch (error) {
-    await node.abandon()
+    await builder.abandon()
     throw openError(error)
   }
 }
@@ -128,182 +111,162 @@ async function openLog(parts: LogParts): Promise<OpenedLog> {
   return openPostgresLog(parts, postgres)
 }
 
-/** A node that is being opened, with the components that have to be closed if that fails. */
+/** What the steps before the replicated log have produced. */
+interface Prepared {
+  readonly id: string
+  readonly storage: NodeStorage
+  /** The parts that are needed if a plugin such as `autopilot` adds and removes the cluster's members. */
+  readonly autopilot: AutopilotParts
+  /** The connections to the other nodes. Undefined for a single node, and on PostgreSQL. */
+  readonly peers: Peers | undefined
+  /** If several processes share the node, chooses which of them runs it next. */
+  readonly succession: Succession
+}
+
 class NodeBuilder {
-  readonly config: ResolvedConfig
-  readonly clock: Clock
-  readonly telemetry: Telemetry
-  readonly nodeLog: NodeLog
-  readonly host: PluginHost
-  readonly methods: MethodRunner
-  readonly rules: CallRules
-  readonly reads: ReadBudget
-  readonly run: NodeRun | undefined
-  readonly #readRoom: ReadRoom
   readonly #system: OpenPorts
   readonly #act: StartAct
+  readonly #base: BaseParts
+  /** Plugins are set up before most components exist, and find them here later. Only this class adds to it. */
+  readonly #late: LateParts = {}
+  /** Kept for `abandon`. */
+  #peers: Peers | undefined
+  /** Stops the renewal of the certificates for the connections to other nodes. */
   #stopRenewals: (() => void) | undefined
-  storage: NodeStorage | undefined
-  peers: Peers | undefined
-  log: StartableLog | undefined
-  firstState: FirstState | undefined
-  autopilot: AutopilotParts | undefined
-  logOfPlugins: FirstStateLog | undefined
-  node: OpenNode | undefined
-  sessions: Sessions | undefined
-  changeLog: NodeChangeLog | undefined
 
   constructor(config: ResolvedConfig, system: OpenPorts, act: StartAct) {
-    const { node, reads, timeoutMs, log, logger } = config
-    this.config = config
     this.#system = system
     this.#act = act
-    const { clock } = system
-    this.clock = clock
-    this.telemetry = createTelemetry(node.id)
-    this.run = system.run
-    this.nodeLog =
-      system.run?.nodeLog ??
-      createLog({
-        node: node.id,
-        level: log.level,
-        format: log.format,
-        logger,
-        isSimulated: clock !== systemPorts.clock,
-        about: () => this.telemetry.tracer?.logFields(),
-      })
-    const usedBytes = (): number => (this.log === undefined ? 0 : memoryUse(this.log.machine).bytes)
-    this.#readRoom = new ReadRoom(config, memoryOfProcess(), usedBytes)
-    this.reads = new ReadBudget(clock, () => {
-      const isInMemory = this.storage?.changes.isVolatile === true
-      return this.#readRoom.budgetBytes(isInMemory ? (this.changeLog?.sizeBytes ?? 0) : 0)
-    })
-    const pluginOptions = new Map<string, string>()
-    let hasIgnoredToken = false
-    this.rules = {
-      nowMs: () => clock.monotonicMs(),
-      timeoutMs,
-      consistency: reads.consistency,
-      pluginOptions,
-      off: config.offPlugins,
-      onIgnoredToken: () => {
-        if (hasIgnoredToken) return
-        hasIgnoredToken = true
-        const plugin = JSON.stringify(config.tokenPlugin)
-        this.nodeLog.log.warn(
-          `a call has a token, but the plugin ${plugin} is off: tokens are ignored. To check them, turn it on: plugins: { ${plugin}: true }`,
-        )
-      },
-    }
-    const dataDir = (): string | undefined => this.#dataDir
-    const incarnation = (): string | undefined => this.storage?.identity.incarnation
-    const versions = new Map<string, number>()
-    // Add the methods of plugins that are off before the host is created, so that the operations of plugins that are on
-    // take precedence.
-    addMethodsOfOffPlugins(config.offPlugins)
-    this.host = new PluginHost({
-      plugins: Object.entries(config.definitions).map(([name, definition]) => ({
-        definition,
-        options: config.plugins[name] as object,
-      })),
-      known: config.known,
-      ports: hostPortsOf(
-        this,
-        {
-          id: node.id,
-          storage: storageKindOf(config),
-          get dataDir() {
-            return dataDir()
-          },
-          get incarnation() {
-            return incarnation()
-          },
-          verifyDataDir: async () => this.storage?.verify?.(),
-          isSimulated: system.isDiskSimulated === true,
-          restarts: system.run?.restarts,
-        },
-        system.entropy,
-        (plugin) => versions.get(plugin),
-      ),
-      log: this.nodeLog.log,
-      telemetry: this.telemetry,
-      stepTimeoutMs: config.pluginTimeoutMs,
-      stepClock: system.stepClock,
-    })
-    this.methods = new MethodRunner(methodsOfPlugins(Object.values(config.definitions)), {
-      clock,
-      entropy: system.entropy,
-      shutdownMs: config.shutdownMs,
-      logOf: (plugin) => this.nodeLog.log.child({ plugin }),
-    })
-    for (const { name, version, baseVersion } of this.host.slices) versions.set(name, baseVersion ?? version)
-    for (const [option, plugin] of this.host.callOptions) pluginOptions.set(option, plugin)
-  }
-
-  /**
-   * The real path of the data directory, once the storage is open. Undefined if the node has no files that a command or
-   * a plugin could use.
-   */
-  get #dataDir(): string | undefined {
-    return this.#system.isDiskSimulated === true ? undefined : this.storage?.dir
+    this.#base = basePartsOf(config, system, this.#late)
   }
 
   async open(): Promise<OpenNode> {
-    const { config, host, nodeLog, clock, telemetry } = this
-    const { entropy } = this.#system
+    const { config, host, nodeLog } = this.#base
     for (const warning of config.warnings) nodeLog.log.warn(warning)
-    const storage = (this.storage = await this.#system.openStorage(config, this.#system))
-    const { identity, warning } = storage
-    if (warning !== undefined) nodeLog.log.warn(warning)
+
+    // 1. Open the storage, which locks the data directory.
+    const storage = await this.#openStorage()
+    const autopilot = this.#createAutopilot(storage)
+
+    // 2. Set up the plugins. A plugin may write files from its setup on, so the directory must be locked first.
+    await withPackages(config, () => host.setup())
+
+    // 3. Prepare the connections to the other nodes.
+    const id = idOf(storage.identity)
+    const peers = await this.#openPeers(storage, autopilot)
+
+    // 4. Recover the state, and start the replicated log.
+    this.#late.changeLog = this.#createChangeLog(storage)
+    const prepared = { id, storage, autopilot, peers, succession: this.#createSuccession() }
+    const opened = await openLog(this.#logParts(prepared))
+    const node = this.#createNode(prepared, opened.log)
+    await opened.listen?.()
+    this.#startLog(opened.log, node)
+    await this.#join(opened, node)
+
+    // 5. Tell the plugins that the node runs, and prepare to serve clients in other processes.
+    this.#callStartedHook(opened.log)
+    const sessions = this.#createSessions(prepared, opened.log, node)
+    await host.ready()
+    if (peers === undefined) await this.#untilReady(opened.log)
+
+    // 6. Open the local socket for those clients.
+    const endpoint = await this.#openEndpoint(storage, sessions)
+    node[CONTROL].attachSocket(endpoint ?? (await this.#openTemporaryEndpoint(sessions)))
+    this.#watchForDeletedFiles(storage, endpoint)
+    return node
+  }
+
+  /** Closes all components after a failed start. */
+  async abandon(): Promise<void> {
+    const { host, nodeLog } = this.#base
+    this.#stopRenewals?.()
+    if (this.#late.node !== undefined) return this.#late.node.close()
+    await host.close().catch((error: unknown) => nodeLog.log.error({ err: error }, 'plugins failed to close'))
+    await this.#peers?.close().catch((error: unknown) => nodeLog.log.error({ err: error }, 'while closing'))
+    await this.#late.storage?.close(false)
+    await nodeLog.flush()
+  }
+
+  async #openStorage(): Promise<NodeStorage> {
+    const { config, nodeLog } = this.#base
+    const storage = await this.#system.openStorage(config, this.#system)
+    this.#late.storage = storage
+    if (storage.warning !== undefined) nodeLog.log.warn(storage.warning)
     if (storage.unsafe !== undefined) nodeLog.log.warn(storage.unsafe)
-    checkClusterName(identity, config)
+    checkClusterName(storage.identity, config)
+    return storage
+  }
+
+  #createAutopilot(storage: NodeStorage): AutopilotParts {
+    const { config, clock, nodeLog, rules } = this.#base
     const autopilot = autopilotPartsOf({
       config,
       clock,
       stepClock: this.#system.stepClock ?? clock,
       logger: nodeLog.log,
-      rules: this.rules,
-      identity,
+      rules,
+      identity: storage.identity,
       deleteFormerData: () => storage.deleteFormerData?.(),
-      log: () => present(this.log),
+      log: () => present(this.#late.log),
     })
-    this.autopilot = autopilot
-    const firstState = (this.firstState = autopilot.firstState)
-    // Set up the plugins only now that the directory is locked. A plugin may write files from its setup on, and the
-    // directory could have belonged to a running node.
-    await withPackages(config, () => host.setup())
-    const id = idOf(identity)
-    const peers = (this.peers = await this.#openPeers(storage, autopilot))
-    if (firstState?.hasKeepingPlugin === true)
-      peers?.bootstrap.restrict({ obstacle: () => undefined, awaitsState: true })
-    if (peers !== undefined) autopilot.endWatch?.restrict(peers.bootstrap)
-    const retention = storage.changes.isVolatile ? this.#readRoom.bound(host.retention) : host.retention
-    const changeLog = retention && new NodeChangeLog(retention, { clock, store: storage.changes })
-    this.changeLog = changeLog
+    this.#late.firstState = autopilot.firstState
+    return autopilot
+  }
+
+  async #openPeers(storage: NodeStorage, autopilot: AutopilotParts): Promise<Peers | undefined> {
+    const { config, clock, telemetry } = this.#base
+    const { log } = this.#base.nodeLog
+    if (config.cluster === undefined) return undefined
+    const { listen, warning } = await listenAddress(config.cluster, config.sources)
+    if (warning !== undefined) log.warn(warning)
+    const transport = await this.#system.openTransport({ ...config.cluster, listen }, this.#system)
+    this.#stopRenewals = await keepCertificatesCurrent(config, transport, { clock, telemetry, log })
+    const peers = await peersOf(config.cluster, config, storage, transport, log, this.#system, autopilot)
+    this.#peers = peers
+    if (autopilot.firstState?.hasKeepingPlugin === true)
+      peers.bootstrap.restrict({ obstacle: () => undefined, awaitsState: true })
+    autopilot.endWatch?.restrict(peers.bootstrap)
+    return peers
+  }
+
+  /** Creates the history of changes to keys, if a plugin has asked for one. */
+  #createChangeLog({ changes }: NodeStorage): NodeChangeLog | undefined {
+    const { clock, host, readRoom } = this.#base
+    const retention = changes.isVolatile ? readRoom.bound(host.retention) : host.retention
+    return retention && new NodeChangeLog(retention, { clock, store: changes })
+  }
+
+  #createSuccession(): Succession {
+    const { config, clock, host } = this.#base
     const { handOver, isTakeover = false } = this.#system
-    const machine = (): Machine => present(this.log).machine
-    const succession = successionOf({ config, clock, host, machine, handOver, isTakeover })
-    const opened = await openLog({
+    const machine = (): Machine => present(this.#late.log).machine
+    return successionOf({ config, clock, host, machine, handOver, isTakeover })
+  }
+
+  #logParts({ id, storage, autopilot, peers, succession }: Prepared): LogParts {
+    const { config, clock, telemetry, nodeLog, host, description } = this.#base
+    return {
       id,
       config,
       act: this.#act,
       clock,
-      entropy,
+      entropy: this.#system.entropy,
       telemetry,
       logger: nodeLog.log,
       storage,
-      dataDir: this.#dataDir,
+      dataDir: description.dataDir,
       peers,
       endWatch: autopilot.endWatch,
-      changeLog,
+      changeLog: this.#late.changeLog,
       slices: host.slices,
       sliceSettings: host.sliceSettings,
-      objectionOfStandbys: (slice) => succession.objectionTo(slice, this.sessions?.standbys ?? []),
+      objectionOfStandbys: (slice) => succession.objectionTo(slice, this.#late.sessions?.standbys ?? []),
       plugins: host.names,
       valuePlugins: valuePlugins(host.hooks),
       urls: host.urls,
       reports: host.memberReports,
-      run: this.run,
+      run: this.#system.run,
       events: nodeListener({
         id,
         hooks: host.hooks,
@@ -312,69 +275,35 @@ class NodeBuilder {
         peering: peers?.peering,
         configured: config.cluster?.members && Object.keys(config.cluster.members),
         hasElections: postgresIn(config) === undefined,
-        node: () => this.node,
+        node: () => this.#late.node,
       }),
-    })
-    const log = (this.log = opened.log)
-    this.logOfPlugins = firstState && new FirstStateLog(firstState, log, config.limits.queueBytes)
-    const node = (this.node = new OpenNode(this, log, storage, id))
-    this.run?.created(node)
-    if (config.cluster !== undefined) recordClusterName(identity, config.cluster.name, node)
-    await opened.listen?.()
-    log.start()
-    firstState?.start()
-    void node.closed.then(this.#stopRenewals)
-    emitStatus(log, clock, telemetry, node.closed)
-    await this.#join(opened, node)
-    host.hooks.started.call({
-      appliedIndex: log.machine.appliedIndex,
-      revision: log.machine.revision,
-      ...(this.run?.after && { restartedAfter: this.run.after }),
-    })
-    const sessions = (this.sessions = sessionsOf({
-      config,
-      clock,
-      host,
-      methods: this.methods.owners,
-      log: nodeLog.log,
-      telemetry: this.telemetry,
-      node,
-      reads: this.reads,
-      machine,
-      contactMs: () => log.contactMs(),
-      isReady: () => log.readiness.state === 'ready',
-      clusterId: () => storage.identity.clusterId || undefined,
-      firstState,
-      succession,
-    }))
-    node[CONTROL].attach(sessions)
-    await host.ready()
-    if (peers === undefined) await this.#untilReady(log)
-    const endpoint = await this.#openEndpoint(storage, sessions)
-    node[CONTROL].attachSocket(endpoint ?? (await this.#openTemporaryEndpoint(sessions)))
-    storage.watch?.(endpoint === undefined ? [] : [endpoint], (files, error) => {
-      if (error === undefined)
-        nodeLog.log.warn(`another process deleted ${files}; the node has created them again`)
-      else
-        nodeLog.log.error(
-          { err: error },
-          `another process deleted ${files}; the node cannot create them again`,
-        )
-    })
+    }
+  }
+
+  #createNode(prepared: Prepared, replicatedLog: StartableLog): OpenNode {
+    const { config } = this.#base
+    const { run } = this.#system
+    const { firstState } = prepared.autopilot
+    this.#late.log = replicatedLog
+    this.#late.logOfPlugins =
+      firstState && new FirstStateLog(firstState, replicatedLog, config.limits.queueBytes)
+    const node = new OpenNode(
+      { ...this.#base, ...prepared, firstState, run },
+      replicatedLog,
+      prepared.storage,
+      prepared.id,
+    )
+    this.#late.node = node
+    run?.created(node)
+    if (config.cluster !== undefined) recordClusterName(prepared.storage.identity, config.cluster.name, node)
     return node
   }
 
-  /**
-   * Waits up to `READY_MS` for a node without peers to become ready. Its plugins, or PostgreSQL, may delay that. If it
-   * takes longer, the start goes on, and the node's status says what it waits for.
-   */
-  async #untilReady(log: StartableLog): Promise<void> {
-    try {
-      await log.readiness.wait({ deadlineMs: log.nowMs() + READY_MS, signal: this.run?.signal })
-    } catch (error) {
-      this.run?.signal.throwIfAborted()
-      if (!ConcordError.is(error) || error.code !== 'NOT_READY') throw error
-    }
+  #startLog(log: StartableLog, node: OpenNode): void {
+    log.start()
+    this.#late.firstState?.start()
+    void node.closed.then(this.#stopRenewals)
+    emitStatus(log, this.#base.clock, this.#base.telemetry, node.closed)
   }
 
   /**
@@ -382,7 +311,7 @@ class NodeBuilder {
    * node is closed to end the wait.
    */
   async #join(opened: OpenedLog, node: OpenNode): Promise<void> {
-    const signal = this.run?.signal
+    const signal = this.#system.run?.signal
     const giveUp = (): void => void node.close()
     signal?.throwIfAborted()
     signal?.addEventListener('abort', giveUp)
@@ -394,18 +323,41 @@ class NodeBuilder {
     signal?.throwIfAborted()
   }
 
-  async #openPeers(storage: NodeStorage, autopilot: AutopilotParts): Promise<Peers | undefined> {
-    const { config, clock, telemetry } = this
-    if (config.cluster === undefined) return undefined
-    const { listen, warning } = await listenAddress(config.cluster, config.sources)
-    if (warning !== undefined) this.nodeLog.log.warn(warning)
-    const transport = await this.#system.openTransport({ ...config.cluster, listen }, this.#system)
-    this.#stopRenewals = await keepCertificatesCurrent(config, transport, {
-      clock,
-      telemetry,
-      log: this.nodeLog.log,
+  #callStartedHook({ machine }: StartableLog): void {
+    const event = { appliedIndex: machine.appliedIndex, revision: machine.revision }
+    const restartedAfter = this.#system.run?.after
+    this.#base.host.hooks.started.call(restartedAfter === undefined ? event : { ...event, restartedAfter })
+  }
+
+  #createSessions({ storage, autopilot, succession }: Prepared, log: StartableLog, node: OpenNode): Sessions {
+    const sessions = sessionsOf({
+      ...this.#base,
+      methods: this.#base.methods.owners,
+      log: this.#base.nodeLog.log,
+      node,
+      machine: () => log.machine,
+      contactMs: () => log.contactMs(),
+      isReady: () => log.readiness.state === 'ready',
+      clusterId: () => storage.identity.clusterId || undefined,
+      firstState: autopilot.firstState,
+      succession,
     })
-    return peersOf(config.cluster, config, storage, transport, this.nodeLog.log, this.#system, autopilot)
+    this.#late.sessions = sessions
+    node[CONTROL].attach(sessions)
+    return sessions
+  }
+
+  /**
+   * Waits up to `READY_MS` for a node without peers to become ready. Its plugins, or PostgreSQL, may delay that. If it
+   * takes longer, the start goes on, and the node's status says what it waits for.
+   */
+  async #untilReady(log: StartableLog): Promise<void> {
+    try {
+      await log.readiness.wait({ deadlineMs: log.nowMs() + READY_MS, signal: this.#system.run?.signal })
+    } catch (error) {
+      this.#system.run?.signal.throwIfAborted()
+      if (!ConcordError.is(error) || error.code !== 'NOT_READY') throw error
+    }
   }
 
   /**
@@ -416,40 +368,35 @@ class NodeBuilder {
     { dir, verify }: NodeStorage,
     sessions: Sessions,
   ): Promise<RepairableEndpoint | undefined> {
-    const { file, mode } = this.config
+    const { file, mode } = this.#base.config
     if (dir === undefined) return undefined
     return this.#system.openEndpoint?.({
       dir,
       verify,
       sessions,
       from: { config: file ?? null, mode: mode ?? null },
-      log: this.nodeLog.log,
+      log: this.#base.nodeLog.log,
       clock: this.#system.clock,
     })
   }
 
   /** Opens the socket of a node on PostgreSQL, which has no data directory. The command line finds it by the config. */
   async #openTemporaryEndpoint(sessions: Sessions): Promise<Endpoint | undefined> {
-    const postgres = postgresIn(this.config)
+    const postgres = postgresIn(this.#base.config)
     if (postgres === undefined || this.#system.openEndpoint === undefined) return undefined
     const { openTemporaryEndpoint } = await import('./temporary-endpoint.ts')
-    const { file = null, mode = null } = this.config
-    const options = { sessions, from: { config: file, mode }, log: this.nodeLog.log }
-    return openTemporaryEndpoint(postgres, options, this.clock)
+    const { file = null, mode = null } = this.#base.config
+    const options = { sessions, from: { config: file, mode }, log: this.#base.nodeLog.log }
+    return openTemporaryEndpoint(postgres, options, this.#system.clock)
   }
 
-  /** Closes all components after a failed start. */
-  async abandon(): Promise<void> {
-    this.#stopRenewals?.()
-    if (this.node !== undefined) return this.node.close()
-    await this.host
-      .close()
-      .catch((error: unknown) => this.nodeLog.log.error({ err: error }, 'plugins failed to close'))
-    await this.peers
-      ?.close()
-      .catch((error: unknown) => this.nodeLog.log.error({ err: error }, 'while closing'))
-    await this.storage?.close(false)
-    await this.nodeLog.flush()
+  /** Has the storage create the node's files and its socket again, if another process deletes them. */
+  #watchForDeletedFiles(storage: NodeStorage, endpoint: RepairableEndpoint | undefined): void {
+    const { log } = this.#base.nodeLog
+    storage.watch?.(endpoint === undefined ? [] : [endpoint], (files, error) => {
+      if (error === undefined) log.warn(`another process deleted ${files}; the node has created them again`)
+      else log.error({ err: error }, `another process deleted ${files}; the node cannot create them again`)
+    })
   }
 }
 

@@ -8,8 +8,8 @@ import { BEGIN_OTHER, CONTROL } from '../../../engine/calls/internal.ts'
 import type { OpenNode } from '../embedded-node.ts'
 
 interface Opening {
-  readonly rules: CallRules
-  readonly node: OpenNode | undefined
+  readonly rules: () => CallRules
+  readonly late: { readonly node?: OpenNode | undefined }
 }
 
 /** An operation of `db.cluster`, and the id of its member. */
@@ -19,14 +19,14 @@ type Move = readonly [operation: string, member: string]
 export function membershipPortOf(opening: Opening, log: () => StartableLog): MembershipControl {
   const autopilot = (): AutopilotMembership => log().autopilot!
   const deadlineOf = (options: MembershipCallOptions | undefined): CallDeadline =>
-    checkCall(opening.rules, {}, options, OPTIONS.call)
+    checkCall(opening.rules(), {}, options, OPTIONS.call)
 
   /** A refused step has changed nothing, and a policy may repeat it many times a second: it is not reported. */
   async function reported(work: Promise<void>, moves: () => readonly Move[]): Promise<void> {
     const report = (outcome: { readonly error?: unknown }): void => {
       for (const [operation, target] of moves()) {
         const called = { name: `cluster.${operation}`, effect: 'cluster', actor: undefined, target } as const
-        opening.node?.[CONTROL].forPlugins[BEGIN_OTHER](called)?.ended(outcome)
+        opening.late.node?.[CONTROL].forPlugins[BEGIN_OTHER](called)?.ended(outcome)
       }
     }
     try {
