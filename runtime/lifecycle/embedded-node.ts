@@ -1,73 +1,37 @@
 /**
  * The object that represents a running node in the node's own thread. `Concord` is its public type, and `OpenNode`
- * implements it. open.ts builds the node's components, and passes them to the constructor. The application gets this
- * object from `open`, unless the node can be replaced or runs elsewhere. In those cases, `open` returns a handle.
+ * implements it from the components that open.ts has built. The application gets this object from `open`, unless the
+ * node can be replaced or runs elsewhere. In those cases, `open` returns a "handle", which forwards to the node.
  *
  * `OpenNode` inherits the store's methods, such as `get` and `put`, from `Kv`. It adds what concerns the node itself:
- * `ready`, events, the services of plugins, and `close`. It also assembles the result of `status()`. What Concord's own
- * code needs beyond that is in `NodeControl`, which a symbol hides from applications.
- *
- * The constructor creates a `Kv` for each of three kinds of caller: the application (the `OpenNode` itself), plugins,
- * and clients in other processes. All three use the same replicated log. They differ mainly in the caller that they
- * name, in how they order calls, and in whether they refuse calls once the node closes.
- *
- * This file also keeps a node whose config omits the plugin `auth` from serving a cluster that has access tokens. See
- * `#authRefusal`.
- *
- * Terms: the "host" runs the plugins. The "machine" is the replicated state machine, which holds the data. A "session"
- * is the node's side of a client's connection. A "handle" is an object that the application holds in place of the node,
- * so that the node can be replaced behind it.
+ * `ready`, events, the services of plugins, and `close`. What Concord's own code needs beyond that is in `NodeControl`,
+ * which a symbol hides from applications.
  */
 import type { Socket } from 'node:net'
-import { IN_DOUBT } from './accept-loss.ts'
 import { type CallRules, OPTIONS, checkCall } from '../../engine/calls/call-options.ts'
 import { Listeners } from '../../engine/helpers/listeners.ts'
 import { describe } from '../../core/base/arguments.ts'
-import { type ResolvedConfig, describeStore, filesIn, postgresIn, unsafeSettings } from '../config/index.ts'
+import { type ResolvedConfig, postgresIn } from '../config/index.ts'
 import { restartReasonOf } from '../config/storage.ts'
-import { CallEvents } from '../../engine/calls/call-events.ts'
-import { AccessMonitor } from '../../engine/calls/access-monitor.ts'
-import { Admission } from '../../engine/calls/admission.ts'
-import { holdingAnswers } from '../../engine/calls/write/held-answers.ts'
-import { OrderWarnings } from '../../engine/plugin-host/operations/order-warnings.ts'
-import { UnfinishedCalls } from '../../engine/calls/unfinished-calls.ts'
-import { CallOrder } from '../../engine/calls/order/call-order.ts'
-import { KeyLocks } from '../../engine/calls/txn/key-locks.ts'
+import type { OrderWarnings } from '../../engine/plugin-host/operations/order-warnings.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { NodeEvents } from '../../core/api/hook-events.ts'
 import { Kv } from '../../engine/calls/kv.ts'
-import { OperationCalls } from '../../engine/plugin-host/operations/operation-calls.ts'
 import type { ReadBudget } from '../../engine/calls/read-budget.ts'
-import { OpenReaders } from '../../engine/calls/scan/open-readers.ts'
-import { CatchUpLog } from './replicated-log/catch-up-log.ts'
-import { FirstStateLog } from './managed/first-state-log.ts'
 import type { FirstState } from './managed/first-state.ts'
-import {
-  type Machine,
-  activeSlice,
-  createBudget,
-  find,
-  openAt,
-  pluginSpace,
-  stateHash,
-} from '../../core/machine/index.ts'
-import type { CallDeadline, StartableLog } from '../../engine/node/replicated-log.ts'
-import { memoryQuotaWarning } from '../../engine/node/quota-reports.ts'
+import { NodeCalls } from './node-calls.ts'
 import type { NodeRun } from './node-run.ts'
-import type { NodeStorage } from './node-storage.ts'
-import { type BuiltParts, Shutdown } from './shutdown.ts'
-import { memoryLimits, memoryOfProcess } from './memory-limits.ts'
+import { Shutdown, type ShutdownParts } from './shutdown.ts'
 import type { MethodRunner } from '../../engine/plugin-host/client-methods.ts'
 import type { PluginHost } from '../../engine/plugin-host/host.ts'
-import type { DeclaredMetric, Log, Plugin, PluginName, ServiceOf, StatusReader } from '../../engine/plugin.ts'
+import type { DeclaredMetric, Log, Plugin, PluginName, ServiceOf } from '../../engine/plugin.ts'
 import type { LocalReads, Store } from '../../engine/api/store.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
 import type { CallOptions } from '../../core/api/types.ts'
-import type { Closed, Status } from '../../core/api/status.ts'
+import type { Closed } from '../../core/api/status.ts'
 import type { EndpointNode } from '../server/methods.ts'
 import type { Endpoint } from '../server/socket-server.ts'
 import type { Sessions } from '../server/sessions.ts'
-import { VERSION } from '../../engine/helpers/version.ts'
 import { CONTROL, FOR_ANOTHER_CALLER } from '../../engine/calls/internal.ts'
 
 /** The events of `db.on`. */
@@ -144,7 +108,11 @@ export interface Concord extends Store, AsyncDisposable {
 }
 
 /** The components of a node, which open.ts has built. */
-export interface NodeParts extends BuiltParts {
+export interface NodeParts extends Omit<
+  ShutdownParts,
+  'operations' | 'unfinished' | 'closeReaders' | 'onStopping' | 'onStopped'
+> {
+  readonly id: string
   readonly rules: CallRules
   readonly reads: ReadBudget
   readonly telemetry: Telemetry
@@ -233,154 +201,56 @@ export interface NodeControl {
 
 export class OpenNode extends Kv implements Concord {
   readonly closed: Promise<Closed>
-  readonly #control: NodeControl
   readonly #parts: NodeParts
-  /** The name of the plugin that holds the access tokens (`auth`), if the config turns it neither on nor off. */
-  readonly #forgottenPlugin: string | undefined
-  readonly #readers: OpenReaders
-  readonly #events: CallEvents
-  readonly #replicatedLog: StartableLog
-  readonly #catchUpLog: CatchUpLog | undefined
-  readonly #storage: NodeStorage
-  readonly #listeners: Listeners<ConcordEvents>
+  readonly #calls: NodeCalls
   readonly #shutdown: Shutdown
-  #hasLoggedRefusal = false
+  readonly #listeners: Listeners<ConcordEvents>
+  readonly #control: NodeControl
 
-  constructor(parts: NodeParts, replicatedLog: StartableLog, storage: NodeStorage, id: string) {
-    const { config, host, rules, firstState } = parts
-    const { tokenPlugin } = config
-    const isForgotten = tokenPlugin !== undefined && config.plugins[tokenPlugin] === undefined
-    const events = new CallEvents(parts.telemetry, rules.nowMs)
-    const orderWarnings = new OrderWarnings(parts.nodeLog.log)
-    const operations = new OperationCalls(host.operations, events, parts.clock, parts.reads, orderWarnings)
-    const unfinished = new UnfinishedCalls()
-    const iterators = createBudget(config.limits.iteratorBytes)
-    const isOnPostgres = postgresIn(config) !== undefined
-    const hasOthers = config.cluster !== undefined || isOnPostgres
-    const authRefusal = isForgotten && hasOthers ? () => this.#authRefusal() : undefined
-    host.hooks.records.declare(config.records, (key) => storedValue(replicatedLog.machine, key))
-    const admission = new Admission(
-      host.hooks,
-      () => replicatedLog.machine,
-      config.limits.queueBytes,
-      replicatedLog.replay,
-      config.use,
-      authRefusal && {
-        refusal: authRefusal,
-        catchUp: (deadline) => this.#catchUpLog?.catchUp(deadline),
-        tryToCatchUp: (deadline) => this.#catchUpLog?.tryToCatchUp(deadline),
-      },
-    )
-    const mayLackPlugin = authRefusal !== undefined || config.cluster !== undefined
-    const { queueBytes } = config.limits
-    const catchUpLog =
-      (firstState && new FirstStateLog(firstState, replicatedLog, queueBytes, authRefusal)) ??
-      (mayLackPlugin ? new CatchUpLog(replicatedLog, queueBytes, authRefusal, isOnPostgres) : undefined)
-    if (storage.identity.formerClusterId !== undefined && storage.identity.clusterId === '')
-      catchUpLog?.holdEventualReads()
-    const shared = {
-      log: catchUpLog ?? replicatedLog,
-      clock: parts.clock,
-      admission,
-      monitor: new AccessMonitor(parts.clock, admission),
-      rules,
-      events,
-      operations,
-      methods: parts.methods,
-      iterators,
-      keyLocks: new KeyLocks(parts.clock),
-      localRefusal: firstState && (() => firstState.refusal),
-      stepRefusal: () => this.#authRefusal(),
-      hold: holdingAnswers(host.holds),
-      status: (reader: StatusReader) => this.#status(id, reader),
-      leave: async (call: CallDeadline) => {
-        const catchingUp = replicatedLog.autopilot && admission.gate?.tryToCatchUp(call)
-        if (catchingUp !== undefined) await catchingUp
-        return this.#shutdown.departure.leave(call)
-      },
-    }
-    const reachLog = async (): Promise<unknown> =>
-      replicatedLog.readPoint('strong', 0, { deadlineMs: rules.nowMs() + rules.timeoutMs })
-    // Writes that wait for their turn may hold twice `queueBytes`, because their arguments take more memory than the
-    // commands that are encoded from them.
-    const order = new CallOrder(parts.clock, 2 * queueBytes, {
-      reachLog,
-      hasPostponedWrites: (lane) => admission.postponedWrites.hasWritesIn(lane),
-    })
-    super({ ...shared, unfinished, refusal: () => this.#refusal() }, order)
-    const forPlugins = new Kv({
-      ...shared,
-      rules: { ...rules, caller: 'plugin' },
-      refusal: () => this.#authRefusal(),
-    })
-    const forClients = new Kv(
-      {
-        ...shared,
-        rules: { ...rules, caller: 'client' },
-        unfinished,
-        refusal: () => this.#refusal(),
-      },
-      order.another(),
-    )
-    this.#control = OpenNode.#controlOf(this, forPlugins, withVerbs(forClients, host), orderWarnings)
-    const limits = memoryLimits(config, memoryOfProcess())
-    this.#readers = new OpenReaders(parts.clock, iterators, () => replicatedLog.machine, limits)
-    this.#parts = parts
-    this.#listeners = nodeListeners(parts.nodeLog.log)
-    this.#forgottenPlugin = isForgotten ? tokenPlugin : undefined
-    this.#events = events
-    this.#replicatedLog = replicatedLog
-    this.#catchUpLog = catchUpLog
-    this.#storage = storage
-    this.#shutdown = new Shutdown({
+  constructor(parts: NodeParts) {
+    const { config, host, replicatedLog, firstState } = parts
+    const listeners = nodeListeners<ConcordEvents>(parts.nodeLog.log)
+    const calls = new NodeCalls(parts)
+    const shutdown = new Shutdown({
       ...parts,
-      replicatedLog,
-      storage,
-      operations,
-      unfinished,
-      onStopping: (ending) => {
-        if (parts.run?.stopping(this, ending) !== true) return false
-        // The node will be replaced. If several processes share it (the option `shared`), this event tells the handles.
-        // Otherwise the class that restarts the node, `Restarter`, gives its handle an event of its own.
-        const reason = restartReasonOf(config, ending.error)
-        if (reason !== undefined) this.#listeners.emitLater('restart', { reason, error: ending.error! })
-        return true
-      },
-      closeReaders: () => {
-        this.#readers.close()
-        shared.monitor.close()
-      },
-      onStopped: (ending) => this.#listeners.emit('stopped', ending),
+      operations: calls.operations,
+      unfinished: calls.unfinished,
+      closeReaders: () => calls.closeReaders(),
+      onStopping: (ending) => this.#offerRestart(ending),
+      onStopped: (ending) => listeners.emit('stopped', ending),
     })
-    this.closed = this.#shutdown.closed
+    const storeParts = calls.storeParts(shutdown)
+    super(storeParts.application, calls.order)
+    this.closed = shutdown.closed
+    this.#parts = parts
+    this.#calls = calls
+    this.#shutdown = shutdown
+    this.#listeners = listeners
+    this.#control = this.#createControl({
+      forPlugins: new Kv(storeParts.plugins),
+      forClients: withVerbs(new Kv(storeParts.clients, calls.order.another()), host),
+    })
     replicatedLog.readiness.owner = {
       awaitedState: () => firstState?.waitsFor ?? awaitedToken(config, host),
       onFirstReady: () => {
-        this.#catchUpLog?.caughtUp()
-        this.#listeners.emit('ready', { revision: replicatedLog.machine.revision })
+        calls.catchUpLog?.caughtUp()
+        listeners.emit('ready', { revision: replicatedLog.machine.revision })
       },
     }
   }
 
   async ready(options?: CallOptions): Promise<void> {
-    const call = checkCall(this.#parts.rules, {}, options, OPTIONS.call)
+    const { rules, replicatedLog } = this.#parts
+    const call = checkCall(rules, {}, options, OPTIONS.call)
     try {
-      await this.#replicatedLog.readPoint('strong', 0, call)
+      await replicatedLog.readPoint('strong', 0, call)
     } catch (error) {
-      if (ConcordError.is(error) && error.code === 'TIMEOUT')
-        throw this.#replicatedLog.readiness.notReady(error)
-      if (!ConcordError.is(error) || error.code !== 'NO_LEADER') throw error
-      if (postgresIn(this.#parts.config) !== undefined)
-        throw new ConcordError('NOT_READY', error.message, { cause: error })
-      const { waitsFor } = this.#replicatedLog.status()
-      const standing = this.#storage.identity.clusterId === '' ? 'belongs to no cluster yet, and ' : ''
-      const detail = waitsFor === null ? '' : `: this node ${standing}waits for ${waitsFor}`
-      throw new ConcordError('NOT_READY', `no leader is known in time${detail}`, { cause: error })
+      throw asNotReady(error, this.#parts)
     }
-    await this.#replicatedLog.readiness.wait(call)
+    await replicatedLog.readiness.wait(call)
     // Wait until the plugins' cluster-wide options are in effect, but ignore a failure. The node works without these
     // options, the reason is logged, and the leader tries again.
-    await this.#replicatedLog.configureSlices(call).catch(() => undefined)
+    await replicatedLog.configureSlices(call).catch(() => undefined)
   }
 
   plugin<R extends PluginName | Plugin>(ref: R): ServiceOf<R> {
@@ -390,7 +260,7 @@ export class OpenNode extends Kv implements Concord {
   on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void {
     checkListener(event, fn)
     const missed =
-      event === 'ready' && this.#replicatedLog.readiness.wasReady
+      event === 'ready' && this.#parts.replicatedLog.readiness.wasReady
         ? { revision: this.#control.appliedRevision }
         : undefined
     return this.#listeners.add(event, fn, missed as ConcordEvents[E] | undefined)
@@ -408,130 +278,80 @@ export class OpenNode extends Kv implements Concord {
     return this.#control
   }
 
-  static #controlOf(
-    node: OpenNode,
-    forPlugins: Kv,
-    forClients: EndpointNode,
-    orderWarnings: OrderWarnings,
-  ): NodeControl {
+  #createControl(stores: Pick<NodeControl, 'forPlugins' | 'forClients'>): NodeControl {
+    const { host, rules, telemetry, replicatedLog, storage } = this.#parts
+    const calls = this.#calls
+    const shutdown = this.#shutdown
     return {
-      orderWarnings,
-      forPlugins,
-      asApplication: node[FOR_ANOTHER_CALLER](false),
-      forClients,
+      ...stores,
+      asApplication: this[FOR_ANOTHER_CALLER](false),
+      orderWarnings: calls.orderWarnings,
+      rules,
+      telemetry,
       get refusalOfClients() {
-        return node.#authRefusal()
+        return calls.tokenGuard.refusal()
       },
       get callsUnderWay() {
-        return node.#events.underWay
+        return calls.events.underWay
       },
       get pluginMetrics() {
-        return node.#parts.host.metrics.all
+        return host.metrics.all
       },
       get appliedRevision() {
-        return node.#replicatedLog.machine.revision
+        return replicatedLog.machine.revision
       },
       get streamRevision() {
-        return node.#replicatedLog.replay?.isOver === false ? undefined : this.appliedRevision
+        return replicatedLog.replay?.isOver === false ? undefined : this.appliedRevision
       },
       get socketPath() {
-        return node.#shutdown.endpoint?.path
+        return shutdown.endpoint?.path
       },
       get clusterId() {
-        return node.#storage.identity.clusterId
+        return storage.identity.clusterId
       },
-      get rules() {
-        return node.#parts.rules
+      isResumable: (name) => host.operations.get(name)?.operation.resumable === true,
+      closeWith: (methods) => shutdown.close(methods),
+      attach: (sessions) => shutdown.attach(sessions),
+      attachSocket: (endpoint) => shutdown.attachSocket(endpoint),
+      acceptApplication: (socket) => {
+        shutdown.sessions!.accept(socket, true, withVerbs(this.with({}), host))
       },
-      get telemetry() {
-        return node.#parts.telemetry
+      stateReplaced: () => calls.readers.replaced(),
+      emitLeader: (event) => {
+        host.hooks.leader.call(event)
+        this.#listeners.emit('leader', event)
       },
-      isResumable: (name) => node.#parts.host.operations.get(name)?.operation.resumable === true,
-      closeWith: (methods) => node.#shutdown.close(methods),
-      attach: (sessions) => node.#shutdown.attach(sessions),
-      attachSocket: (endpoint) => node.#shutdown.attachSocket(endpoint),
-      acceptApplication(socket) {
-        node.#shutdown.sessions!.accept(socket, true, withVerbs(node.with({}), node.#parts.host))
+      emitStall: (event) => {
+        host.hooks.stall.call(event)
+        this.#listeners.emit('stall', event)
       },
-      stateReplaced: () => node.#readers.replaced(),
-      emitLeader: (event) => node.#emitLeader(event),
-      emitStall(event) {
-        node.#parts.host.hooks.stall.call(event)
-        node.#listeners.emit('stall', event)
-      },
-      stop: (ending) => node.#shutdown.stop(ending),
+      stop: (ending) => shutdown.stop(ending),
     }
   }
 
-  #emitLeader(event: ConcordEvents['leader']): void {
-    this.#parts.host.hooks.leader.call(event)
-    this.#listeners.emit('leader', event)
+  /** Tells the code that restarts nodes that this one stops. Returns true if a new node follows. */
+  #offerRestart(ending: Closed): boolean {
+    const { config, run } = this.#parts
+    if (run?.stopping(this, ending) !== true) return false
+    // If several processes share the node (the option `shared`), this event tells the handles. Otherwise the class that
+    // restarts the node, `Restarter`, gives its handle an event of its own.
+    const { error } = ending
+    const reason = restartReasonOf(config, error)
+    if (reason !== undefined && error !== undefined) this.#listeners.emitLater('restart', { reason, error })
+    return true
   }
+}
 
-  #refusal(): Error | undefined {
-    return this.#shutdown.refusal ?? this.#authRefusal()
-  }
-
-  /**
-   * Returns the error with which calls are refused if the cluster has access tokens, but this node's config omits their
-   * plugin. The node would otherwise serve the protected data to anyone. It still votes and applies the log.
-   */
-  #authRefusal(): ConcordError | undefined {
-    const plugin = this.#forgottenPlugin
-    if (plugin === undefined || !this.#hasTokens(plugin)) return undefined
-    const message = `this cluster has tokens, but plugins.${plugin} is not on here, so this node refuses its clients: turn it on, or set plugins: { ${plugin}: false } to serve clients without tokens`
-    if (!this.#hasLoggedRefusal) this.#parts.nodeLog.log.error(message)
-    this.#hasLoggedRefusal = true
-    return new ConcordError('UNSUPPORTED', message)
-  }
-
-  #hasTokens(plugin: string): boolean {
-    return (pluginSpace(this.#replicatedLog.machine, plugin)?.count ?? 0) > 0
-  }
-
-  /**
-   * Returns the line of `status().unsafe` for a node that has explicitly turned `auth` off in a cluster with tokens.
-   */
-  #unauthenticatedClients(): string[] {
-    const { plugins, tokenPlugin } = this.#parts.config
-    if (tokenPlugin === undefined || plugins[tokenPlugin] !== false || !this.#hasTokens(tokenPlugin))
-      return []
-    return [`plugins.${tokenPlugin}: false: this cluster has tokens, but clients of this node need none`]
-  }
-
-  #status(id: string, reader: StatusReader): Status {
-    const { config, host } = this.#parts
-    const { name, incarnation, clusterId } = this.#storage.identity
-    const { machine } = this.#replicatedLog
-    const { firstState } = this.#parts
-    const log = this.#replicatedLog.status()
-    return {
-      ...log,
-      node: { id, name, incarnation },
-      clusterId,
-      version: VERSION,
-      clusterTime: machine.clusterTime,
-      revision: machine.revision,
-      keys: machine.users.count,
-      settings: { ...machine.settings },
-      stateHash: { hash: stateHash(machine), index: machine.appliedIndex },
-      unsafe: [
-        ...unsafeSettings(config),
-        ...(this.#storage.unsafe === undefined ? [] : [this.#storage.unsafe]),
-        ...(this.#replicatedLog.unsafe ?? []),
-        ...host.unsafe.flatMap((line) => line() ?? []),
-        ...(firstState?.unsafe ?? []),
-        ...this.#unauthenticatedClients(),
-        ...(log.ready ? inactivePlugins(config, machine) : []),
-        ...currentProblems(this.#replicatedLog, this.#storage.log.isOutOfFiles === true),
-        ...[memoryQuotaWarning(log.memory) ?? []].flat(),
-      ],
-      plugins: host.names,
-      reports: Object.fromEntries([...host.reports].map(([plugin, report]) => [plugin, report(reader)])),
-      lastError: this.#shutdown.failure ?? this.#storage.identity.failure ?? null,
-      storage: storageStatus(config),
-    }
-  }
+/** Turns a timeout or a missing leader into the `NOT_READY` of `ready()`. Returns any other error as it is. */
+function asNotReady(error: unknown, { config, replicatedLog, storage }: NodeParts): unknown {
+  if (!ConcordError.is(error)) return error
+  if (error.code === 'TIMEOUT') return replicatedLog.readiness.notReady(error)
+  if (error.code !== 'NO_LEADER') return error
+  if (postgresIn(config) !== undefined) return new ConcordError('NOT_READY', error.message, { cause: error })
+  const { waitsFor } = replicatedLog.status()
+  const standing = storage.identity.clusterId === '' ? 'belongs to no cluster yet, and ' : ''
+  const detail = waitsFor === null ? '' : `: this node ${standing}waits for ${waitsFor}`
+  return new ConcordError('NOT_READY', `no leader is known in time${detail}`, { cause: error })
 }
 
 /**
@@ -555,36 +375,3 @@ const withVerbs = (store: Kv, host: PluginHost): EndpointNode =>
     runCommand: (name, call) => host.runCommand(name, call),
     describeVerbs: () => host.describeVerbs(),
   })
-
-const FULL = 'the volume of storage.dir is full: new writes are refused until there is space for the log'
-const OUT_OF_FILES = 'too many files are open (ulimit -n): new writes are refused until some are closed'
-
-/** Returns the lines of `status().unsafe` for problems with the log's storage that may go away again. */
-const currentProblems = ({ isFull, isTailInDoubt }: StartableLog, isOutOfFiles: boolean): string[] => [
-  ...(isFull ? [isOutOfFiles ? OUT_OF_FILES : FULL] : []),
-  ...(isTailInDoubt ? [IN_DOUBT] : []),
-]
-
-function storedValue({ users }: Machine, key: string): unknown {
-  const slot = find(users, key)
-  return slot === -1 ? undefined : openAt(users, slot)
-}
-
-/** Returns a line of `status().unsafe` for each plugin that every member must run, but that is not active. */
-const inactivePlugins = ({ definitions }: ResolvedConfig, machine: Machine): string[] =>
-  Object.values(definitions)
-    .filter(({ name, everyMember }) => everyMember === true && activeSlice(machine, name) === undefined)
-    .map(
-      ({ name }) =>
-        `plugins.${name}: it is not active and changes no writes, because not every member runs it yet, or it was retired`,
-    )
-
-function storageStatus(config: ResolvedConfig): Status['storage'] {
-  const postgres = postgresIn(config)
-  if (postgres !== undefined)
-    return { kind: 'postgres', dir: null, fsync: 'always', location: describeStore(postgres) }
-  const files = filesIn(config)
-  return files === undefined
-    ? { kind: 'memory', dir: null, fsync: 'never' }
-    : { kind: 'file', dir: files.dir, fsync: files.fsync }
-}

@@ -106,20 +106,14 @@ export function hostPortsOf(
   const stateOf = (plugin: string): PluginState => {
     const cachedState = states.get(plugin)
     if (cachedState !== undefined) return cachedState
-    const version = sliceVersion(plugin)
     const host = {
       dataDir: description.dataDir,
       isTransient: opening.config.definitions[plugin]?.isTransient,
       isServing: () => opening.host().isServing,
       checkScan: opening.host().scanCheckOf(plugin),
     }
-    const state = PluginState.create({
-      plugin,
-      log: logOfPlugins,
-      rules: rules(),
-      sliceVersion: version,
-      host,
-    })
+    const parts = { plugin, log: logOfPlugins, rules: rules(), sliceVersion: sliceVersion(plugin), host }
+    const state = PluginState.create(parts)
     states.set(plugin, state)
     return state
   }

@@ -287,12 +287,7 @@ class NodeBuilder {
     this.#late.log = replicatedLog
     this.#late.logOfPlugins =
       firstState && new FirstStateLog(firstState, replicatedLog, config.limits.queueBytes)
-    const node = new OpenNode(
-      { ...this.#base, ...prepared, firstState, run },
-      replicatedLog,
-      prepared.storage,
-      prepared.id,
-    )
+    const node = new OpenNode({ ...this.#base, ...prepared, firstState, replicatedLog, run })
     this.#late.node = node
     run?.created(node)
     if (config.cluster !== undefined) recordClusterName(prepared.storage.identity, config.cluster.name, node)

@@ -4,7 +4,7 @@
  * own state may be outdated, so it knows what the cluster needs only after it has caught up with a leader once.
  *
  * `CatchUpLog` wraps the `ReplicatedLog`, the interface through which the store proposes writes and waits until it may
- * read. embedded-node.ts puts it between the two. Until the member has caught up, the wrapper holds writes back, and
+ * read. node-calls.ts puts it between the two. Until the member has caught up, the wrapper holds writes back, and
  * lets reads and administrative calls wait for a "read point": the moment at which this node has applied all that the
  * leader had committed. The first such read point shows that the member has caught up. The held writes are then
  * proposed in their order, or rejected if the node has to refuse calls.

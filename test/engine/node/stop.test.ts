@@ -69,12 +69,8 @@ async function nodeThat(close: NodeStorage['close']) {
   const storage = { identity: { clusterId: 'c' }, log, close } as unknown as NodeStorage
   const methods = new MethodRunner([], { ...systemPorts, shutdownMs: SHUTDOWN_MS, logOf: notUsed })
   const reads = new ReadBudget(clock, () => Infinity)
-  const node = new OpenNode(
-    { config, clock, host, methods, rules, nodeLog, telemetry, peers: undefined, reads },
-    raftNode,
-    storage,
-    'n1/x',
-  )
+  const parts = { config, clock, host, methods, rules, nodeLog, telemetry, peers: undefined, reads }
+  const node = new OpenNode({ ...parts, replicatedLog: raftNode, storage, id: 'n1/x' })
   return { ...held, node }
 }
 

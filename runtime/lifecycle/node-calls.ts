@@ -1,0 +1,142 @@
+/**
+ * Builds the components through which a call passes on its way to the replicated log. A node has a store (`Kv`) for
+ * each kind of caller, and the stores share these components. All three refuse new calls if the `TokenGuard`
+ * says so. Once the node stops, the stores of the application and of clients refuse them too. The store of plugins goes
+ * on, so that plugins can finish their work.
+ */
+import { type Machine, createBudget, find, openAt } from '../../core/machine/index.ts'
+import { AccessMonitor } from '../../engine/calls/access-monitor.ts'
+import { Admission, type NodeGate } from '../../engine/calls/admission.ts'
+import { CallEvents } from '../../engine/calls/call-events.ts'
+import type { KvParts } from '../../engine/calls/store-context.ts'
+import { CallOrder } from '../../engine/calls/order/call-order.ts'
+import { OpenReaders } from '../../engine/calls/scan/open-readers.ts'
+import { KeyLocks } from '../../engine/calls/txn/key-locks.ts'
+import { UnfinishedCalls } from '../../engine/calls/unfinished-calls.ts'
+import { holdingAnswers } from '../../engine/calls/write/held-answers.ts'
+import { OperationCalls } from '../../engine/plugin-host/operations/operation-calls.ts'
+import { OrderWarnings } from '../../engine/plugin-host/operations/order-warnings.ts'
+import { postgresIn } from '../config/index.ts'
+import type { NodeParts } from './embedded-node.ts'
+import { FirstStateLog } from './managed/first-state-log.ts'
+import { memoryLimits, memoryOfProcess } from './memory-limits.ts'
+import { statusOf } from './node-status.ts'
+import { CatchUpLog } from './replicated-log/catch-up-log.ts'
+import type { Shutdown } from './shutdown.ts'
+import { TokenGuard } from './token-guard.ts'
+
+export class NodeCalls {
+  readonly tokenGuard: TokenGuard
+  readonly events: CallEvents
+  readonly orderWarnings: OrderWarnings
+  readonly operations: OperationCalls
+  readonly unfinished = new UnfinishedCalls()
+  readonly catchUpLog: CatchUpLog | undefined
+  readonly readers: OpenReaders
+  /** Keeps the application's writes in the order of its calls. */
+  readonly order: CallOrder
+  readonly #parts: NodeParts
+  /** What the three stores have in common, apart from the calls that need the `Shutdown`. */
+  readonly #shared: Omit<KvParts, 'rules' | 'refusal' | 'status' | 'leave'>
+
+  constructor(parts: NodeParts) {
+    const { config, clock, host, nodeLog, replicatedLog, firstState } = parts
+    const { queueBytes, iteratorBytes } = config.limits
+    const machine = (): Machine => replicatedLog.machine
+    this.#parts = parts
+    this.tokenGuard = new TokenGuard(parts)
+    this.events = new CallEvents(parts.telemetry, parts.rules.nowMs)
+    this.orderWarnings = new OrderWarnings(nodeLog.log)
+    this.operations = new OperationCalls(host.operations, this.events, clock, parts.reads, this.orderWarnings)
+    host.hooks.records.declare(config.records, (key) => storedValue(machine(), key))
+    this.catchUpLog = catchUpLogOf(parts, this.tokenGuard)
+    const gate = gateOf(this.tokenGuard, this.catchUpLog)
+    const admission = new Admission(host.hooks, machine, queueBytes, replicatedLog.replay, config.use, gate)
+    const iterators = createBudget(iteratorBytes)
+    this.order = callOrderOf(parts, admission)
+    this.readers = new OpenReaders(clock, iterators, machine, memoryLimits(config, memoryOfProcess()))
+    this.#shared = {
+      log: this.catchUpLog ?? replicatedLog,
+      clock,
+      admission,
+      monitor: new AccessMonitor(clock, admission),
+      events: this.events,
+      operations: this.operations,
+      methods: parts.methods,
+      iterators,
+      keyLocks: new KeyLocks(clock),
+      localRefusal: firstState && (() => firstState.refusal),
+      // An operation in progress may take further steps while the node stops.
+      stepRefusal: this.tokenGuard.refusal,
+      hold: holdingAnswers(host.holds),
+    }
+  }
+
+  /** Ends the iterators and streams that are still open. */
+  closeReaders(): void {
+    this.readers.close()
+    this.#shared.monitor.close()
+  }
+
+  /** Returns the parts for each of the three stores. */
+  storeParts(shutdown: Shutdown): Record<'application' | 'clients' | 'plugins', KvParts> {
+    const { rules, replicatedLog } = this.#parts
+    const { tokenGuard, unfinished } = this
+    const shared: Omit<KvParts, 'rules' | 'refusal'> = {
+      ...this.#shared,
+      status: (reader) => statusOf({ ...this.#parts, tokenGuard, failure: shutdown.failure }, reader),
+      leave: async (call) => {
+        const catchingUp = replicatedLog.autopilot && this.#shared.admission.gate?.tryToCatchUp(call)
+        if (catchingUp !== undefined) await catchingUp
+        return shutdown.departure.leave(call)
+      },
+    }
+    const refusal = (): Error | undefined => shutdown.refusal ?? tokenGuard.refusal()
+    return {
+      application: { ...shared, rules, unfinished, refusal },
+      clients: { ...shared, rules: { ...rules, caller: 'client' }, unfinished, refusal },
+      plugins: { ...shared, rules: { ...rules, caller: 'plugin' }, refusal: tokenGuard.refusal },
+    }
+  }
+}
+
+/** Returns the wrapper that holds calls back until the node has caught up, or undefined if the node needs none. */
+function catchUpLogOf(parts: NodeParts, tokenGuard: TokenGuard): CatchUpLog | undefined {
+  const { config, replicatedLog, firstState, storage } = parts
+  if (firstState === undefined && config.cluster === undefined && !tokenGuard.needsCatchUp) return undefined
+  const { queueBytes } = config.limits
+  const refusal = tokenGuard.needsCatchUp ? tokenGuard.refusal : undefined
+  const opensCaughtUp = postgresIn(config) !== undefined
+  const catchUpLog =
+    firstState === undefined
+      ? new CatchUpLog(replicatedLog, queueBytes, refusal, opensCaughtUp)
+      : new FirstStateLog(firstState, replicatedLog, queueBytes, refusal)
+  const isRejoining = storage.identity.formerClusterId !== undefined && storage.identity.clusterId === ''
+  if (isRejoining) catchUpLog.holdEventualReads()
+  return catchUpLog
+}
+
+/** Lets `Admission` apply the `TokenGuard` too, for example to streams that are already open. */
+function gateOf(tokenGuard: TokenGuard, catchUpLog: CatchUpLog | undefined): NodeGate | undefined {
+  if (!tokenGuard.needsCatchUp || catchUpLog === undefined) return undefined
+  return {
+    refusal: tokenGuard.refusal,
+    catchUp: (deadline) => catchUpLog.catchUp(deadline),
+    tryToCatchUp: (deadline) => catchUpLog.tryToCatchUp(deadline),
+  }
+}
+
+function callOrderOf({ config, clock, rules, replicatedLog }: NodeParts, admission: Admission): CallOrder {
+  // Writes that wait for their turn may hold twice `queueBytes`, because their arguments take more memory than the
+  // commands that are encoded from them.
+  return new CallOrder(clock, 2 * config.limits.queueBytes, {
+    reachLog: async () =>
+      replicatedLog.readPoint('strong', 0, { deadlineMs: rules.nowMs() + rules.timeoutMs }),
+    hasPostponedWrites: (lane) => admission.postponedWrites.hasWritesIn(lane),
+  })
+}
+
+function storedValue({ users }: Machine, key: string): unknown {
+  const slot = find(users, key)
+  return slot === -1 ? undefined : openAt(users, slot)
+}
