@@ -108,10 +108,7 @@ export interface Concord extends Store, AsyncDisposable {
 }
 
 /** The components of a node, which open.ts has built. */
-export interface NodeParts extends Omit<
-  ShutdownParts,
-  'operations' | 'unfinished' | 'closeReaders' | 'onStopping' | 'onStopped'
-> {
+export interface NodeParts extends Omit<ShutdownParts, 'calls' | 'onStopping' | 'onStopped'> {
   readonly id: string
   readonly rules: CallRules
   readonly reads: ReadBudget
@@ -213,9 +210,7 @@ export class OpenNode extends Kv implements Concord {
     const calls = new NodeCalls(parts)
     const shutdown = new Shutdown({
       ...parts,
-      operations: calls.operations,
-      unfinished: calls.unfinished,
-      closeReaders: () => calls.closeReaders(),
+      calls,
       onStopping: (ending) => this.#offerRestart(ending),
       onStopped: (ending) => listeners.emit('stopped', ending),
     })
@@ -304,7 +299,7 @@ export class OpenNode extends Kv implements Concord {
         return replicatedLog.replay?.isOver === false ? undefined : this.appliedRevision
       },
       get socketPath() {
-        return shutdown.endpoint?.path
+        return shutdown.clients.endpoint?.path
       },
       get clusterId() {
         return storage.identity.clusterId
@@ -314,7 +309,7 @@ export class OpenNode extends Kv implements Concord {
       attach: (sessions) => shutdown.attach(sessions),
       attachSocket: (endpoint) => shutdown.attachSocket(endpoint),
       acceptApplication: (socket) => {
-        shutdown.sessions!.accept(socket, true, withVerbs(this.with({}), host))
+        shutdown.clients.sessions!.accept(socket, true, withVerbs(this.with({}), host))
       },
       stateReplaced: () => calls.readers.replaced(),
       emitLeader: (event) => {
