@@ -477,16 +477,16 @@ export class Peering implements Network, TransportHandlers {
             this.#end?.mayBeBelowFloor !== true && { isSurvivor: true }),
         }
       case 'accept':
-        await this.#bootstrap.accept(request.founding)
+        await this.#bootstrap.acceptor.accept(request.founding)
         return undefined
       case 'witness':
-        await this.#bootstrap.accept(request.founding, request.node)
+        await this.#bootstrap.acceptor.accept(request.founding, request.node)
         return undefined
       case 'founded':
-        await this.#bootstrap.founded(request.founding)
+        await this.#bootstrap.acceptor.founded(request.founding)
         return undefined
       case 'welcome':
-        await this.#bootstrap.admitted(request.founding)
+        await this.#bootstrap.acceptor.admitted(request.founding)
         return undefined
       case 'join':
         return { founding: await this.#admission.admit(request.node, request.passedOn) }

@@ -6,7 +6,7 @@
 import { messageOf } from '../../../core/errors.ts'
 import type { EndKeeper } from '../../../engine/plugin-host/restore/whole-state-types.ts'
 import type { Clock } from '../../../engine/ports.ts'
-import { LIST_LAG_MS } from '../../../engine/raft-driver/cluster/bootstrap.ts'
+import { LIST_LAG_MS } from '../../../engine/raft-driver/cluster/founding-protocol.ts'
 
 /** The last round of the search may have asked DNS some seconds ago. */
 const LISTED_AFTER_MS = LIST_LAG_MS + 5000

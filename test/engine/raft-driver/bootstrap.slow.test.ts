@@ -4,12 +4,9 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import {
-  ClusterBootstrap,
-  type BootstrapPlan,
-  type BootstrapPorts,
-  LIST_LAG_MS,
-} from '../../../engine/raft-driver/cluster/bootstrap.ts'
+import { ClusterBootstrap, type BootstrapPorts } from '../../../engine/raft-driver/cluster/bootstrap.ts'
+import type { BootstrapPlan } from '../../../engine/raft-driver/cluster/founders.ts'
+import { LIST_LAG_MS } from '../../../engine/raft-driver/cluster/founding-protocol.ts'
 import {
   decodeJoinRequest,
   encodeAnswer,
@@ -136,9 +133,9 @@ async function answered(
   try {
     const request = decodeJoinRequest(bytes)
     if (request.kind === 'who') return encodeAnswer(bootstrap.describe())
-    if (request.kind === 'accept') await bootstrap.accept(request.founding)
-    else if (request.kind === 'witness') await bootstrap.accept(request.founding, request.node)
-    else if (request.kind === 'founded') await bootstrap.founded(request.founding)
+    if (request.kind === 'accept') await bootstrap.acceptor.accept(request.founding)
+    else if (request.kind === 'witness') await bootstrap.acceptor.accept(request.founding, request.node)
+    else if (request.kind === 'founded') await bootstrap.acceptor.founded(request.founding)
     else if (directory.clusterId !== '' && admits) return encodeAnswer({ founding: directory.founding! })
     else throw new Error('not a member')
     return encodeAnswer(undefined)
@@ -260,9 +257,9 @@ test('a late proposal does not replace a later one of the same coordinator', asy
   const founding = (attempt: number): Founding => {
     return { id: `f${attempt}`, by: { name: 'n1', incarnation: 'n1' }, attempt, members, foundedAt: 1 }
   }
-  await bootstrap.accept(founding(1))
-  await bootstrap.accept(founding(2))
-  await assert.rejects(bootstrap.accept(founding(1)), /has accepted to found/)
+  await bootstrap.acceptor.accept(founding(1))
+  await bootstrap.acceptor.accept(founding(2))
+  await assert.rejects(bootstrap.acceptor.accept(founding(1)), /has accepted to found/)
   assert.equal(directory.founding?.id, 'f2')
   bootstrap.stop()
 })

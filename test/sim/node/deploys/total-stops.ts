@@ -1,5 +1,5 @@
 /** The steps in which no instance runs for a while. None of them may need an operator. */
-import { LIST_LAG_MS } from '../../../../engine/raft-driver/cluster/bootstrap.ts'
+import { LIST_LAG_MS } from '../../../../engine/raft-driver/cluster/founding-protocol.ts'
 import type { Stream } from '../../../../runtime/testing/prng.ts'
 import type { Parties } from './faults.ts'
 import { shuffled } from './platform.ts'

@@ -91,7 +91,7 @@ export const deployMutants: readonly Mutant[] = [
   mutant(
     'A15',
     'waits for ever for a coordinator that has died',
-    [`${CLUSTER}/bootstrap.ts`, 'startedMs - this.#held.sinceMs >= LIST_LAG_MS', 'false'],
+    [`${CLUSTER}/founding-protocol.ts`, 'startedMs - acceptance.sinceMs >= LIST_LAG_MS', 'false'],
     'founding',
   ),
   mutant('A16', 'adds votes for new learners', [POLICY, '!isNewLearner(member, timing)', 'true'], 'releases'),
