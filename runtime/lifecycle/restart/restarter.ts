@@ -111,6 +111,10 @@ export class Restarter {
     return this.#nodeLog.log
   }
 
+  get state(): State {
+    return this.#state
+  }
+
   /** Why no node takes calls; defined during a restart. */
   get obstacle(): Error | undefined {
     return this.#state.name === 'restarting' ? this.#state.obstacle : undefined

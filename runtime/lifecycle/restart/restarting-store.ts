@@ -1,0 +1,188 @@
+/**
+ * A store that passes each call to the current node, although that node may be replaced. During a restart, calls wait in
+ * a bounded queue, and run when the next node is there. It is the base class of the application's `db`
+ * (restarting-handle.ts), and what `db.with()` returns.
+ *
+ * `StoreMethods` supplies the public methods, and turns each call into `[INVOKE]` for a built-in operation, or into
+ * `[INVOKE_PLUGIN]` for an operation of a plugin. These have symbols as names, so that no plugin's name can clash.
+ */
+import { firstBatchMs } from '../../../engine/helpers/first-batch.ts'
+import type { LocalReads, Store, StoreDefaults } from '../../../engine/api/store.ts'
+import type {
+  Entries,
+  EntriesOptions,
+  Entry,
+  Key,
+  PutOptions,
+  PutResult,
+  ReadOptions,
+  Value,
+} from '../../../core/api/types.ts'
+import { copyOptions } from '../../../core/codec/copy-argument.ts'
+import type { OperationStream } from '../../../engine/plugin-host/operations/operation-stream.ts'
+import { checkCall } from '../../../engine/calls/call-options.ts'
+import { checkDefaults } from '../../../engine/calls/store-defaults.ts'
+import { callerKeyOf } from '../../../engine/calls/caller-key.ts'
+import {
+  CALLER_KEY,
+  CONTROL,
+  INVOKE,
+  INVOKE_METHOD,
+  INVOKE_PLUGIN,
+  IS_BUILTIN_METHOD,
+  READ_HOOKS,
+} from '../../../engine/calls/internal.ts'
+import type { Kv } from '../../../engine/calls/kv.ts'
+import type { StoreOperation } from '../../../engine/calls/operation.ts'
+import type { ReadHooks } from '../../../engine/calls/read-hooks-of.ts'
+import { type PluginMethod, StoreMethods } from '../../../engine/calls/store-methods.ts'
+import type { StreamInput } from '../../protocol/stream-position.ts'
+import { DeferredStore, relayedEntries } from '../../waiting-calls/deferred-store.ts'
+import { continuedStream } from './continued-stream.ts'
+import type { RestartingHandleState } from './handle-state.ts'
+import type { Restarter } from './restarter.ts'
+
+export class RestartingStore extends StoreMethods {
+  readonly #common: RestartingHandleState
+  readonly #restarter: Restarter
+  readonly #defaults: StoreDefaults
+  #local: LocalReads | undefined
+  #deferred: DeferredStore | undefined
+
+  constructor(common: RestartingHandleState, defaults: StoreDefaults) {
+    super()
+    this.#common = common
+    this.#restarter = common.restarter
+    this.#defaults = defaults
+  }
+
+  get #nodeStore(): Kv {
+    return this.#common.nodeStoreFor(this, this.#defaults)
+  }
+
+  /**
+   * Takes the calls during a restart. It queues each call, and then repeats the call on this store, which looks again
+   * whether a node is there.
+   */
+  #waitingStore(): DeferredStore {
+    const defaults = this.#defaults
+    this.#deferred ??= new DeferredStore({
+      clock: this.#restarter.system.clock,
+      defaults,
+      knowsTimeout: true,
+      check: (options, allowed) =>
+        checkCall(this.#restarter.node[CONTROL].rules, defaults, options as object | undefined, allowed),
+      wait: (deadline, args, run) => this.#common.waiting.add(deadline, args, run),
+      store: () => this,
+    })
+    return this.#deferred
+  }
+
+  override with(defaults: StoreDefaults): Store {
+    const { rules } = this.#restarter.node[CONTROL]
+    return new RestartingStore(this.#common, checkDefaults(rules, this.#defaults, defaults))
+  }
+
+  get local(): LocalReads {
+    this.#local ??= {
+      get: (...args) => this.#readLocal('get', args),
+      getEntry: (...args) => this.#readLocal('getEntry', args),
+    }
+    return this.#local
+  }
+
+  #readLocal<R>(method: keyof LocalReads, args: [Key]): R {
+    try {
+      return this.#nodeStore.local[method](...args) as R
+    } catch (error) {
+      return this.#common.rethrow(error)
+    }
+  }
+
+  // `get`, `getEntry` and `put` are shortcuts for speed. During a restart, `super` leads to `[INVOKE]`.
+
+  override get<T = unknown>(key: Key, options?: ReadOptions): Promise<T | undefined> {
+    if (this.#common.isRestarting) return super.get<T>(key, options)
+    const read = this.#nodeStore.get<T>(key, options)
+    return this.#isAnsweredAtOnce(options) ? read : read.catch(this.#common.rethrow)
+  }
+
+  override getEntry<T = unknown>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined> {
+    if (this.#common.isRestarting) return super.getEntry<T>(key, options)
+    const read = this.#nodeStore.getEntry<T>(key, options)
+    return this.#isAnsweredAtOnce(options) ? read : read.catch(this.#common.rethrow)
+  }
+
+  override put(key: Key, value: Value, options?: PutOptions): Promise<PutResult> {
+    if (this.#common.isRestarting) return super.put(key, value, options)
+    return this.#nodeStore.put(key, value, options).catch(this.#common.rethrow)
+  }
+
+  /**
+   * While the node runs, an `eventual` read without `minRevision` is normally answered from memory at once. Such a read
+   * gets no `catch`, because the extra promise would slow it noticeably.
+   */
+  #isAnsweredAtOnce(options: ReadOptions | undefined): boolean {
+    const { config, state } = this.#restarter
+    const consistency = options?.consistency ?? this.#defaults.consistency ?? config.reads.consistency
+    return consistency === 'eventual' && options?.minRevision === undefined && state.name !== 'ended'
+  }
+
+  override [INVOKE](
+    operation: StoreOperation,
+    first?: unknown,
+    second?: unknown,
+    third?: unknown,
+  ): Promise<unknown> {
+    if (this.#common.isRestarting) return this.#waitingStore().invoke(operation, [first, second, third])
+    return this.#nodeStore[INVOKE](operation, first, second, third).catch(this.#common.rethrow)
+  }
+
+  override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
+    const copy = copyOptions(options)
+    const currentStore = () => (this.#common.isRestarting ? this.#waitingStore() : this.#nodeStore)
+    return relayedEntries(() => currentStore().entries<T>(copy), this.#common.rethrow)
+  }
+
+  /**
+   * Calls an operation of a plugin. A stream, such as a watch, normally ends with its node's error, because the next
+   * node may have a different history of writes. The exception is a node that was removed from its cluster and joins it
+   * again. The history is then the same, so `continuedStream` resumes a resumable stream on the next node.
+   */
+  override [INVOKE_PLUGIN](name: string, method: PluginMethod, rawInput: unknown): unknown {
+    const result = this.#invokePlugin(name, method, rawInput)
+    if (!method.isStream || this.#restarter.config.membershipPlugin === undefined) return result
+    const control = this.#restarter.node[CONTROL]
+    if (!control.isResumable(name)) return result
+    return continuedStream({
+      clock: this.#restarter.system.clock,
+      first: result as OperationStream,
+      input: Object(copyOptions(rawInput)) as StreamInput,
+      calledAt: this.#common.isRestarting ? undefined : control.streamRevision,
+      timeoutMs: firstBatchMs(name, rawInput, this.#defaults),
+      open: (input) => this.#invokePlugin(name, method, input) as OperationStream,
+    })
+  }
+
+  #invokePlugin(name: string, method: PluginMethod, input: unknown): unknown {
+    if (this.#common.isRestarting) return this.#waitingStore().invokePlugin(name, method, input)
+    const result = this.#nodeStore[INVOKE_PLUGIN](name, method, input)
+    return result instanceof Promise ? result.catch(this.#common.rethrow) : result
+  }
+
+  override [IS_BUILTIN_METHOD](name: string): boolean | undefined {
+    return this.#common.methods.isBuiltin(name)
+  }
+
+  override [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined {
+    return this.#common.methods.call(name, this, args)
+  }
+
+  [READ_HOOKS](): ReadHooks {
+    return (stored) => this.#nodeStore[READ_HOOKS]()(stored)
+  }
+
+  [CALLER_KEY](): string {
+    return callerKeyOf(this.#common, this.#defaults)
+  }
+}
