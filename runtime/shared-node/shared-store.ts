@@ -1,0 +1,225 @@
+/**
+ * Routes the calls of a store whose node may run in another process or on another thread. If the node runs in this
+ * thread, a call normally goes to it directly. Otherwise the call goes through a client, which reconnects to the next
+ * node. `#routeOf` makes that choice for every call, by the rules in call-kinds.ts.
+ *
+ * `StoreMethods` supplies the public methods, and turns each call into `[INVOKE]` for a built-in operation, or into
+ * `[INVOKE_PLUGIN]` for an operation of a plugin. These have symbols as names, so that no plugin's name can clash.
+ */
+import { isRegExp } from 'node:util/types'
+import type { Store, StoreDefaults } from '../../engine/api/store.ts'
+import type {
+  Entries,
+  EntriesOptions,
+  Entry,
+  Key,
+  PutOptions,
+  PutResult,
+  ReadOptions,
+  Value,
+} from '../../core/api/types.ts'
+import { beginsAtCall } from '../../engine/helpers/stream-rules.ts'
+import { OperationStream } from '../../engine/plugin-host/operations/operation-stream.ts'
+import { NO_DEFAULTS, checkCall } from '../../engine/calls/call-options.ts'
+import { checkDefaults } from '../../engine/calls/store-defaults.ts'
+import type { Kv } from '../../engine/calls/kv.ts'
+import type { StoreOperation } from '../../engine/calls/operation.ts'
+import { type PluginMethod, StoreMethods } from '../../engine/calls/store-methods.ts'
+import { callerKeyOf } from '../../engine/calls/caller-key.ts'
+import {
+  CALLER_KEY,
+  CONTROL,
+  INVOKE,
+  INVOKE_METHOD,
+  INVOKE_PLUGIN,
+  IS_BUILTIN_METHOD,
+} from '../../engine/calls/internal.ts'
+import type { EndpointClient } from '../client/client.ts'
+import { rulesOf } from '../client/remote-calls.ts'
+import { RemoteStore } from '../client/remote-store.ts'
+import type { OpenNode } from '../lifecycle/embedded-node.ts'
+import type { NodeHello } from '../protocol/messages.ts'
+import { DeferredStore } from '../waiting-calls/deferred-store.ts'
+import { type CallKind, READ, WRITE, isLongRead, kindOfBuiltinCall, kindOfPluginCall } from './call-kinds.ts'
+import type { SharedHandleState } from './handle-state.ts'
+import type { NodeAccess } from './handle.ts'
+
+/** The store that takes a direct call, or the client, or a wait for earlier calls of plugin methods. */
+type Route = Kv | 'client' | 'wait'
+
+const isDirect = (route: Route): route is Kv => typeof route !== 'string'
+
+export class SharedStore extends StoreMethods {
+  readonly #common: SharedHandleState
+  readonly #access: NodeAccess
+  readonly #defaults: StoreDefaults
+  /** The result of `#directStore` for each node. The map is weak, so that an unused store keeps no closed node alive. */
+  #directStores: WeakMap<OpenNode, Kv | undefined> | undefined
+  #remote: { hello: NodeHello; client: EndpointClient; store: RemoteStore } | undefined
+
+  constructor(common: SharedHandleState, defaults: StoreDefaults) {
+    super()
+    this.#common = common
+    this.#access = common.parts.access
+    this.#defaults = defaults
+    // Create the remote store now, because that adds the operations of the node's plugins to the stores as methods.
+    if (this.#access.node === undefined) this.#remoteStore()
+  }
+
+  #routeOf(kind: CallKind, pluginInput?: unknown): Route {
+    if (kind.followsMethods && this.#common.parts.methods.order.mustWait) return 'wait'
+    if (kind.needsClient || hasCode(pluginInput)) return 'client'
+    const node = this.#common.directNode
+    if (node === undefined) return 'client'
+    return this.#directStore(node) ?? 'client'
+  }
+
+  /**
+   * Returns the store for direct calls, or undefined if the node refuses the defaults. It is the store with which the
+   * node serves its clients, so that the hooks of plugins see the same kind of caller in every process.
+   */
+  #directStore(node: OpenNode): Kv | undefined {
+    const { forClients } = node[CONTROL]
+    if (this.#defaults === NO_DEFAULTS) return forClients
+    this.#directStores ??= new WeakMap()
+    if (!this.#directStores.has(node)) this.#directStores.set(node, withDefaults(forClients, this.#defaults))
+    return this.#directStores.get(node)
+  }
+
+  /**
+   * Returns the store that sends calls through the client. It is created anew after a takeover, because the new node
+   * may have other plugins and limits.
+   */
+  #remoteStore(): RemoteStore {
+    const { hello } = this.#access
+    const { client } = this.#common
+    if (this.#remote?.hello !== hello || this.#remote.client !== client)
+      this.#remote = { hello, client, store: new RemoteStore(client, hello, this.#defaults) }
+    return this.#remote.store
+  }
+
+  /** Returns a store that holds a call back until the earlier calls let it pass, and then makes it on this store. */
+  #waitingStore(): DeferredStore {
+    const { client, parts } = this.#common
+    const defaults = this.#defaults
+    return new DeferredStore({
+      clock: client.clock,
+      defaults,
+      knowsTimeout: true,
+      check: (options, allowed) =>
+        checkCall(rulesOf(client, this.#access.hello), defaults, options as object | undefined, allowed),
+      wait: (deadline, args, run) => parts.methods.order.inTurn(deadline, args, run),
+      store: () => this,
+    })
+  }
+
+  /** Makes the owner wait for a direct call before it hands the node over to another process. */
+  #counted<R>(call: Promise<R>): Promise<R> {
+    return this.#access.directCalls?.track(call) ?? call
+  }
+
+  override with(defaults: StoreDefaults): Store {
+    const rules = rulesOf(this.#common.client, this.#access.hello)
+    return new SharedStore(this.#common, checkDefaults(rules, this.#defaults, defaults))
+  }
+
+  // The next three methods are shortcuts for speed. On any route but the direct one, `super` leads to `[INVOKE]`.
+
+  override get<T = unknown>(key: Key, options?: ReadOptions): Promise<T | undefined> {
+    const route = this.#routeOf(READ)
+    return isDirect(route) ? this.#counted(route.get<T>(key, options)) : super.get<T>(key, options)
+  }
+
+  override getEntry<T = unknown>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined> {
+    const route = this.#routeOf(READ)
+    return isDirect(route) ? this.#counted(route.getEntry<T>(key, options)) : super.getEntry<T>(key, options)
+  }
+
+  override put(key: Key, value: Value, options?: PutOptions): Promise<PutResult> {
+    const route = this.#routeOf(WRITE)
+    return isDirect(route) ? this.#counted(route.put(key, value, options)) : super.put(key, value, options)
+  }
+
+  override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
+    const route = this.#routeOf(READ)
+    return (isDirect(route) ? route : this.#remoteStore()).entries<T>(options)
+  }
+
+  override [INVOKE](
+    operation: StoreOperation,
+    first?: unknown,
+    second?: unknown,
+    third?: unknown,
+  ): Promise<unknown> {
+    const kind = kindOfBuiltinCall(operation, first)
+    const route = this.#routeOf(kind)
+    if (route === 'wait') return this.#waitingStore().invoke(operation, [first, second, third])
+    const store = isDirect(route) ? route : this.#remoteStore()
+    return this.#track(store[INVOKE](operation, first, second, third), kind, route)
+  }
+
+  override [INVOKE_PLUGIN](name: string, method: PluginMethod, rawInput: unknown): unknown {
+    const offered = this.#access.hello.operations?.[name]
+    const kind = kindOfPluginCall(offered)
+    const route = this.#routeOf(kind, rawInput)
+    if (route === 'wait') return this.#waitingStore().invokePlugin(name, method, rawInput)
+    const input = offered?.isResumable === true ? this.#fromCurrentRevision(rawInput) : rawInput
+    const store = isDirect(route) ? route : this.#remoteStore()
+    const result = store[INVOKE_PLUGIN](name, method, input)
+    if (result instanceof OperationStream) return this.#common.trackStream(result)
+    // A long read is not tracked, because it would delay `close`.
+    if (isLongRead(offered)) return result
+    return this.#track(result as Promise<unknown>, kind, route)
+  }
+
+  #track<R>(call: Promise<R>, kind: CallKind, route: Kv | 'client'): Promise<R> {
+    if (route === 'client') return this.#common.trackCall(call, kind.blocksDirectCalls)
+    return this.#common.trackCall(this.#counted(call), false)
+  }
+
+  [CALLER_KEY](): string {
+    return callerKeyOf(this.#common, this.#defaults)
+  }
+
+  override [IS_BUILTIN_METHOD](name: string): boolean | undefined {
+    return this.#common.parts.methods.isBuiltin(name)
+  }
+
+  override [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined {
+    return this.#common.parts.methods.call(name, this, args)
+  }
+
+  /**
+   * Adds `after` with the current revision to the input of a stream that is to begin now, if the node runs in this
+   * thread. The stream is opened through the client, so a direct write that follows the call could reach the node
+   * first. Without `after`, the stream would miss that write. If the node does not know that revision yet, the input
+   * stays as it is, and the node fixes the beginning when it knows.
+   */
+  #fromCurrentRevision(input: unknown = {}): unknown {
+    const after = this.#access.node?.[CONTROL].streamRevision
+    const isInput = typeof input === 'object' && input !== null && !Array.isArray(input)
+    return after !== undefined && isInput && beginsAtCall(input) ? { ...input, after } : input
+  }
+}
+
+/**
+ * Returns `store` with the defaults applied. Returns undefined if this node refuses them, for example because it lacks
+ * a plugin that they need. Calls then use the client, which reports that error for each call.
+ */
+function withDefaults(store: Kv, defaults: StoreDefaults): Kv | undefined {
+  try {
+    return Object.keys(defaults).length === 0 ? store : store.with(defaults)
+  } catch {
+    return undefined
+  }
+}
+
+/**
+ * Whether a field of the input is a function or a regular expression. The client refuses such an input. The owner
+ * therefore passes it to the client too, or the call would work in only one of the processes.
+ */
+function hasCode(input: unknown): boolean {
+  if (input === undefined) return false
+  const fields = Object.values(Object(input) as object)
+  return fields.some((value) => typeof value === 'function' || isRegExp(value))
+}
