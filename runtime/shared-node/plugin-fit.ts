@@ -4,8 +4,8 @@
  *
  * With the config option `shared`, several processes open one data directory. One of them, the owner, runs the node,
  * and the others are its clients. Each has its own config, so their plugins may differ, for example during a
- * deployment. The node describes itself to a process in a `NodeProfile`, and participant.ts uses this file to look for
- * two problems:
+ * deployment. The node describes itself to a process in a `NodeProfile`, and process-config.ts uses this file to look
+ * for two problems:
  *
  * - The process is "unfit" if it could not run the node after the owner has gone. For example, the data needs a plugin
  *   that the process has turned off.

@@ -1,0 +1,77 @@
+/**
+ * Tells the operator, through the log, when the config of this process does not match the node that it shares with
+ * other processes. Each finding is logged once, and again only after it has changed.
+ */
+import type { Timer } from '../../engine/ports.ts'
+import type { Candidacy } from '../protocol/standby.ts'
+import type { Participant } from './participant.ts'
+import { type ProcessConfig, takesCandidacy } from './process-config.ts'
+
+/** How often a process that lacks a plugin of the node asks whether the data needs that plugin by now. */
+const FIT_POLL_MS = 1000
+
+export interface ConfigWatch {
+  /** Call this whenever the config has changed, or the client has connected. */
+  check(): void
+  stop(): void
+}
+
+export function watchConfig(
+  participant: Pick<Participant, 'client' | 'log' | 'hello'>,
+  { config, candidacy }: { config: () => ProcessConfig; candidacy: () => Candidacy },
+): ConfigWatch {
+  const { client, log } = participant
+  let lastDifferences: string | undefined
+  let lastUnfitMessage: string | undefined
+  let pollTimer: Timer | undefined
+
+  function warnOfDifferences(): void {
+    const sections = config().differencesFrom(participant.hello)
+    const differences = sections.join(', ')
+    if (sections.length > 0 && differences !== lastDifferences)
+      log.warn(
+        `the shared node runs with a config that differs from this one in ${differences}. This one applies only after this process has taken over or restarted as the owner`,
+      )
+    lastDifferences = differences
+  }
+
+  /**
+   * While the node has a plugin that this process lacks, asks regularly whether this process could still take over. The
+   * data may come to need that plugin at any time, and the operator must learn of it while a process with the plugin
+   * still runs.
+   */
+  function schedulePoll(): void {
+    client.clock.cancel(pollTimer)
+    if (client.isClosed || !takesCandidacy(participant.hello) || !config().lacksPluginOf(participant.hello))
+      return
+    pollTimer = client.clock.after(FIT_POLL_MS, () => {
+      // The next connection leads to a `check`, which resumes the polls.
+      if (!client.isConnected) return
+      void reportIfUnfit()
+        .catch(() => undefined)
+        .then(() => schedulePoll())
+    })
+  }
+
+  async function reportIfUnfit(): Promise<void> {
+    const deadlineMs = client.nowMs() + FIT_POLL_MS
+    const link = await client.link({ deadlineMs })
+    const head = { method: 'candidacy', candidacy: candidacy() }
+    const reply = await link.send({ head, values: [], isWrite: false, deadlineMs })
+    if (!reply.head) return
+    const err = config().whyUnfit(reply.head)
+    if (err !== undefined && err.message !== lastUnfitMessage)
+      log.error(
+        { err },
+        `there will be no store once the processes with more plugins have ended: ${err.message}`,
+      )
+    lastUnfitMessage = err?.message
+  }
+
+  function check(): void {
+    warnOfDifferences()
+    schedulePoll()
+  }
+
+  return { check, stop: () => client.clock.cancel(pollTimer) }
+}
