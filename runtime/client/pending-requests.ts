@@ -5,8 +5,20 @@
  * aborts, or when the connection is lost. If there was no answer, the error's `outcome` says whether the request may
  * have taken effect: `unknown` for a write that the node may have started, and otherwise `not-applied`.
  *
- * A request may first wait in a window (request-windows.ts). `#transmit` then sends it and takes what it needs while it
- * is in flight. However it ends, `#remove` gives all that back.
+ * A request is first queued in its window (request-windows.ts) if that is full, and then in flight. A request in flight
+ * may still be in the outbox, from which it can be withdrawn. It ends without an answer in these ways:
+ *
+ * | cause                      | method            | if withdrawn from the outbox | if the node may have it         |
+ * |----------------------------|-------------------|------------------------------|---------------------------------|
+ * | deadline, aborted read     | `#giveUp`         | rejected                     | cancelled, rejected at once     |
+ * | aborted or recalled write  | `#cancelWrite`    | rejected as `not-applied`    | cancelled, awaits node's report |
+ * | the node closes before it  | `rejectUnstarted` | rejected as `not-applied`    | rejected as `not-applied`       |
+ * | the connection has ended   | `rejectAll`       | (not tried)                  | rejected                        |
+ *
+ * Invariants:
+ * - A request enters `#pending` only in `#transmit`, and leaves it only in `#remove`, which undoes `#transmit`.
+ * - `countWaiting` has counted each queued request, and each request in flight that has no `onPage`.
+ * - A check of the deadlines is scheduled while any request has one.
  */
 import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
@@ -60,7 +72,7 @@ interface Pending {
 }
 
 interface RequestsParts {
-  readonly connection: Connection
+  readonly connection: Pick<Connection, 'hello' | 'isLost' | 'hasEnded' | 'countWaiting' | 'send'>
   readonly clock: Clock
   readonly outbox: Outbox
   readonly encoder: MessageEncoder
@@ -73,11 +85,13 @@ interface RequestsParts {
 
 export class PendingRequests {
   readonly #parts: RequestsParts
-  readonly #windows: RequestWindows
+  readonly #windows = new RequestWindows((unsent, error) => this.#refuseQueued(unsent, error))
   readonly #pending = new RequestTable<Pending>()
   /** The cursors on the node from which the client reads long results page by page, until it has read their end. */
   readonly #iterators = new Set<unknown>()
   #nextId = 1
+  /** A request has been given up since the node last sent something, and still has its room in a window. */
+  #hasAbandoned = false
   /**
    * One timer checks the deadlines of all requests. It is set for the earliest (but see `CHECKS_PER_MS`), and is left
    * running when that request is answered.
@@ -87,14 +101,7 @@ export class PendingRequests {
   #nextCheckMs = Infinity
 
   constructor(parts: RequestsParts) {
-    const { clock, connection } = parts
     this.#parts = parts
-    this.#windows = new RequestWindows({
-      clock,
-      transmit: ({ request, resolve }, window) =>
-        this.#transmit(request, resolve, window, clock.monotonicMs()),
-      countWaiting: (change) => connection.countWaiting(change),
-    })
   }
 
   /** Whether no request is in flight and no iterator is open. */
@@ -116,8 +123,27 @@ export class PendingRequests {
     if (this.#windows.bytesBefore(request, window, this.#parts.outbox) > hello.frameBytes)
       throw new ConcordError('OVERLOADED', 'too many requests wait for the connection; slow down')
     if (window === undefined || window.isOpen) return this.#transmit(request, resolve, window, nowMs)
-    const dueMs = this.#windows.enqueue({ request, resolve }, window, nowMs)
+    this.#parts.connection.countWaiting(1)
+    const dueMs = window.add({ request, resolve }, nowMs)
     this.#checkDeadlinesBy(dueMs)
+  }
+
+  /** Sends the queued requests for which the window has room now. */
+  #sendQueued(window: SendWindow): void {
+    const { clock, connection } = this.#parts
+    for (let next = window.take(clock); next !== undefined; next = window.take(clock)) {
+      try {
+        this.#transmit(next.request, next.resolve, window, clock.monotonicMs())
+        connection.countWaiting(-1)
+      } catch (error) {
+        this.#refuseQueued(next, error as Error)
+      }
+    }
+  }
+
+  #refuseQueued({ resolve }: Unsent, error: Error): void {
+    this.#parts.connection.countWaiting(-1)
+    resolve(lateRejection(error))
   }
 
   /** Sends a request whose answer nobody awaits. */
@@ -197,9 +223,14 @@ export class PendingRequests {
     pending.resolve(lateRejection(failureOf(pending, head)))
   }
 
-  /** Called when any data has arrived from the node. */
+  /** Called when the node has sent something, and so does not hang. Gives the room of abandoned requests to others. */
   heardFromNode(): void {
-    this.#windows.freeAbandoned()
+    if (!this.#hasAbandoned) return
+    this.#hasAbandoned = false
+    for (const window of this.#windows.all) {
+      window.heard()
+      this.#sendQueued(window)
+    }
   }
 
   /**
@@ -313,7 +344,9 @@ export class PendingRequests {
     const pending = this.#pending.get(id)
     if (pending === undefined) return
     if (!outbox.withdraw(id)) this.#sendCancel(id)
-    this.#windows.abandon(pending.window, pending.bytes)
+    // The request keeps its room, because it may still be in the socket's buffer while the node hangs.
+    pending.window?.abandoned(pending.bytes)
+    this.#hasAbandoned = true
     this.#reject(id, error)
     if (!connection.hasEnded) keepalive?.suspect(pending.sentAtMs)
   }
@@ -336,7 +369,7 @@ export class PendingRequests {
     if (request.deadlineMs === Infinity) keepalive?.endEndless()
     if (pending.onAbort !== undefined) removeAbortListener(request.signal, pending.onAbort)
     window?.settled(pending.bytes)
-    if (window !== undefined && window.size > 0 && !connection.isLost) this.#windows.advance(window)
+    if (window !== undefined && window.size > 0 && !connection.isLost) this.#sendQueued(window)
     onRemoved()
   }
 

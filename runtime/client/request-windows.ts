@@ -6,41 +6,29 @@
  * have their own window, so that none waits behind a burst of the others. Over TCP, a request that has passed its
  * window may still wait in the outbox for room on the link. An urgent operation overtakes it there too.
  */
-import { lateRejection } from '../../engine/helpers/late-rejection.ts'
-import type { Clock } from '../../engine/ports.ts'
 import { type NodeHello, offeredFor, usesIteratorOrLocks } from '../protocol/messages.ts'
 import type { Outbox } from '../protocol/outbox.ts'
 import { type ClientRequest, lostConnection } from './request.ts'
 import { SendWindow, type Unsent } from './send-window.ts'
 
-interface WindowsParts {
-  readonly clock: Clock
-  /** Sends a request that has waited in `window`. May throw. */
-  readonly transmit: (unsent: Unsent, window: SendWindow) => void
-  /** Gets 1 when a request begins to wait in a window, and -1 when it is sent or refused. */
-  readonly countWaiting: (change: 1 | -1) => void
-}
-
 export class RequestWindows {
-  readonly #parts: WindowsParts
-  readonly #refuse = ({ resolve }: Unsent, error: Error): void => {
-    this.#parts.countWaiting(-1)
-    resolve(lateRejection(error))
-  }
-  readonly #reads = new SendWindow(this.#refuse)
-  readonly #writes = new SendWindow(this.#refuse)
-  readonly #urgent = new SendWindow(this.#refuse)
-  readonly #windows = [this.#urgent, this.#writes, this.#reads]
-  /** A request has been given up since the node last sent something. */
-  #hasAbandoned = false
+  readonly #reads: SendWindow
+  readonly #writes: SendWindow
+  readonly #urgent: SendWindow
+  /** In the order in which they may send. */
+  readonly all: readonly SendWindow[]
 
-  constructor(parts: WindowsParts) {
-    this.#parts = parts
+  /** @param refuse gets each request that leaves a queue without being sent. */
+  constructor(refuse: (unsent: Unsent, error: Error) => void) {
+    this.#reads = new SendWindow(refuse)
+    this.#writes = new SendWindow(refuse)
+    this.#urgent = new SendWindow(refuse)
+    this.all = [this.#urgent, this.#writes, this.#reads]
   }
 
   /** The number of requests that wait. */
   get size(): number {
-    return this.#windows.reduce((sum, { size }) => sum + size, 0)
+    return this.all.reduce((sum, { size }) => sum + size, 0)
   }
 
   /**
@@ -73,44 +61,9 @@ export class RequestWindows {
     return window.waitingBytes + (window === this.#urgent ? 0 : unsentBytes - heldBytes)
   }
 
-  /** Queues a request in a full window. Returns the time by which `refuseDue` has to be called. */
-  enqueue(unsent: Unsent, window: SendWindow, nowMs: number): number {
-    this.#parts.countWaiting(1)
-    return window.add(unsent, nowMs)
-  }
-
-  /** Sends the requests for which the window has room now. */
-  advance(window: SendWindow): void {
-    const { clock, transmit, countWaiting } = this.#parts
-    for (let next = window.take(clock); next !== undefined; next = window.take(clock)) {
-      try {
-        transmit(next, window)
-        countWaiting(-1)
-      } catch (error) {
-        this.#refuse(next, error as Error)
-      }
-    }
-  }
-
-  /** Keeps the room of a request that was given up, because it may still be in the socket's buffer while the node hangs. */
-  abandon(window: SendWindow | undefined, bytes: number): void {
-    window?.abandoned(bytes)
-    this.#hasAbandoned = true
-  }
-
-  /** Called when the node has sent something, and so does not hang. Gives the room of abandoned requests to others. */
-  freeAbandoned(): void {
-    if (!this.#hasAbandoned) return
-    this.#hasAbandoned = false
-    for (const window of this.#windows) {
-      window.heard()
-      this.advance(window)
-    }
-  }
-
   /** Refuses the requests that cannot be sent in time any more. Returns the time at which the next one is due. */
   refuseDue(nowMs: number): number {
-    return Math.min(...this.#windows.map((window) => window.refuseDue(nowMs)))
+    return Math.min(...this.all.map((window) => window.refuseDue(nowMs)))
   }
 
   refuseWrites(newCause: () => Error): void {
@@ -118,7 +71,7 @@ export class RequestWindows {
   }
 
   refuseAll(cause: Error): void {
-    for (const window of this.#windows)
+    for (const window of this.all)
       window.refuseAll((request) => lostConnection(request, cause, 'not-applied'))
   }
 }
