@@ -54,7 +54,7 @@ export function callBuiltin(
 /** Like `callBuiltin`, within a tracing span. */
 export function traceBuiltin(node: RemoteNode, operation: StoreOperation, args: Args): Promise<unknown> {
   // A client can spread its `eventual` reads over several nodes, so the answer may not come by the main connection.
-  let answeredBy: Pick<Reply, 'endpoint'> = node.client
+  let answeredBy: Pick<Reply, 'endpoint'> = node.client.dialer
   const onReply = (reply: Reply): void => {
     if ('endpoint' in reply) answeredBy = reply
   }

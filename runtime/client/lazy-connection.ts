@@ -49,7 +49,7 @@ export class LazyConnection {
     this.operations = knownOperations(plugins)
     for (const [name, method] of this.operations) addPluginMethod(name, method)
     this.earlyMethods = methodsBeforeHello(this.operations, plugins)
-    client.keepDialling((hello) => {
+    client.queue.keepDialling((hello) => {
       this.#hello = hello
       try {
         // The hello may list plugin operations that the client did not know. Building the store makes them callable.
@@ -114,7 +114,7 @@ export class LazyConnection {
     const earlyCleanup = this.earlyMethods.close()
     // A method in progress may have further calls to make, and `client.finish` would refuse them. So connect now.
     const needsConnection = !this.hasConnected && this.earlyMethods.isBusy
-    if (needsConnection) await Promise.race([this.client.dialNow(), earlyCleanup])
+    if (needsConnection) await Promise.race([this.client.queue.dialNow(), earlyCleanup])
 
     const cleanup = this.#assembled?.methods.close()
     const isCleaningUp = earlyCleanup !== undefined || cleanup !== undefined

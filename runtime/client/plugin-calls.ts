@@ -46,18 +46,18 @@ export async function callForResult(node: RemoteNode, call: PluginCall): Promise
   const delaysClose = request.isWrite || !request.isLong
   const delaysTransactions = !request.isLong && isOrdered(node.operation(call.name))
   if (delaysClose) node.client.calls.begin()
-  if (delaysTransactions) node.client.orderedOperations++
+  if (delaysTransactions) node.client.orderedOperations.begin()
   try {
     return resultIn(await node.calls.send(request))
   } finally {
-    if (delaysTransactions) node.client.orderedOperations--
+    if (delaysTransactions) node.client.orderedOperations.end()
     if (delaysClose) node.client.calls.end()
   }
 }
 
 /** Like `callForResult`, within a tracing span. */
 export function traceForResult(node: RemoteNode, call: PluginCall): Promise<unknown> {
-  const span = { operation: call.name, items: 0, server: () => node.client.endpoint }
+  const span = { operation: call.name, items: 0, server: () => node.client.dialer.endpoint }
   return traced(span, () => callForResult(node, call))
 }
 

@@ -28,7 +28,7 @@ export class TransactionRequests {
    * each key waits at the node for them. These are the keys that have waited. Undefined if there was no such operation.
    */
   readonly #awaitedKeys: Set<Key> | undefined
-  /** The last request for locks, while the node may hold locks for this transaction. */
+  /** The last request for locks, while the node may hold some: from `#askForLocks` until a commit succeeds. */
   #lockRequest: { readonly writtenKeys: number } | undefined
 
   /** @param partOf tells the node to which call the reads belong. */
@@ -40,49 +40,41 @@ export class TransactionRequests {
     this.#partOf = partOf
     this.#id = client.nextTransactionId()
     this.#calledMs = client.nowMs()
-    if (client.orderedOperations > 0) this.#awaitedKeys = new Set()
+    if (client.orderedOperations.size > 0) this.#awaitedKeys = new Set()
   }
 
   /** Reads `keys`, and names one of the `earlier` keys if that has changed since the transaction read it. */
   async read(keys: readonly Key[], earlier: readonly KeyRevision[], owner: LockOwner): Promise<ComparedRead> {
     // COMPAT(wire, 610fec7c): a node of that build locks only the keys that a request reads. So it gets no comparison,
     // and the earlier keys are always read again.
-    const mayCompare = this.#calls.client.locksAtCommit
-    if (mayCompare) {
-      const reply = await this.#readKeys(keys, owner, earlier)
-      if (reply.succeeded) return { entries: entriesIn(reply), revision: reply.revision, changed: undefined }
-    }
+    if (this.#locksOnlyAtRead) return findChange(await this.#readKeys(allKeys(earlier, keys), owner), earlier)
+
+    const compared = await this.#readKeys(keys, owner, earlier)
+    if (compared.succeeded) return resultOf(compared, undefined)
+
     // A `CONFLICT` reports the changed key, but a failed comparison does not name it. So read all keys to find it.
     try {
-      const earlierKeys = earlier.map(({ key }) => key)
-      const reply = await this.#readKeys([...earlierKeys, ...keys], owner)
-      const entries = entriesIn(reply)
-      const changed = earlier.find(({ revision }, index) => revision !== (entries[index]?.revision ?? 0))
-      return { entries: entries.slice(earlier.length), revision: reply.revision, changed: changed?.key }
+      return findChange(await this.#readKeys(allKeys(earlier, keys), owner), earlier)
     } catch (error) {
-      const isTooLarge = ConcordError.is(error) && error.code === 'BATCH_TOO_LARGE'
-      if (!mayCompare || !isTooLarge) throw error
+      if (!ConcordError.is(error) || error.code !== 'BATCH_TOO_LARGE') throw error
       // Finding the name must not fail the transaction. Blame the first key instead, as a failed commit does.
-      const reply = await this.#readKeys(keys, owner)
-      return { entries: entriesIn(reply), revision: reply.revision, changed: earlier[0]?.key }
+      return resultOf(await this.#readKeys(keys, owner), earlier[0]?.key)
     }
   }
 
+  /** At the node, a read waits for operations of plugins, for locks, or for nothing. */
   #readKeys(keys: readonly Key[], owner: LockOwner, compare: TxnRequest['compare'] = []): Promise<TxnResult> {
     const success = keys.map((key) => ({ op: 'get', key: checkKey(key) }) as const)
-    return this.#calls.txn({ compare, success }, this.#readCall, false, this.#prepareRead(keys, owner))
-  }
-
-  /** Chooses what a read waits for at the node: operations of plugins, locks, or nothing. */
-  #prepareRead(keys: readonly Key[], owner: LockOwner): PartOf {
     const awaitedKeys = this.#awaitedKeys
+    let partOf = this.#partOf
     if (awaitedKeys !== undefined && keys.some((key) => !awaitedKeys.has(key))) {
       for (const key of keys) awaitedKeys.add(key)
       // This read takes no lock, because the operations might need it.
-      return { ...this.#partOf, followsWrites: true }
+      partOf = { ...partOf, followsWrites: true }
+    } else if (this.#shouldLockAtRead(keys, owner)) {
+      partOf = { ...partOf, turn: this.#askForLocks(owner) }
     }
-    if (!this.#shouldLockAtRead(keys, owner)) return this.#partOf
-    return { ...this.#partOf, turn: this.#askForLocks(owner) }
+    return this.#calls.txn({ compare, success }, this.#readCall, false, partOf)
   }
 
   async commit(request: TxnRequest, owner: LockOwner): Promise<TxnResult> {
@@ -90,7 +82,7 @@ export class TransactionRequests {
     const takesLocks = compares.length > 0 && this.#shouldLockAtCommit(owner)
     // COMPAT(wire, 610fec7c): a node of that build locks only for a read. A commit without locks could starve their
     // holders.
-    if (takesLocks && !this.#calls.client.locksAtCommit && owner.written.size > 0) {
+    if (takesLocks && this.#locksOnlyAtRead && owner.written.size > 0) {
       const lockingRead = await this.#readKeys([...owner.written], owner, compares)
       if (!lockingRead.succeeded) return lockingRead
     }
@@ -119,8 +111,16 @@ export class TransactionRequests {
     if (this.#lockRequest !== undefined) this.#calls.client.notify({ method: 'leave', turn: this.#id })
   }
 
+  // Which requests ask for locks
+
+  get #locksOnlyAtRead(): boolean {
+    return this.#calls.client.connections.lastHandshake?.hello.locksAtCommit !== true
+  }
+
+  /** The node must offer locks, and the transaction must be taking all its locks in the client. */
   #mayLock(owner: LockOwner): boolean {
-    return this.#calls.client.hasLocksAtNode && owner.isLocking && !owner.hasSkippedLock
+    const nodeHasLocks = this.#calls.client.connections.lastHandshake?.hello.turns === true
+    return nodeHasLocks && owner.isLocking && !owner.hasSkippedLock
   }
 
   /** A key that the transaction writes is locked at the node only after it is locked in the client. */
@@ -145,6 +145,20 @@ export class TransactionRequests {
   #identity(): ClientTransaction {
     return { id: this.#id, waitedMs: this.#calls.client.nowMs() - this.#calledMs }
   }
+}
+
+const allKeys = (earlier: readonly KeyRevision[], keys: readonly Key[]): Key[] =>
+  earlier.map(({ key }) => key).concat(keys)
+
+/** Takes the reply to a read of `allKeys`, and compares the earlier keys in the client. */
+function findChange(reply: TxnResult, earlier: readonly KeyRevision[]): ComparedRead {
+  const entries = entriesIn(reply)
+  const changed = earlier.find(({ revision }, index) => revision !== (entries[index]?.revision ?? 0))
+  return { entries: entries.slice(earlier.length), revision: reply.revision, changed: changed?.key }
+}
+
+function resultOf(reply: TxnResult, changed: Key | undefined): ComparedRead {
+  return { entries: entriesIn(reply), revision: reply.revision, changed }
 }
 
 const entriesIn = ({ results }: TxnResult): (Entry | undefined)[] =>

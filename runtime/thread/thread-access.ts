@@ -38,7 +38,7 @@ import { socketOver } from './port-socket.ts'
 const RETRY_MS = 20
 
 /**
- * The client for the node on the worker. It connects as a "standby", which is the kind of client for a node that the
+ * Reaches the node on the worker. Its client connects as a "standby", which is the kind of client for a node that the
  * application runs itself. That has two benefits:
  * - A standby may send the request `ready`, which waits until the node is ready.
  * - When the node stops, it tells a standby which requests it has started. The client can then report all other open
@@ -46,16 +46,8 @@ const RETRY_MS = 20
  *
  * Standbys also serve `shared`, where another process takes over when the node ends. So a standby normally lets calls
  * wait for a successor (`awaitsTakeover`). Here the only possible successor is the restarted node. If the node cannot
- * restart, calls must fail instead of waiting, so `hasSuccessor` decides.
+ * restart, calls must fail instead of waiting, so `expectsSuccessor` decides.
  */
-class ThreadClient extends EndpointClient {
-  hasSuccessor = (): boolean => false
-
-  override get awaitsTakeover(): boolean {
-    return this.hasSuccessor()
-  }
-}
-
 export class ThreadAccess implements JoinableAccess {
   /** `db.local` and `db.plugin` need the node on this thread. Their errors name this config option as the obstacle. */
   readonly option = 'thread'
@@ -76,7 +68,10 @@ export class ThreadAccess implements JoinableAccess {
     const start = { source: sourceOf(config, rawConfig), act, hasSeenNode: false }
     this.#nodeLog = createLog({ node: config.node.id, ...config.log, logger: config.logger })
     this.#thread = new NodeThread(start, this.log, () => undefined)
+    const mayRestart = restartReasons(config).length > 0
     const standby: Standby = {
+      // If the config lets the node start again, expect a successor for as long as the worker lives.
+      expectsSuccessor: () => mayRestart && this.#thread.result === undefined,
       hello: () => ({}),
       connected: (hello) => (this.hello = hello),
       closing: () => undefined,
@@ -88,9 +83,7 @@ export class ThreadAccess implements JoinableAccess {
     // `outside` leaves the caller's `AsyncLocalStorage` context, which the long-lived port would keep in memory.
     const dial = async (): Promise<Socket> => outside(() => this.#dial())
     const dialer = { alternatives: 1, endsInSilence: false, dial, moveOn: () => undefined, standby }
-    const client = (this.client = new ThreadClient(dialer, systemPorts))
-    // If the config lets the node start again, expect a successor for as long as the worker lives.
-    if (restartReasons(config).length > 0) client.hasSuccessor = () => this.#thread.result === undefined
+    this.client = new EndpointClient(dialer, systemPorts)
   }
 
   get log(): NodeLog['log'] {
