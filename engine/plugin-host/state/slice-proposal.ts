@@ -8,22 +8,18 @@
  * and later commands in the same log entry would be answered first.
  */
 import { invalidArgument } from '../../../core/base/arguments.ts'
+import { retireCommand } from '../../../core/base/hints.ts'
 import { copyArgument } from '../../../core/codec/copy-argument.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { type SliceDone, encodeSlice } from '../../../core/machine/index.ts'
 import { type Call, OPTIONS } from '../../calls/call-options.ts'
 import type { ProposeOptions } from '../context-types.ts'
 import { isNonArrayObject } from '../definition-checks.ts'
-import { explainIfRetired, registerSlice, spaceOfActiveSlice } from './slice-registration.ts'
+import { type SpaceParts, spaceOfActiveSlice } from './space-parts.ts'
 import { type EncodeCommand, headerOf } from './space-proposals.ts'
-import type { SpaceWriter } from './space-writers.ts'
+import type { SpaceWriter } from './space-writer.ts'
 
 const PROPOSE_OPTIONS: ReadonlySet<string> = new Set([...OPTIONS.write, 'freesMemory', 'version'])
-
-interface CheckedCommand {
-  readonly version: number
-  readonly call: Call
-}
 
 /** Resolves with what the slice's `apply` returned. Never throws. */
 export function proposeToSlice(writer: SpaceWriter, body: unknown, options?: ProposeOptions) {
@@ -40,10 +36,11 @@ export function proposeToSlice(writer: SpaceWriter, body: unknown, options?: Pro
   }
   try {
     const { version, call } = checkCommand(writer, options)
-    const readySpace = writer.tryWithoutWaiting(spaceOfActiveSlice(writer.parts, version))
+    const readySpace = spaceOfActiveSlice(writer.parts, version)
+    const isNow = readySpace !== undefined && writer.canProposeNow()
     const isDirect = canProposeDirectly(writer, call)
     // The plugin may change the object after this call, so copy it unless it is encoded before the call returns.
-    const command = readySpace !== undefined && isDirect ? body : copyArgument(body)
+    const command = isNow && isDirect ? body : copyArgument(body)
     const proposeTo = (space: number): void => {
       const encode: EncodeCommand = (bytes, origin, maxBytes) =>
         encodeSlice(bytes, headerOf(space, call, origin), version, command, maxBytes)
@@ -52,8 +49,8 @@ export function proposeToSlice(writer: SpaceWriter, body: unknown, options?: Pro
         : writer.propose<SliceDone>(call, step, encode)
       result.then(succeed, (error: unknown) => fail(explainIfRetired(writer.parts, error)))
     }
-    if (readySpace !== undefined) proposeTo(readySpace)
-    else inTurn(writer, { version, call }, proposeTo).catch(fail)
+    if (isNow) proposeTo(readySpace)
+    else writer.whenSliceIsReady(version, call, proposeTo).catch(fail)
   } catch (error) {
     fail(error)
   }
@@ -61,18 +58,7 @@ export function proposeToSlice(writer: SpaceWriter, body: unknown, options?: Pro
   return promise
 }
 
-/** Calls `proposeTo` when the earlier writes have been proposed, and the slice is registered. */
-async function inTurn(writer: SpaceWriter, command: CheckedCommand, proposeTo: (space: number) => void) {
-  const { version, call } = command
-  const earlierCalls = writer.waitForEarlierCalls()
-  if (earlierCalls !== undefined) await earlierCalls
-  const space = spaceOfActiveSlice(writer.parts, version) ?? registerSlice(writer, version, call)
-  // Await even if the slice is active already. A `put` awaits `waitForSpace` at this point, and without the same
-  // delay this command could overtake a `put` that was called earlier.
-  proposeTo(await writer.afterEarlierWrites(version, space))
-}
-
-function checkCommand(writer: SpaceWriter, options: ProposeOptions | undefined): CheckedCommand {
+function checkCommand(writer: SpaceWriter, options: ProposeOptions | undefined) {
   const { plugin, log, sliceVersion: lowest } = writer.parts
   if (lowest === undefined) throw new ConcordError('PLUGIN_INVALID', `plugin "${plugin}" has no slice`)
   const call: Call & { freesMemory?: true } = writer.checkOptions(callOptionsOf(options), PROPOSE_OPTIONS)
@@ -106,4 +92,19 @@ function callOptionsOf(options: ProposeOptions | undefined): ProposeOptions | un
   if (!isNonArrayObject(options)) return options
   for (const name in options) if (name !== 'freesMemory' && name !== 'version') return options
   return undefined
+}
+
+/**
+ * Gives a `SLICE_MISSING` error a message that says what to do, and returns other errors unchanged. The slice was
+ * active when the command was proposed, so it must have been retired (taken out of the replicated state) since. The
+ * error is retryable, because a retry registers the slice again.
+ */
+function explainIfRetired({ plugin, host }: SpaceParts, error: unknown): unknown {
+  if (!ConcordError.is(error) || error.code !== 'SLICE_MISSING') return error
+  return new ConcordError(
+    'SLICE_MISSING',
+    `plugin "${plugin}": its slice was retired before the command could be applied; nothing was applied. ` +
+      `Call again to bring the slice back. To remove it for good, run "${retireCommand(plugin, host?.dataDir)}" and turn it off: plugins: { '${plugin}': false }`,
+    { retryable: true, details: { ...error.details, plugin }, cause: error },
+  )
 }

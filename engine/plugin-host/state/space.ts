@@ -6,25 +6,20 @@
  * "slice": code that every node runs to apply the plugin's own commands to the space. To "propose" a command is to
  * submit it to the replicated log.
  *
- * A `PluginState` checks the calls and builds their commands. space-reads.ts carries out the reads. Its writer
- * (space-writers.ts) keeps the writes in order and proposes them, either in the plugin's name, or on behalf of the
- * caller of an "operation", which is a method that the plugin adds to the store.
+ * This file checks the arguments of each method, and builds its command. A `SpaceWriter` decides when to propose it.
  */
 import { readPointOf } from '../../calls/deferred-check.ts'
-import { type Call, type CallRules, OPTIONS, checkCall } from '../../calls/call-options.ts'
+import { type Call, OPTIONS, checkCall } from '../../calls/call-options.ts'
 import { checkTtl } from '../../calls/ttl.ts'
 import { throwIfFailed } from '../../calls/results.ts'
 import { checkTxn } from '../../calls/txn/conditions.ts'
 import type { FirstResult } from '../../calls/write/first-result.ts'
 import { copyArgument } from '../../../core/codec/copy-argument.ts'
 import { checkKey } from '../../../core/codec/index.ts'
-import { relay } from '../../node/waiters.ts'
 import { IS_SLICE_ACTIVE } from '../../private-interfaces/active-slice.ts'
 import { WAS_RESTORED } from '../../private-interfaces/restored-state.ts'
 import { WHEN_CURRENT } from '../../private-interfaces/when-current.ts'
 import { type TxnDone, encodeDelete, encodePut, encodeTxn } from '../../../core/machine/index.ts'
-import type { WriteStep } from '../../calls/order/steps.ts'
-import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type {
   DeleteResult,
   Entry,
@@ -38,43 +33,17 @@ import type {
   WriteOptions,
 } from '../../../core/api/types.ts'
 import type { PluginSpace, ProposeOptions } from '../context-types.ts'
-import { type ScanCheck, checkRange } from './scan-options.ts'
+import { OwnWrites } from './own-writes.ts'
+import { checkRange } from './scan-options.ts'
 import type { ScanOptions } from './slice.ts'
 import { proposeToSlice } from './slice-proposal.ts'
-import { spaceOfActiveSlice } from './slice-registration.ts'
-import { type WriteAuthority, headerOf } from './space-proposals.ts'
+import { type SpaceParts, spaceOfActiveSlice } from './space-parts.ts'
+import type { WriteAuthority } from './space-proposals.ts'
 import { SpaceReads } from './space-reads.ts'
-import { CallWriter, PluginWriter, type SpaceWriter } from './space-writers.ts'
+import { SpaceWriter } from './space-writer.ts'
 import { RESTORED_SPACE } from './transient-spaces.ts'
 
 const READ_OPTIONS: readonly string[] = [...OPTIONS.read]
-
-/** What a `PluginState` needs from the host, the part of Concord that loads and runs the plugins. */
-interface StateHost {
-  /** Whether the plugin declares that its data may be dropped, as a cache does. */
-  readonly isTransient: boolean | undefined
-  /** The node's data directory, for the shell commands that error messages suggest. */
-  readonly dataDir: string | undefined
-  /**
-   * True from the moment when the `onReady` functions of all plugins have run, until the closing node tells the plugins
-   * to finish their work.
-   */
-  isServing(): boolean
-  readonly checkScan: ScanCheck
-}
-
-/** What all states of one plugin share. */
-export interface SpaceParts {
-  readonly plugin: string
-  /** Throws `NOT_READY` until the node runs. */
-  readonly log: () => ReplicatedLog
-  readonly rules: CallRules
-  /** The version of the slice that commands use by default. Undefined if the plugin has no slice. */
-  readonly sliceVersion?: number | undefined
-  /** Undefined for a state that Concord uses itself, and does not pass to a plugin. */
-  readonly host?: StateHost
-  readonly reads: SpaceReads
-}
 
 export type { WriteAuthority }
 export type CallerState = PluginSpace & Pick<PluginState, 'proposeSlice' | 'firstResult'>
@@ -82,30 +51,26 @@ export type CallerState = PluginSpace & Pick<PluginState, 'proposeSlice' | 'firs
 export class PluginState implements PluginSpace {
   readonly #parts: SpaceParts
   readonly #writer: SpaceWriter
-  readonly #pluginWriter: PluginWriter
   readonly local: PluginSpace['local']
 
   /** Creates the state that writes in the plugin's own name. */
-  static create(options: Omit<SpaceParts, 'reads'>): PluginState {
-    const parts = { ...options, reads: new SpaceReads(options.plugin, options.log, options.host?.checkScan) }
-    const writer = new PluginWriter(parts)
-    return new PluginState(parts, writer, writer)
+  static create(options: Omit<SpaceParts, 'reads' | 'ownWrites'>): PluginState {
+    const reads = new SpaceReads(options.plugin, options.log, options.host?.checkScan)
+    return new PluginState({ ...options, reads, ownWrites: new OwnWrites() })
   }
 
-  private constructor(parts: SpaceParts, writer: SpaceWriter, pluginWriter: PluginWriter) {
+  private constructor(parts: SpaceParts, authority?: WriteAuthority) {
     this.#parts = parts
-    this.#writer = writer
-    this.#pluginWriter = pluginWriter
+    this.#writer = new SpaceWriter(parts, authority)
     this.local = parts.reads.local
   }
 
   /**
-   * Returns a view of the same keys for one call of an operation, as `call.space` and `call.propose`. `authority`
-   * supplies the caller's identity, permissions and deadline.
+   * Returns a view of the same keys for one call of an operation (a method that the plugin adds to the store), as
+   * `call.space` and `call.propose`. `authority` supplies the caller's identity, permissions and deadline.
    */
   onBehalfOf(authority: WriteAuthority): CallerState {
-    const writer = new CallWriter(this.#parts, authority, this.#pluginWriter)
-    return new PluginState(this.#parts, writer, this.#pluginWriter)
+    return new PluginState(this.#parts, authority)
   }
 
   /**
@@ -130,60 +95,47 @@ export class PluginState implements PluginSpace {
     request: Pick<TxnRequest, 'compare' | 'success'>,
     options?: WriteOptions,
   ): Promise<{ readonly succeeded: boolean; readonly revision: Revision }> {
-    return this.#write(async (step) => {
+    return this.#writer.write<TxnDone, Pick<TxnDone, 'succeeded' | 'revision'>>(() => {
       const call = this.#writer.checkOptions(options, OPTIONS.write)
       const txn = checkTxn(copyArgument(request), this.#parts.log().machine.settings.batch)
-      const space = this.#tryWithoutWaiting() ?? (await this.#writer.waitForSpace(call))
-      const done = await this.#writer.propose<TxnDone>(call, step, (writer, origin, maxBytes) =>
-        encodeTxn(writer, headerOf(space, call, origin), txn, maxBytes),
-      )
-      throwIfFailed(done)
-      const { succeeded, revision } = done
-      if (succeeded) this.#writer.authority?.changed()
-      return { succeeded, revision }
+      return {
+        call,
+        encode: (bytes, header, maxBytes) => encodeTxn(bytes, header, txn, maxBytes),
+        toResult: (done) => {
+          throwIfFailed(done)
+          return { succeeded: done.succeeded, revision: done.revision }
+        },
+        hasChangedKeys: (done) => done.succeeded,
+      }
     })
   }
 
   put(key: Key, rawValue: Value, options?: PutOptions): Promise<PutResult> {
-    return this.#write(async (step) => {
+    return this.#writer.write<PutResult>(() => {
       const value = copyArgument(rawValue)
       const call = this.#writer.checkOptions(options, OPTIONS.put)
       checkKey(key)
       const ttlMs = checkTtl(call.options.ttl)
-      const space = this.#tryWithoutWaiting() ?? (await this.#writer.waitForSpace(call))
-      const done = await this.#writer.propose<PutResult>(call, step, (writer, origin, maxBytes) =>
-        encodePut(writer, headerOf(space, call, origin), key, value, ttlMs, maxBytes),
-      )
-      this.#writer.authority?.changed()
-      return done
+      return {
+        call,
+        encode: (bytes, header, maxBytes) => encodePut(bytes, header, key, value, ttlMs, maxBytes),
+        toResult: (done) => done,
+        hasChangedKeys: () => true,
+      }
     })
   }
 
   delete(key: Key, options?: WriteOptions): Promise<DeleteResult> {
-    return this.#write(async (step) => {
+    return this.#writer.write<DeleteResult>(() => {
       const call = this.#writer.checkOptions(options, OPTIONS.write)
       checkKey(key)
-      const space = this.#tryWithoutWaiting() ?? (await this.#writer.waitForSpace(call))
-      const done = await this.#writer.propose<DeleteResult>(call, step, (writer, origin) =>
-        encodeDelete(writer, headerOf(space, call, origin), key),
-      )
-      if (done.deleted) this.#writer.authority?.changed()
-      return done
+      return {
+        call,
+        encode: (bytes, header) => encodeDelete(bytes, header, key),
+        toResult: (done) => done,
+        hasChangedKeys: (done) => done.deleted,
+      }
     })
-  }
-
-  /** Runs `write`, as a step if it belongs to an ordered operation. */
-  #write<R>(write: (step: WriteStep | undefined) => Promise<R>): Promise<R> {
-    const step = this.#writer.beginStep()
-    if (step === undefined) return write(undefined)
-    const result = relay(write(step), step)
-    step.returnedAs(result)
-    return result
-  }
-
-  /** Returns the id of the space if a write may be proposed synchronously. See space-writers.ts. */
-  #tryWithoutWaiting(): number | undefined {
-    return this.#writer.tryWithoutWaiting(this.#parts.reads.keyspace()?.id)
   }
 
   scan<T = unknown>(
