@@ -1,6 +1,13 @@
 /**
- * Decides whether a call of a plugin's operation may run. `validate` checks its options and its input. `admit` then
- * checks the caller's permissions. Both note what they learn in the call's `record`, from which its events are made.
+ * Decides whether a call of a plugin's operation may run:
+ *
+ *     RawCall --validate--> ValidCall --admit--> AdmittedCall
+ *
+ * `validate` checks the options and the input, and `admit` the caller's permissions. They are separate because an
+ * ordered call takes its turn in between: that needs the valid input, and must not wait for the permissions.
+ *
+ * The call's events are made from its `record`. A refused call is reported too, so each fact is written there as soon
+ * as it is known: `validateInput` describes the input, and `admit` names the caller.
  *
  * A guard is a call option that lets writes apply only while a condition holds, such as that a lock is held.
  */
@@ -10,6 +17,7 @@ import type { Monitoring } from '../../calls/access-monitor.ts'
 import { type CallRecord, callRecord } from '../../calls/call-events.ts'
 import { type Call, OPTIONS } from '../../calls/call-options.ts'
 import type { CalledStore } from '../../calls/plugin-calls.ts'
+import { WAITED_MS } from '../../calls/internal.ts'
 import { memoryIn } from '../../calls/read-memory.ts'
 import { cannotBeGuarded, withGuardAccess } from '../../calls/write/guard.ts'
 import { TOKEN_HOLDER } from '../../private-interfaces/token-holder.ts'
@@ -29,6 +37,17 @@ const NO_FIELDS = {}
 
 /** The operation that is called, or the error that says that its plugin is off. */
 export type Target = Registered | ConcordError
+
+/** What the node's server adds to the argument of a client's call. The keys are symbols, so no client can send them. */
+interface ServerFields {
+  /** How long the call has waited in its client. */
+  readonly [WAITED_MS]?: number
+  /** Stands for the client's token, so that `auth` need not hash the token at every check. */
+  readonly [TOKEN_HOLDER]?: object
+}
+
+const serverFieldsOf = (argument: unknown) => argument as ServerFields | undefined
+export const waitedInClientMsOf = (argument: unknown) => serverFieldsOf(argument)?.[WAITED_MS]
 
 /** A call of an operation as the caller made it, before it is validated. */
 export interface RawCall {
@@ -73,7 +92,8 @@ export function validate(
   const declared = operation.input ?? NO_FIELDS
   const tolerated = toleratedFields(operation)
   const { options, input: rawInput } = splitArgument(name, store.rules, argument, tolerated, declared)
-  copyTokenHolder(argument, options)
+  const tokenHolder = serverFieldsOf(argument)?.[TOKEN_HOLDER]
+  if (tokenHolder !== undefined) Object.assign(options, { [TOKEN_HOLDER]: tokenHolder })
   const allowed = operation.requestId === true ? WITH_REQUEST_ID : OPTIONS.with
   const checked = store.check(options, allowed, { record, startedMs })
   const guard = guardOf(registered, checked, options)
@@ -120,12 +140,6 @@ export function admit(valid: ValidCall, nowMs: number, turn?: OperationTurn): Ad
  */
 export const waitForOuterCall = ({ effect }: Operation, { steps }: CalledStore): Promise<void> | undefined =>
   effect === 'read' ? undefined : steps?.waitToWrite()
-
-/** `splitArgument` drops symbols. Without the holder of a client's token, `auth` would hash it at every check. */
-function copyTokenHolder(argument: unknown, options: object): void {
-  const holder = (argument as { readonly [TOKEN_HOLDER]?: object } | undefined)?.[TOKEN_HOLDER]
-  if (holder !== undefined) Object.assign(options, { [TOKEN_HOLDER]: holder })
-}
 
 function guardOf({ name, operation }: Registered, { guard }: Call, passedOptions: object): Call['guard'] {
   if (guard === undefined) return undefined

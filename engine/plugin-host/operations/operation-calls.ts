@@ -5,8 +5,7 @@
  *
  * A call that returns a promise goes through these steps:
  *
- * 1. `#answer` reports the start of the call as an event, and later its end. Metrics and the audit log use these
- *    events.
+ * 1. `#runAndReport` reports the start of the call as an event, and later its end, for metrics and the audit log.
  * 2. `validate` checks the options and the input (call-admission.ts).
  * 3. An ordered call takes a turn, which is a place in the order of one caller's writes. The turn keeps the call from
  *    overtaking an earlier call that the caller has not awaited.
@@ -21,7 +20,6 @@ import { type ObserverGuard, resultOrReport } from '../../../core/hooks/taps.ts'
 import type { FollowedCall } from '../../../core/tracing.ts'
 import type { Admitted } from '../../calls/admission.ts'
 import { type BegunCall, type CallEvents, type CallRecord, revisionIn } from '../../calls/call-events.ts'
-import { WAITED_MS } from '../../calls/internal.ts'
 import type { CalledStore, PluginCalls } from '../../calls/plugin-calls.ts'
 import type { ReadBudget } from '../../calls/read-budget.ts'
 import { type PluginMethod, pluginIsOff } from '../../calls/store-methods.ts'
@@ -37,6 +35,7 @@ import {
   recordOf,
   validate,
   waitForOuterCall,
+  waitedInClientMsOf,
 } from './call-admission.ts'
 import { toCallerError } from './caller-error.ts'
 import { OpenStreams } from './open-streams.ts'
@@ -119,12 +118,12 @@ export class OperationCalls implements PluginCalls {
     const target = registered ?? pluginIsOff(name, method)
     if (isStream) return streamCall(this.#parts, name, target, argument, store)
     const span = this.#parts.events.startSpan(name, store.caller, store.within)
-    if (span === undefined) return this.#answer(name, target, argument, store)
-    return span.run(() => this.#answer(name, target, argument, store, span))
+    if (span === undefined) return this.#runAndReport(name, target, argument, store)
+    return span.run(() => this.#runAndReport(name, target, argument, store, span))
   }
 
   /** Runs a call that returns a promise, and reports its start and end. */
-  #answer(
+  #runAndReport(
     name: string,
     target: Target,
     argument: unknown,
@@ -139,19 +138,23 @@ export class OperationCalls implements PluginCalls {
       if (begun !== undefined) refusal.catch((error: unknown) => begun.ended({ error }))
       return refusal
     }
-    const answer = this.#run({ registered: target, argument, store, record, isReported })
+    const result = this.#run({ registered: target, argument, store, record, isReported })
     if (begun !== undefined) {
-      answer.then(
-        (result) => reportResult(target, record, begun, result),
+      result.then(
+        (value) => reportResult(target, record, begun, value),
         (error: unknown) => begun.ended({ error }),
       )
     }
-    return target.operation.effect === 'read' || store.hold === undefined ? answer : store.hold(answer)
+    return target.operation.effect === 'read' || store.hold === undefined ? result : store.hold(result)
   }
 
   /**
    * Steps 2 to 5. Every promise and `await` costs time on each call. So this is a single async function, and a step
    * that has nothing to wait for returns undefined.
+   *
+   * The outer `try` holds the call's turn and its place among the unfinished calls. An error before `run` starts
+   * reaches the caller unchanged. The inner `try` holds the deadline and the signal while `run` works.
+   * An error there may follow a write, so it is converted.
    */
   async #run(rawCall: RawCall): Promise<unknown> {
     const { registered, argument, store } = rawCall
@@ -179,14 +182,14 @@ export class OperationCalls implements PluginCalls {
       try {
         const returned = admitted.run(calledAt)
         const returnedMs = clock.monotonicMs()
-        const pending = running.wait(runningCall, returned, returnedMs)
-        const result = pending === undefined ? returned : await pending
-        const checking = admitted.finishCheck()
-        if (checking !== undefined) await checking
+        const pendingResult = running.wait(runningCall, returned, returnedMs)
+        const result = pendingResult === undefined ? returned : await pendingResult
+        const permissionCheck = admitted.finishCheck()
+        if (permissionCheck !== undefined) await permissionCheck
         if (registered.operation.effect === 'read') {
           // Only a read has its permissions checked once more. A call that writes is checked with each of its writes,
           // and it may have revoked its own token, which must not turn its success into an error.
-          const endedMs = pending === undefined ? returnedMs : clock.monotonicMs()
+          const endedMs = pendingResult === undefined ? returnedMs : clock.monotonicMs()
           admitted.permissions.checkResult(endedMs - startedMs)
         } else {
           // Tells an outer operation, if one has made this call, that something may have been written.
@@ -194,8 +197,9 @@ export class OperationCalls implements PluginCalls {
         }
         return result
       } catch (thrown) {
-        const checking = admitted.checkedError(thrown)
-        failure = checking === undefined ? thrown : await checking
+        // If the caller turns out to lack permission, it gets that refusal instead of the error of `run`.
+        const checkedError = admitted.checkedError(thrown)
+        failure = checkedError === undefined ? thrown : await checkedError
         const error = toCallerError(registered, running.causeOf(failure), admitted.hasChanged(failure))
         if (error.outcome === 'unknown') store.changed?.()
         throw error
@@ -213,7 +217,7 @@ export class OperationCalls implements PluginCalls {
   #takeTurn({ registered, store, call, input }: ValidCall, argument: unknown): OperationTurn | undefined {
     if (store.order === undefined || !takesTurn(registered.operation)) return undefined
     const turn = new OperationTurn(store.order, registered, call, input, this.#warnings)
-    const waitedInClientMs = (argument as { readonly [WAITED_MS]?: number } | undefined)?.[WAITED_MS]
+    const waitedInClientMs = waitedInClientMsOf(argument)
     if (waitedInClientMs !== undefined) turn.joinBacklog(waitedInClientMs)
     return turn
   }
