@@ -9,6 +9,13 @@
  * 3. It waits for the calls in progress and the `finish` functions, for at most `shutdownMs`. Each `fn` starts as soon
  *    as its own `finish` has ended or that time is over, so one slow job does not delay the other cleanups.
  * 4. It waits for the `fn` functions, for at most `CLOSE_MS` more.
+ *
+ * | State    | Entered by             | `#closing` | Signal  | A new call is                            |
+ * |----------|------------------------|------------|---------|------------------------------------------|
+ * | open     |                        | unset      | live    | accepted, and `close` will wait for it   |
+ * | draining | `close`, step 1        | set        | live    | accepted                                 |
+ * | closing  | `close`, steps 2 to 4  | set        | aborted | accepted only while a tracked call runs  |
+ * | aborted  | `abort` before `close` | unset      | aborted | refused. `close` then runs no cleanup.   |
  */
 import { waitAtMost } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -33,34 +40,28 @@ export class MethodShutdown {
   readonly #clock: Clock
   readonly #shutdownMs: number
   readonly #abort = new AbortController()
-  readonly #awaitedCalls = new CallsInProgress()
+  readonly signal = this.#abort.signal
+  /** The calls that began before `close`, and have neither ended nor registered a cleanup. */
+  readonly #trackedCalls = new CallsInProgress()
   readonly #cleanups = new Bag<Cleanup>()
   /** Set once `close` has begun. `result` is what every call of `close` returns. */
   #closing: { readonly result: Promise<void> | undefined } | undefined
-  #waitedMs = 0
+  /** How long step 3 has taken. Written only by this class. */
+  waitedMs = 0
 
   constructor(clock: Clock, shutdownMs: number) {
     this.#clock = clock
     this.#shutdownMs = shutdownMs
   }
 
-  get signal(): AbortSignal {
-    return this.#abort.signal
-  }
-
-  get hasAwaitedCalls(): boolean {
-    return this.#awaitedCalls.size > 0
-  }
-
-  /** How long step 3 has taken. */
-  get waitedMs(): number {
-    return this.#waitedMs
+  get hasTrackedCalls(): boolean {
+    return this.#trackedCalls.size > 0
   }
 
   /** Refuses a call after the signal has aborted. */
   throwIfClosed(): void {
     // A call that `close` waits for may need another method to finish, and that call cannot be told from a new one.
-    if (this.#closing !== undefined && this.hasAwaitedCalls) return
+    if (this.#closing !== undefined && this.hasTrackedCalls) return
     this.signal.throwIfAborted()
   }
 
@@ -68,12 +69,12 @@ export class MethodShutdown {
    * Makes `close` wait for a call, unless `close` has begun already. Returns the function that ends this wait, which
    * may be called more than once.
    */
-  awaitCall(): () => void {
-    let isAwaited = this.#closing === undefined
-    if (isAwaited) this.#awaitedCalls.begin()
+  trackCall(): () => void {
+    let isTracked = this.#closing === undefined
+    if (isTracked) this.#trackedCalls.begin()
     return () => {
-      if (isAwaited) this.#awaitedCalls.end()
-      isAwaited = false
+      if (isTracked) this.#trackedCalls.end()
+      isTracked = false
     }
   }
 
@@ -106,7 +107,7 @@ export class MethodShutdown {
   /** Steps 2 to 4. Takes care that the listeners of the signal may unregister a cleanup, or call `close` again. */
   #abortAndCleanUp(): Promise<void> | undefined {
     const cleanups = [...this.#cleanups]
-    const hasWork = cleanups.length > 0 || this.hasAwaitedCalls
+    const hasWork = cleanups.length > 0 || this.hasTrackedCalls
     const cleanedUp = hasWork ? Promise.withResolvers<void>() : undefined
     // A listener's `close` must find the promise, or its caller would stop the store at once.
     this.#closing ??= { result: cleanedUp?.promise }
@@ -122,13 +123,13 @@ export class MethodShutdown {
     const startedMs = clock.monotonicMs()
     const jobs = cleanups.map(({ run, finish }) => ({ run, finishing: finish?.() }))
     const finishes = jobs.flatMap(({ finishing }) => finishing ?? [])
-    const allWork = Promise.allSettled([this.#awaitedCalls.idle(), ...finishes])
+    const allWork = Promise.allSettled([this.#trackedCalls.idle(), ...finishes])
     const finishedOrOverdue = waitAtMost(clock, this.#shutdownMs, allWork)
     const runs = jobs.map(({ run, finishing }) =>
       finishing === undefined ? run() : Promise.race([finishing, finishedOrOverdue]).then(run),
     )
     await finishedOrOverdue
-    this.#waitedMs = Math.floor(clock.monotonicMs() - startedMs)
+    this.waitedMs = Math.floor(clock.monotonicMs() - startedMs)
 
     // A call that was still in progress may have registered a cleanup during the wait.
     const startedCleanups = new Set(cleanups)
