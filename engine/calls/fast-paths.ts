@@ -73,7 +73,7 @@ export function fastRead(
     const slot = readySlot(store, checkKey(key), call)
     if (slot === undefined || !isAdmittedNow(store, operation, key, call)) {
       const waitingCall = call ?? store.check(undefined, operation.options)
-      const reading = operation.run(backend, waitingCall, key as never, undefined as never)
+      const reading = operation.run(backend, waitingCall, key, undefined)
       return observe(reading as Promise<unknown>, report)
     }
     const answer = slot === NO_SLOT ? undefined : answerAt(backend, operation, slot, call)

@@ -66,7 +66,7 @@ function start(store: StoreContext, scope: CallScope, invocation: Invocation): P
     const call = store.checkReported(operation, options, report)
     return observe(runInOrder(scope, { backend: store.backend, operation, call, first, second }), report)
   } catch (error) {
-    return rejectCall(error, operation.keys?.(first as never), report)
+    return rejectCall(error, operation.keys?.(first), report)
   }
 }
 

@@ -26,6 +26,7 @@ import { checkKey } from '../../core/codec/index.ts'
 import { checkBy, checkTxn } from './txn/conditions.ts'
 import { type OpResult, encodeBatch } from '../../core/machine/index.ts'
 import { type Backend, type StoreOperation, storeOperation } from './operation.ts'
+import { keysOfTxn } from './order/txn-keys.ts'
 import { entryOf, readAccess, readMany, readOne, resultValue, valueOf } from './read.ts'
 import { commitJudged, recall, writeIf } from './txn/conditional.ts'
 import { wantsEntries } from './entry-reads.ts'
@@ -163,6 +164,8 @@ export const txn = storeOperation<TxnRequest>({
   options: OPTIONS.write,
   effect: 'write',
   result: 'txn',
+  usedKeys: keysOfTxn,
+  hasWrites: isWritingTxn,
   check: (_, request) => void checkTxn(request, Infinity),
   run: (backend, call, request) => commitTxn(backend, 'txn', request, call),
   event: 'api.txn',

@@ -94,7 +94,7 @@ export class Kv extends StoreMethods {
   override [INVOKE](operation: StoreOperation, ...args: unknown[]): Promise<unknown> {
     const { 0: first, 1: second } = args
     const options = args[operation.arity] as object | undefined
-    const { name } = operation.reportedAs?.(first as never) ?? operation
+    const { name } = operation.reportedAs?.(first) ?? operation
     return runCall(this.#context, { operation, first, second, options, span: this.#context.startSpan(name) })
   }
 

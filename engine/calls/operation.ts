@@ -58,6 +58,9 @@ export type ResultKind =
 
 export type ApiEvent = Extract<keyof TelemetryEvents, `api.${string}`>
 
+/** A key that a call uses. Where a call both reads and writes, a plain string is a key that it writes. */
+export type UsedKey = Key | { readonly key: Key; readonly isRead: true }
+
 export interface StoreOperation {
   /** The method, `put` or `cluster.members`, and its name on the wire and in events. */
   readonly name: string
@@ -76,16 +79,20 @@ export interface StoreOperation {
   /** Validates the arguments in a client before they are sent; on a node `run` does. Throws if they are invalid. */
   readonly check?: ((options: Call['options'], first: never, second: never) => void) | undefined
   /** Executes the call on a node: validates the parameters, and has the call admitted. May throw. */
-  readonly run: (backend: Backend, call: Call, first: never, second: never) => unknown
+  run(this: void, backend: Backend, call: Call, first: unknown, second: unknown): unknown
   /**
    * The keys of a call, for the events. It runs before the arguments are validated, so it must accept anything. Transactions
    * report their keys later.
    */
-  readonly keys?: ((first: never) => Key | readonly Key[] | undefined) | undefined
+  keys?(this: void, first: unknown): Key | readonly Key[] | undefined
+  /** Replaces `keys` in the order of calls, for a call that reads some keys and writes others. Accepts anything. */
+  readonly usedKeys?: (first: unknown) => readonly UsedKey[]
+  /** Whether a call with the effect `write` contains a write. By default it does. Accepts anything. */
+  readonly hasWrites?: (first: unknown) => boolean
   /** The object of a call that has no keys, in the same way. */
   readonly target?: ((first: never) => string | undefined) | undefined
   /** Its name and effect in events, if they depend on the arguments. Runs before these are validated, like `keys`. */
-  readonly reportedAs?: ((first: never) => Called) | undefined
+  reportedAs?(this: void, first: unknown): Called
   /**
    * The specific event of this call, besides those of all calls; `describe` returns its data, which never contain a
    * value.

@@ -55,9 +55,9 @@ export class ReportedCall implements Observer {
     options: object | undefined,
     span: FollowedCall | undefined,
   ) {
-    const called = operation.reportedAs?.(first as never) ?? operation
+    const called = operation.reportedAs?.(first) ?? operation
     this.record = callRecord(called, store.caller, store.within)
-    this.record.keys = operation.keys?.(first as never)
+    this.record.keys = operation.keys?.(first)
     if (span !== undefined) this.record.trace = span.trace
     if (operation.target !== undefined) this.record.target = operation.target(first as never)
     this.#operation = operation

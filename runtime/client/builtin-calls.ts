@@ -178,7 +178,7 @@ function withRefusedKey(error: unknown, operation: StoreOperation, args: Args, h
       if (refusal !== undefined) return nameKeyIn(isTooLarge ? refusal : error, key)
     }
   }
-  return nameKeyIn(error, operation.keys?.(args[0] as never))
+  return nameKeyIn(error, operation.keys?.(args[0]))
 }
 
 /** A call passes its items in one of three forms: `put(key, value)`, `putMany(items)` or `txn({ success, failure })`. */

@@ -9,8 +9,13 @@
  * turn. A slow call does not hold up the queue for long (slow-calls.ts). A write that waits for compression or a hook
  * counts as proposed, because write/postponed-writes.ts keeps its order from then on.
  *
- * The store's own writes enter through `inTurn` if they have to wait. A plugin's operation uses the queue directly
- * (engine/plugin-host/operations/operation-turn.ts).
+ * This class puts the parts together. Each uses only those below it:
+ *
+ *   SlowCalls   decides every 50 ms, while a call waits, which calls have delayed others for too long
+ *   TurnQueue   moves the turns, and wakes their calls
+ *   Ticks       measures the delays
+ *
+ * The store's own writes enter through `inTurn` if they have to wait. A plugin's operation uses the queue directly.
  */
 import type { Clock, Deadline } from '../../../core/base/time.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -56,11 +61,8 @@ export class CallOrder {
   readonly #limitBytes: number
   /** Memory of the calls of `inTurn` that have not started. It exceeds `#limitBytes` by at most one call. */
   #heldBytes = 0
-  /**
-   * True only while the `start` of `inTurn` is on the stack. It writes through the store like any other code, and the
-   * store asks `mustWait`. If the answer were yes, those writes would queue again, behind calls that were made later.
-   */
-  #isStartingInTurn = false
+  /** True only while `#runWithoutQueue` is on the stack. */
+  #isQueueSkipped = false
 
   /**
    * @param limitBytes how much memory the arguments of all waiting writes may take.
@@ -70,10 +72,8 @@ export class CallOrder {
     this.#limitBytes = limitBytes
     this.another = () => new CallOrder(clock, limitBytes, node)
     const waits = new TimedWaits(clock, () => void this.slowCalls.tick())
-    this.ticks = new Ticks({
-      reach: () => node?.reachLog(),
-      mayWaitForHook: () => node?.hasPostponedWrites(this) === true,
-    })
+    const mayWaitForHook = (): boolean => node?.hasPostponedWrites(this) === true
+    this.ticks = new Ticks(() => node?.reachLog(), mayWaitForHook)
     this.unapplied = new UnappliedWrites(clock, waits)
     this.queue = new TurnQueue(this.ticks, waits, this.unapplied)
     this.slowCalls = new SlowCalls(clock, this.ticks, this.queue)
@@ -81,7 +81,7 @@ export class CallOrder {
 
   /** Whether a new write must take a turn, because it might otherwise overtake an earlier call. */
   get mustWait(): boolean {
-    return !this.queue.isIdle && !this.#isStartingInTurn
+    return !this.queue.isIdle && !this.#isQueueSkipped
   }
 
   /**
@@ -106,18 +106,29 @@ export class CallOrder {
       try {
         if (prepared !== undefined) await prepared
         await this.queue.wait(turn, 'start', deadline)
-        this.#isStartingInTurn = !isOptimistic
-        result = start()
+        result = isOptimistic ? start() : this.#runWithoutQueue(start)
       } finally {
-        this.#isStartingInTurn = false
         this.#heldBytes -= bytes
       }
       const isPlainWrite = touches !== undefined && !isOptimistic
       if (isPlainWrite) this.ticks.noteWrite(result)
-      this.queue.letAllPass(turn)
+      this.queue.markProposed(turn)
       return await result
     } finally {
       this.queue.end(turn)
+    }
+  }
+
+  /**
+   * Runs a call whose turn has come. `start` may be a plugin's method, which writes through the public store and so
+   * cannot pass its turn along. If `mustWait` were true meanwhile, its writes would queue again, behind later calls.
+   */
+  #runWithoutQueue<R>(start: () => R): R {
+    this.#isQueueSkipped = true
+    try {
+      return start()
+    } finally {
+      this.#isQueueSkipped = false
     }
   }
 }

@@ -2,24 +2,17 @@
  * A call of one of the store's own methods, such as `put`, together with its arguments. These functions examine and
  * copy such a call, and run it at once or later. store-calls.ts decides when.
  */
-import type { Touched } from '../../../core/api/operations.ts'
-import type { Key } from '../../../core/api/types.ts'
 import { nameKeyIn } from '../../../core/base/arguments.ts'
 import { copyArgument } from '../../../core/codec/copy-argument.ts'
 import type { Call, OptimisticOrder } from '../call-options.ts'
-import { txn } from '../key-operations.ts'
-import type { Backend, StoreOperation } from '../operation.ts'
-import type { Touches } from './overlaps.ts'
+import type { Backend, StoreOperation, UsedKey } from '../operation.ts'
 
 export interface MethodCall {
   readonly backend: Backend
   readonly operation: StoreOperation
   /** The validated options, with the deadline. */
   readonly call: Call
-  /**
-   * The arguments before the options, such as the key and the value of a `put`. They are validated only when the call
-   * runs, so the functions of `operation` accept anything, although they declare these parameters as `never`.
-   */
+  /** The arguments before the options, such as the key and the value of a `put`. `operation.run` validates them. */
   readonly first: unknown
   readonly second: unknown
 }
@@ -30,14 +23,14 @@ export const isOptimistic = ({ call: { options }, first }: MethodCall): boolean 
 
 /** May throw synchronously. */
 export const run = ({ backend, operation, call, first, second }: MethodCall): Promise<unknown> =>
-  Promise.resolve(operation.run(backend, call, first as never, second as never))
+  Promise.resolve(operation.run(backend, call, first, second))
 
 /** Runs a call that has waited. If it throws, adds the key to the error, as the store does for other calls. */
 export function runLate(method: MethodCall): Promise<unknown> {
   try {
     return run(method)
   } catch (error) {
-    throw nameKeyIn(error, method.operation.keys?.(method.first as never))
+    throw nameKeyIn(error, method.operation.keys?.(method.first))
   }
 }
 
@@ -60,25 +53,12 @@ function copyExpected(call: Call): Call {
 }
 
 /**
- * Returns the keys that a call touches, or undefined if it may touch any key. In the result, a plain string is a key
- * that is written. `first` is not validated yet, and touches nothing if it is invalid.
+ * Returns the keys that a call touches, or undefined if it may touch any key. `first` is not validated yet, and touches
+ * nothing if it is invalid.
  */
-export function touchesOf(operation: StoreOperation, first: unknown): Touches {
-  if (operation.params === txn.params) return touchesOfTxn(first)
+export function touchesOf(operation: StoreOperation, first: unknown): readonly UsedKey[] | undefined {
+  if (operation.usedKeys !== undefined) return operation.usedKeys(first)
   if (operation.keys === undefined) return undefined
-  const keys = operation.keys(first as never) ?? []
+  const keys = operation.keys(first) ?? []
   return typeof keys === 'string' ? [keys] : keys
-}
-
-function touchesOfTxn(request: unknown): Touches {
-  const { compare, success, failure } = Object(request) as Record<string, unknown>
-  const touches: (Key | Touched)[] = []
-  for (const list of [compare, success, failure]) {
-    for (const item of Array.isArray(list) ? list : []) {
-      // A comparison has no `op`, and counts as a read.
-      const { op = 'get', key } = Object(item) as Record<string, unknown>
-      if (typeof key === 'string') touches.push(op === 'get' ? { key, isRead: true } : key)
-    }
-  }
-  return touches
 }

@@ -3,16 +3,16 @@
  * have proposed their writes. It also tells the operation how far the write has come, so that later calls can follow.
  */
 import { mustEnableGuards } from '../write/guard.ts'
-import { type MethodCall, copyOf, run, runLate, withOrder } from './method-call.ts'
+import { type MethodCall, copyOf, run, runLate, touchesOf, withOrder } from './method-call.ts'
 import type { Steps, WriteStep } from './steps.ts'
 import type { WaitToRead } from './unapplied-writes.ts'
 
 export class OperationStep {
-  readonly steps: Steps
+  readonly #steps: Steps
   #write: WriteStep | undefined
 
   constructor(steps: Steps) {
-    this.steps = steps
+    this.#steps = steps
   }
 
   /** The write that this call has begun, which the store must end. Undefined for a read, or a call that was refused. */
@@ -20,17 +20,22 @@ export class OperationStep {
     return this.#write
   }
 
+  /** Compares the call's keys with those that the operation has declared, if that operation is checked. */
+  checkKeys({ operation, first }: MethodCall, isRead: boolean): void {
+    if (this.#steps.isChecked) this.#steps.check(touchesOf(operation, first) ?? [], isRead)
+  }
+
   runWrite(method: MethodCall): Promise<unknown> {
-    this.#write = this.steps.beginWrite(false)
-    const waiting = this.steps.waitToWrite()
+    this.#write = this.#steps.beginWrite(false)
+    const waiting = this.#steps.waitToWrite()
     if (waiting === undefined) return this.#reportProposed(method, run(method))
     const copy = copyOf(method)
     return waiting.then(() => this.#reportProposed(method, runLate(copy)))
   }
 
   runOptimistic(method: MethodCall, waitToRead: WaitToRead | undefined): Promise<unknown> {
-    this.#write = this.steps.beginWrite(true)
-    const waitToCommit = (): Promise<void> | undefined => this.steps.waitToWrite()
+    this.#write = this.#steps.beginWrite(true)
+    const waitToCommit = (): Promise<void> | undefined => this.#steps.waitToWrite()
     const proposed = <R>(result: Promise<R>): Promise<R> => this.#reportProposed(method, result)
     return run(withOrder(method, { waitToRead, waitToCommit, proposed }))
   }
@@ -43,6 +48,6 @@ export class OperationStep {
   #reportProposed<R>({ backend, call }: MethodCall, result: Promise<R>): Promise<R> {
     const needsMembers = mustEnableGuards(backend.log, call.guard)
     this.#write?.proposed(needsMembers ? undefined : result)
-    return needsMembers ? this.steps.askMembers(result) : result
+    return needsMembers ? this.#steps.askMembers(result) : result
   }
 }

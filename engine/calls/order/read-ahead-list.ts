@@ -35,7 +35,7 @@ export class ReadAheadList extends LinkedList<Turn> {
   #fillFreePlace(): Turn | undefined {
     const turn = this.#firstFarBack
     if (turn === undefined || this.#nearFrontCount === READ_AHEAD) return undefined
-    turn.moveUpTo('nearFront')
+    turn.comeNearFront()
     this.#nearFrontCount++
     this.#firstFarBack = turn.later
     return turn

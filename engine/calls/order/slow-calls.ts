@@ -5,6 +5,8 @@
  *    side, because the writes behind a long backlog would time out.
  * 2. A call with a time limit loses its turn when it has run for a second.
  * 3. Later calls bypass the first call if it was made a second ago, or waits too long for the members of the cluster.
+ *
+ * This class only decides which call is slow. It then asks the queue to move the turn, and the queue never calls it.
  */
 import type { Clock } from '../../../core/base/time.ts'
 import { PATIENCE_TICKS, type Ticks } from './ticks.ts'
@@ -32,17 +34,34 @@ export class SlowCalls {
     this.#queue = queue
   }
 
-  /** Awaits `work`, which needs an answer from every member. After `MEMBERS_TICKS` the call may be set aside. */
-  async askMembers<R>(turn: Turn, work: Promise<R>): Promise<R> {
-    if (this.#askingSinceTick.has(turn)) return work
-    // If another call is already waiting for the members, this call will probably be slow too.
-    if (this.#askingSinceTick.size > 0) this.#queue.leaveAs(turn, 'aside')
-    this.#askingSinceTick.set(turn, this.#ticks.now)
-    try {
-      return await work
-    } finally {
-      this.#askingSinceTick.delete(turn)
-    }
+  /** Counts a tick once the log has answered, and applies the rules. Further ticks are dropped meanwhile. */
+  async tick(): Promise<void> {
+    if (this.#isWaitingForLog) return
+    // A call that starts during the wait for the log is not charged for this tick.
+    const runningTurns = [...this.#queue.timeLimited].filter((turn) => turn.isRunning)
+    this.#isWaitingForLog = true
+    await this.#ticks.waitForLog()
+    this.#isWaitingForLog = false
+    this.#ticks.advance()
+
+    const { first } = this.#queue
+    if (first !== undefined) this.#dissolveBacklog(first, runningTurns)
+    for (const turn of runningTurns) this.#enforceTimeLimit(turn)
+    if (first !== undefined) this.#bypassIfSlow(first)
+  }
+
+  // ------------------------------------------------------------------------------------ rule 1: backlogs
+
+  /** If the first call is undeclared and the second is overdue, lets all queued calls of that operation run at once. */
+  #dissolveBacklog(first: Turn, runningTurns: readonly Turn[]): void {
+    const { rules, operation, later: second } = first
+    if (rules.kind !== 'undeclared' || second === undefined) return
+    if (!this.#ticks.isOverdue(second.takenAtTick)) return
+    this.#gaveUpOrderAtMs.set(operation, this.#clock.monotonicMs())
+    for (let turn = first.later; turn !== undefined; turn = turn.later)
+      if (turn.operation === operation) turn.makeUnordered()
+    const ranThroughoutTick = runningTurns.includes(first) && first.isRunning
+    if (ranThroughoutTick) this.#queue.end(first)
   }
 
   /**
@@ -57,49 +76,40 @@ export class SlowCalls {
     if (calledAtMs <= gaveUpAtMs) turn.makeUnordered()
   }
 
-  runTicksOf(turn: Turn): number {
-    return this.#runTicks.get(turn) ?? 0
-  }
-
-  /** Counts a tick once the log has answered, and applies the rules. Further ticks are dropped meanwhile. */
-  async tick(): Promise<void> {
-    if (this.#isWaitingForLog) return
-    const runningTurns = [...this.#queue.timeLimited].filter((turn) => this.#queue.isRunning(turn))
-    this.#isWaitingForLog = true
-    await this.#ticks.waitForLog()
-    this.#isWaitingForLog = false
-    this.#ticks.advance()
-
-    const { first } = this.#queue
-    const isSecondOverdue = first?.later !== undefined && this.#ticks.isOverdue(first.later.takenAtTick)
-    if (isSecondOverdue && first.rules.kind === 'undeclared') {
-      this.#giveUpOrder(first)
-      const ranThroughoutTick = runningTurns.includes(first) && this.#queue.isRunning(first)
-      if (ranThroughoutTick) this.#queue.end(first)
-    }
-    for (const turn of runningTurns) this.#enforceTimeLimit(turn)
-    // A call that has only just become first has had no chance to write.
-    const isStillFirst = first !== undefined && first === this.#queue.first
-    if (isStillFirst && this.#isSlow(first)) this.#queue.bypass(first)
-  }
-
-  /** Lets the later queued calls of this turn's operation run side by side. */
-  #giveUpOrder({ operation, later }: Turn): void {
-    this.#gaveUpOrderAtMs.set(operation, this.#clock.monotonicMs())
-    for (let turn = later; turn !== undefined; turn = turn.later)
-      if (turn.operation === operation) turn.makeUnordered()
-  }
+  // ------------------------------------------------------------------------------------ rule 2: the time limit
 
   #enforceTimeLimit(turn: Turn): void {
-    const runTicks = this.runTicksOf(turn) + 1
+    const runTicks = (this.#runTicks.get(turn) ?? 0) + 1
     this.#runTicks.set(turn, runTicks)
     const isOverLimit = runTicks >= PATIENCE_TICKS && this.#queue.timeLimited.has(turn)
     if (isOverLimit && turn.earlier === undefined) this.#queue.end(turn)
   }
 
-  #isSlow(turn: Turn): boolean {
+  /** Whether a call with a time limit has another call queued behind it, or has run while some call was waiting. */
+  hasDelayedOthers(turn: Turn): boolean {
+    return turn.later !== undefined || this.#runTicks.has(turn)
+  }
+
+  // ------------------------------------------------------------------------------------ rule 3: a slow first call
+
+  #bypassIfSlow(turn: Turn): void {
+    // The other rules may have ended it. Its successor has had no chance to write, and is judged at the next tick.
+    if (turn !== this.#queue.first) return
     const sinceTick = this.#askingSinceTick.get(turn)
     const lacksMembers = sinceTick !== undefined && this.#ticks.now - sinceTick >= MEMBERS_TICKS
-    return lacksMembers || this.#ticks.isOverdue(turn.takenAtTick)
+    if (lacksMembers || this.#ticks.isOverdue(turn.takenAtTick)) this.#queue.bypass(turn)
+  }
+
+  /** Awaits `work`, which needs an answer from every member. After `MEMBERS_TICKS` the call may be set aside. */
+  async askMembers<R>(turn: Turn, work: Promise<R>): Promise<R> {
+    if (this.#askingSinceTick.has(turn)) return work
+    // If another call is already waiting for the members, this call will probably be slow too.
+    if (this.#askingSinceTick.size > 0) this.#queue.leaveAs(turn, 'aside')
+    this.#askingSinceTick.set(turn, this.#ticks.now)
+    try {
+      return await work
+    } finally {
+      this.#askingSinceTick.delete(turn)
+    }
   }
 }

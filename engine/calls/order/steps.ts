@@ -1,4 +1,5 @@
 /** How the store and a plugin's space keep the writes of an operation in the order of its caller. */
+import type { UsedKey } from '../operation.ts'
 import type { Touches } from './overlaps.ts'
 
 /** One call of an operation. */
@@ -18,7 +19,7 @@ export interface Steps {
   /** Whether the store must call `check` for each read and write. */
   readonly isChecked: boolean
   /** Compares what a call of the store touches with the declaration. */
-  check(touches: Touches, isRead: boolean): void
+  check(usedKeys: readonly UsedKey[], isRead: boolean): void
   /** Waits for work that needs an answer of every member. Unrelated writes may pass meanwhile. */
   askMembers<R>(work: Promise<R>): Promise<R>
 }

@@ -9,21 +9,18 @@
 /** After how long a call that delays others counts as slow: one second. */
 export const PATIENCE_TICKS = 20
 
-interface LogProbes {
-  /** Settles when the log answers. Undefined if there is no log to ask. */
-  readonly reach: () => Promise<unknown> | undefined
+export class Ticks {
   /** Whether a write of this caller waits in write/postponed-writes.ts, for example for a plugin's slow hook. */
   readonly mayWaitForHook: () => boolean
-}
-
-export class Ticks {
-  readonly log: LogProbes
+  /** Settles when the log answers. Returns undefined if there is no log to ask. */
+  readonly #reachLog: () => Promise<unknown> | undefined
   #now = 0
   /** The result of a recent write. */
   #lastWrite: unknown
 
-  constructor(log: LogProbes) {
-    this.log = log
+  constructor(reachLog: () => Promise<unknown> | undefined, mayWaitForHook: () => boolean) {
+    this.#reachLog = reachLog
+    this.mayWaitForHook = mayWaitForHook
   }
 
   get now(): number {
@@ -47,7 +44,7 @@ export class Ticks {
   /** Resolves when the log has answered, so that the next tick may be counted. */
   waitForLog(): Promise<unknown> {
     // Waiting for a write that a hook delays would stop the ticks, and its call would never let other writes pass.
-    const lastWrite = this.log.mayWaitForHook() ? undefined : this.#lastWrite
-    return Promise.allSettled([lastWrite, this.log.reach()])
+    const lastWrite = this.mayWaitForHook() ? undefined : this.#lastWrite
+    return Promise.allSettled([lastWrite, this.#reachLog()])
   }
 }

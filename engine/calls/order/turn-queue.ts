@@ -1,15 +1,17 @@
 /**
- * The queue in which one caller's calls wait for their turn to write. turn.ts has the states of a turn, and the rule
- * for when its call may go on. This file moves the turns along, and wakes each call when that rule allows it.
+ * The queue in which one caller's calls wait for their turn to write. A call uses `take`, then `wait` before it starts
+ * and before it writes, and finally `end`. In between, its turn may leave the queue, so that later writes can pass:
  *
- * A call uses `take`, then `wait` before it starts and before it writes, and finally `end`. In between, it may let
- * later calls pass:
+ *   method         new state   when                                              the later writes that still wait
+ *   leaveAs        finishing   the last write is proposed, but may be repeated   those on the same keys
+ *   leaveAs        aside       the call is slow, or waits for a slow call        those on the same keys
+ *   markProposed   proposed    all writes have their final place in the log      none
  *
- *   queued ──┬───────────────────────────┬── letAllPass ──▶ proposed
- *            ├── leaveAs ──▶ finishing ──┤
- *            └── leaveAs ──▶ aside ──────┘
- *
- * Only the first turn can become `finishing` or `aside`. So all turns in those states are earlier than all queued ones.
+ * Invariants:
+ * - A turn is in `#queued` if and only if its state is `queued`. Only this class changes that state.
+ * - Only the first turn can become `finishing` or `aside`. So turns in those states are earlier than all queued ones.
+ * - Whatever may allow a blocked call to go on also passes its turn to `#wake`.
+ * - No code of a call runs inside these methods. Waking a call only resolves its promise.
  */
 import { assert } from '../../../core/base/assert.ts'
 import type { Deadline } from '../../../core/base/time.ts'
@@ -17,15 +19,15 @@ import { Overlaps, type Touches } from './overlaps.ts'
 import { ReadAheadList } from './read-ahead-list.ts'
 import type { Ticks } from './ticks.ts'
 import type { TimedWaits } from './timed-waits.ts'
-import { type CallerHolds, type Step, Turn, type TurnRules } from './turn.ts'
+import { type Step, Turn, type TurnContext, type TurnRules } from './turn.ts'
 import type { UnappliedWrites } from './unapplied-writes.ts'
 
 export class TurnQueue {
-  /** The turns with a time limit, from their start until the next `letAllPass` or `end`. Others only read it. */
+  /** The turns with a time limit, from their start until the next `markProposed` or `end`. Others only read it. */
   readonly timeLimited = new Set<Turn>()
   readonly #ticks: Ticks
   readonly #waits: TimedWaits
-  readonly #holds: CallerHolds
+  readonly #context: TurnContext
   readonly #queued = new ReadAheadList()
   /** The work list of `#wake`. It is empty unless `#wake` is on the stack. */
   readonly #toWake: Turn[] = []
@@ -33,7 +35,7 @@ export class TurnQueue {
   constructor(ticks: Ticks, waits: TimedWaits, unapplied: UnappliedWrites) {
     this.#ticks = ticks
     this.#waits = waits
-    this.#holds = { unapplied, finishing: new Overlaps(), aside: new Overlaps() }
+    this.#context = { unapplied, finishing: new Overlaps(), aside: new Overlaps(), onFree: this.#wake }
   }
 
   get first(): Turn | undefined {
@@ -42,31 +44,17 @@ export class TurnQueue {
 
   /** Whether there is no call that a new write could overtake. */
   get isIdle(): boolean {
-    return this.first === undefined && this.#holds.finishing.isEmpty && this.#holds.aside.isEmpty
-  }
-
-  /** Whether the call has started, and is not waiting for an earlier one. */
-  isRunning(turn: Turn): boolean {
-    return turn.hasStarted && turn.blocked === undefined
+    return this.first === undefined && this.#context.finishing.isEmpty && this.#context.aside.isEmpty
   }
 
   /** Creates the turn of a call, and adds it to the queue unless the call is a dry run. `end` must follow. */
   take(rules: TurnRules, touches: Touches, operation?: string): Turn {
-    const turn = new Turn(this.#holds, this.#ticks.now, rules, touches, operation)
-    if (rules.readsFirst) {
-      const directWrites = this.#holds.unapplied.holdDirect()
-      if (directWrites !== undefined) this.#ticks.noteWrite(directWrites)
-      turn.waitForUnapplied(() => this.#wake(turn))
-    }
-    if (rules.kind === 'dryRun') {
-      turn.markProposed()
-      turn.moveUpTo('nearFront')
-      return turn
-    }
-    // An optimistic call may await a later call. With a hold, neither could go on.
-    if (rules.kind !== 'optimistic') turn.holdReaders()
-    this.#queued.push(turn)
-    if (turn === this.first) this.#becomeFirst(turn)
+    // Writes that took no turn get their hold only when a call needs to wait for them.
+    const directWrites = rules.readsFirst ? this.#context.unapplied.holdDirect() : undefined
+    if (directWrites !== undefined) this.#ticks.noteWrite(directWrites)
+    const turn = new Turn(this.#context, this.#ticks.now, rules, touches, operation)
+    if (turn.state === 'queued') this.#queued.push(turn)
+    if (turn === this.first) this.#reachFront(turn)
     return turn
   }
 
@@ -88,21 +76,20 @@ export class TurnQueue {
 
   /** Waits for the calls that are aside and overlap these touches. Returns and rejects like `wait`. */
   waitForAside(touches: Touches, deadline: Deadline): Promise<void> | undefined {
-    return this.#waits.forHolds(this.#holds.aside, touches, deadline)
+    return this.#waits.forHolds(this.#context.aside, touches, deadline)
   }
 
   /** Ends a turn, so that no call waits for it any more. May be called again. */
   end(turn: Turn): void {
-    turn.stopWaiting()
+    turn.cancelWaits()
     this.#unblock(turn)
-    this.letAllPass(turn)
-    turn.releaseReaders()
+    this.#releaseLaterCalls(turn)
   }
 
-  // ------------------------------------------------------------------------------------ letting later calls pass
+  // ------------------------------------------------------------------------------------ leaving the queue
 
   /** Later writes no longer wait for the call. Overlapping calls that read first still do. May be called again. */
-  letAllPass(turn: Turn): void {
+  markProposed(turn: Turn): void {
     if (turn.rules.hasTimeLimit) this.timeLimited.delete(turn)
     const wasQueued = turn.state === 'queued'
     turn.markProposed()
@@ -119,20 +106,9 @@ export class TurnQueue {
     this.#remove(turn)
   }
 
-  setAsideIfOverdue(turn: Turn): void {
-    if (this.#ticks.isOverdue(turn.takenAtTick)) this.leaveAs(turn, 'aside')
-  }
-
-  /**
-   * Keeps a slow first call from blocking the queue, normally by setting it aside. That cannot help with an undeclared
-   * call, which overlaps everything. If such a call waits for a call that is aside, or may be waiting for a hook, it
-   * goes on waiting, but later calls no longer wait for it.
-   */
-  bypass(first: Turn): void {
-    const waitsForSlowCall = first.waitsForAside || (!first.hasStarted && this.#ticks.log.mayWaitForHook())
-    if (first.rules.kind !== 'undeclared' || !waitsForSlowCall) return this.leaveAs(first, 'aside')
-    this.letAllPass(first)
-    first.releaseReaders()
+  #releaseLaterCalls(turn: Turn): void {
+    this.markProposed(turn)
+    turn.releaseReaders()
   }
 
   #remove(turn: Turn): void {
@@ -144,34 +120,31 @@ export class TurnQueue {
 
   // ------------------------------------------------------------------------------------ waking
 
-  #becomeFirst(turn: Turn): void {
-    turn.moveUpTo('front')
-    if (this.isRunning(turn)) this.setAsideIfOverdue(turn)
-    if (turn.hasStarted) return
-    const hasAnyCallLeft = !this.#holds.finishing.isEmpty || !this.#holds.aside.isEmpty
-    if (hasAnyCallLeft) turn.waitForCallsThatLeft(() => this.#wake(turn))
-    if (turn.may('start')) return
-    // The call has to go on waiting, so the calls behind it should pass if they can.
-    if (turn.rules.kind === 'optimistic') this.letAllPass(turn)
-    else if (this.#ticks.isOverdue(turn.takenAtTick)) this.bypass(turn)
-    else if (turn.waitsForAside) this.leaveAs(turn, 'aside')
-  }
-
-  /** Lets a call go on if it can. One call may free thousands in a chain, so a work list replaces the recursion. */
-  #wake(turn: Turn): void {
-    const isAlreadyWaking = this.#toWake.length > 0
+  /**
+   * Lets a call go on if it can. That may free the next call, and so on for thousands, which would overflow the stack.
+   * So a nested `#wake` only adds its turn to the work list, and the outermost one works through that list.
+   */
+  readonly #wake = (turn: Turn): void => {
+    const isNested = this.#toWake.length > 0
     this.#toWake.push(turn)
-    if (isAlreadyWaking) return
+    if (isNested) return
     for (const next of this.#toWake) this.#goOnIfAllowed(next)
     this.#toWake.length = 0
   }
 
+  /** Harmless for a turn that is not blocked, or still has to wait. */
   #goOnIfAllowed(turn: Turn): void {
-    if (turn === this.first && turn.position !== 'front') this.#becomeFirst(turn)
-    const step = turn.blocked?.step
-    if (step === undefined || !turn.may(step)) return
+    if (turn === this.first && turn.position !== 'front') this.#reachFront(turn)
+    if (turn.blocked === undefined || !turn.may(turn.blocked.step)) return
     this.#unblock(turn)
     this.#start(turn)
+  }
+
+  /** From now on, all queued calls wait for this one. So it makes way for them if it is slow, or cannot start. */
+  #reachFront(turn: Turn): void {
+    turn.reachFront()
+    if (turn.isRunning) this.setAsideIfOverdue(turn)
+    else if (!turn.hasStarted && !turn.may('start')) this.#makeWayUntilStart(turn)
   }
 
   #unblock(turn: Turn): void {
@@ -181,8 +154,34 @@ export class TurnQueue {
 
   #start(turn: Turn): void {
     if (turn.hasStarted) return
-    turn.start()
+    turn.hasStarted = true
     if (turn.rules.hasTimeLimit) this.timeLimited.add(turn)
+    // The next call of a group may start as soon as this one has.
     if (turn.rules.kind === 'grouped' && turn.later !== undefined) this.#wake(turn.later)
+  }
+
+  // ------------------------------------------------------------------------------------ rare: a slow first call
+
+  setAsideIfOverdue(turn: Turn): void {
+    if (this.#ticks.isOverdue(turn.takenAtTick)) this.leaveAs(turn, 'aside')
+  }
+
+  /**
+   * Keeps a slow first call from blocking the queue, normally by setting it aside. That cannot help with an undeclared
+   * call, which overlaps everything. If such a call is slow only because of another call, it goes on waiting, but
+   * later calls no longer wait for it.
+   */
+  bypass(first: Turn): void {
+    const waitsForSlowCall = first.waitsForAside || (!first.hasStarted && this.#ticks.mayWaitForHook())
+    if (first.rules.kind === 'undeclared' && waitsForSlowCall) this.#releaseLaterCalls(first)
+    else this.leaveAs(first, 'aside')
+  }
+
+  /** The first call still waits for a call outside the queue. Lets the calls behind it pass where that is allowed. */
+  #makeWayUntilStart(first: Turn): void {
+    // Later calls are not promised to follow the write of an optimistic call, so they need not share its wait.
+    if (first.rules.kind === 'optimistic') this.markProposed(first)
+    else if (this.#ticks.isOverdue(first.takenAtTick)) this.bypass(first)
+    else if (first.waitsForAside) this.leaveAs(first, 'aside')
   }
 }

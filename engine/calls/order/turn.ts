@@ -10,6 +10,7 @@
  * have to wait for particular overlapping calls. The earlier call then puts a "hold" on its keys, and the later call
  * registers a "wait" for the holds on its own keys (overlaps.ts).
  */
+import { assert } from '../../../core/base/assert.ts'
 import type { Linked } from '../../helpers/linked-list.ts'
 import { type Claim, type Overlaps, type Touches, isFree } from './overlaps.ts'
 import type { TimedWait } from './timed-waits.ts'
@@ -39,33 +40,32 @@ export interface TurnRules {
 export type Step = 'start' | 'write'
 
 /**
- * A turn goes from `queued` to `proposed`, either directly or through one of the other two states, and never back.
+ * Which later writes wait for the call. A turn only moves down this table, and takes at most one of the middle rows.
  *
- * - `queued`: the call has writes to make, and all later writes wait for it. Only in this state is it in the queue.
- * - `finishing`: it has proposed its last write, but may repeat it after a conflict. Overlapping calls wait for it.
- * - `aside`: it is slow, and has left the queue so that others can pass. Overlapping calls wait for it.
- * - `proposed`: later writes need not wait for it. Overlapping calls that read first may still wait for it to end.
+ *   state       the call                                                    the later writes that wait
+ *   queued      has writes to make, and is in the queue                     all
+ *   finishing   has proposed its last write, but may have to repeat it      those that overlap it
+ *   aside       is slow, and has left the queue so that others can pass     those that overlap it
+ *   proposed    has given its writes their final place in the log           none
  */
 type TurnState = 'queued' | 'finishing' | 'aside' | 'proposed'
 
-/** The holds of one caller's calls. */
-export interface CallerHolds {
-  /** Writes that may not be applied yet. A call that reads before it writes must see them. */
+/** How far forward a turn has come in the queue. It never goes back, not even when the turn leaves the queue. */
+type Position = 'farBack' | 'nearFront' | 'front'
+
+/** What the turns of one caller share. */
+export interface TurnContext {
+  /** The holds of the writes that may not be applied yet. A call that reads first must see those writes. */
   readonly unapplied: UnappliedWrites
   /** One hold for each turn in the state of the same name. */
   readonly finishing: Overlaps
   readonly aside: Overlaps
+  /** Called when one of a turn's waits has ended, so that its call may be able to start. */
+  readonly onFree: (turn: Turn) => void
 }
 
+/** Invariant: each hold and wait is created by one transition, which happens once. Releasing it twice is harmless. */
 export class Turn implements Linked<Turn> {
-  /** The neighbours in the queue, which `LinkedList` maintains. */
-  earlier: Turn | undefined
-  later: Turn | undefined
-  /**
-   * Set by `TurnQueue` while the call waits for permission. After a timeout it stays set until the call is woken or ends.
-   * It is a field, because a map of the blocked turns slows down a large burst.
-   */
-  blocked: { readonly step: Step; readonly wait: TimedWait } | undefined
   readonly rules: TurnRules
   /** The keys that the call reads or writes. Undefined means any key, so that the call overlaps every other call. */
   readonly touches: Touches
@@ -73,112 +73,135 @@ export class Turn implements Linked<Turn> {
   readonly operation: string | undefined
   /** When the call was made (see ticks.ts). */
   readonly takenAtTick: number
-  readonly #holds: CallerHolds
+  readonly #context: TurnContext
 
-  #state: TurnState = 'queued'
-  /** How far forward the turn has come in the queue. It stays when the turn leaves. */
-  #position: 'farBack' | 'nearFront' | 'front' = 'farBack'
-  #hasStarted = false
+  /** The neighbours in the queue, which `LinkedList` maintains. Both are undefined unless the turn is `queued`. */
+  earlier: Turn | undefined
+  later: Turn | undefined
+  /**
+   * Set by `TurnQueue` while the call waits for permission. After a timeout it stays set until the call is woken or
+   * ends. It is a field, because a map of the blocked turns slows down a large burst.
+   */
+  blocked: { readonly step: Step; readonly wait: TimedWait } | undefined
+  /** Set by `TurnQueue` when it first gives the call permission, and never cleared. */
+  hasStarted = false
+
+  #state: TurnState
+  #position: Position
+  /** See `makeUnordered`. */
   #isUnordered = false
 
-  // The call's claims in `#holds`. They are plain fields, because most calls of operations create a turn.
-  #unappliedHold: Claim | undefined
-  #finishingOrAsideHold: Claim | undefined
-  #unappliedWait: Claim | undefined
+  // What later calls wait for. The claims are plain fields, because an object for them would cost every call.
+  /** Delays the overlapping calls that read first, from the beginning until `releaseReaders`. */
+  readonly #readersHold: Claim | undefined
+  /** Delays the overlapping writes while the turn is `finishing` or `aside`. */
+  #writersHold: Claim | undefined
+
+  // What this call waits for before it starts. A wait is undefined if there was nothing to wait for.
+  /** For the overlapping writes that were not applied when the call was made. */
+  readonly #unappliedWait: Claim | undefined
+  /** For the overlapping turns that were `finishing` or `aside` when this one reached the front. */
   #finishingWait: Claim | undefined
   #asideWait: Claim | undefined
 
-  constructor(holds: CallerHolds, tick: number, rules: TurnRules, touches: Touches, operation?: string) {
-    this.#holds = holds
+  constructor(context: TurnContext, tick: number, rules: TurnRules, touches: Touches, operation?: string) {
+    this.#context = context
     this.takenAtTick = tick
     this.rules = rules
     this.touches = touches
     this.operation = operation
+    const isDryRun = rules.kind === 'dryRun'
+    this.#state = isDryRun ? 'proposed' : 'queued'
+    this.#position = isDryRun ? 'nearFront' : 'farBack'
+    if (rules.readsFirst) this.#unappliedWait = context.unapplied.wait(touches, () => context.onFree(this))
+    // An optimistic call may await a later call. With a hold, neither could go on.
+    if (!isDryRun && rules.kind !== 'optimistic') this.#readersHold = context.unapplied.hold(touches)
   }
+
+  // ------------------------------------------------------------------------------------ what the call may do
 
   /** Whether the call may take the step without overtaking an earlier call that it has to follow. */
   may(step: Step): boolean {
-    const { rules, earlier } = this
-    const isGrouped = rules.kind === 'grouped'
+    const { earlier, operation } = this
+    // Only the first queued call may write, and those that have left the queue. Grouped calls write side by side.
+    const isGrouped = this.rules.kind === 'grouped'
     if (step === 'write') return earlier === undefined || isGrouped
-    if (isGrouped && earlier?.hasStarted === true && earlier.operation === this.operation) return true
-    const mayReadAhead = rules.readsFirst && !this.#isUnordered
+    const followsItsGroup = earlier?.hasStarted === true && earlier.operation === operation
+    return (isGrouped && followsItsGroup) || this.#hasWaitedForEarlierCalls()
+  }
+
+  /** A call that reads first may start before it is at the front, because it asks again before it writes. */
+  #hasWaitedForEarlierCalls(): boolean {
+    const mayReadAhead = this.rules.readsFirst && !this.#isUnordered
     if (mayReadAhead) return this.#position !== 'farBack' && isFree(this.#unappliedWait)
     return this.#position === 'front' && isFree(this.#finishingWait) && isFree(this.#asideWait)
-  }
-
-  // ------------------------------------------------------------------------------------ the progress of the call
-
-  get position(): 'farBack' | 'nearFront' | 'front' {
-    return this.#position
-  }
-
-  moveUpTo(position: 'nearFront' | 'front'): void {
-    this.#position = position
-  }
-
-  get hasStarted(): boolean {
-    return this.#hasStarted
-  }
-
-  start(): void {
-    this.#hasStarted = true
   }
 
   get state(): TurnState {
     return this.#state
   }
 
-  /** From now on, only the later calls that overlap this one wait for it. The turn must be `queued`. */
-  leaveAs(state: 'finishing' | 'aside'): void {
-    this.#state = state
-    this.#finishingOrAsideHold = this.#holds[state].hold(this.touches)
+  get position(): Position {
+    return this.#position
   }
 
-  /** From now on, no later write waits for this call. */
-  markProposed(): void {
-    const state = this.#state
-    this.#state = 'proposed'
-    if (state === 'finishing' || state === 'aside') this.#holds[state].release(this.#finishingOrAsideHold)
-  }
-
-  // ------------------------------------------------------------------------------------ overlapping calls
-
-  /** Makes later overlapping calls that read first wait, until `releaseReaders`. */
-  holdReaders(): void {
-    this.#unappliedHold = this.#holds.unapplied.hold(this.touches)
-  }
-
-  releaseReaders(): void {
-    this.#holds.unapplied.release(this.#unappliedHold)
-  }
-
-  /** Waits for the earlier overlapping writes to be applied. `onFree` is called only if there are any. */
-  waitForUnapplied(onFree: () => void): void {
-    this.#unappliedWait = this.#holds.unapplied.wait(this.touches, onFree)
-  }
-
-  /** Waits in the same way for the overlapping calls that are `finishing`, and for those that are `aside`. */
-  waitForCallsThatLeft(onFree: () => void): void {
-    this.#finishingWait = this.#holds.finishing.wait(this.touches, onFree)
-    // The keys of a transaction function are unknown here, so it would overlap every call that is aside. Instead it
-    // waits before each read and before its commit, when the keys are known.
-    const isTxnFunction = this.rules.kind === 'optimistic' && this.touches === undefined
-    if (!isTxnFunction) this.#asideWait = this.#holds.aside.wait(this.touches, onFree)
+  /** Whether the call has started, and is not waiting for an earlier one. */
+  get isRunning(): boolean {
+    return this.hasStarted && this.blocked === undefined
   }
 
   get waitsForAside(): boolean {
     return !isFree(this.#asideWait)
   }
 
-  stopWaiting(): void {
-    this.#holds.unapplied.release(this.#unappliedWait)
-    this.#holds.finishing.release(this.#finishingWait)
-    this.#holds.aside.release(this.#asideWait)
-  }
-
   get isUnordered(): boolean {
     return this.#isUnordered
+  }
+
+  // ------------------------------------------------------------------------------------ transitions
+
+  comeNearFront(): void {
+    assert(this.#position === 'farBack', 'a turn only moves forward')
+    this.#position = 'nearFront'
+  }
+
+  /** No earlier call is queued any more. Unless this call has started, it waits for those that have left the queue. */
+  reachFront(): void {
+    assert(this.#position === 'nearFront', 'a turn reaches the front once')
+    this.#position = 'front'
+    const { finishing, aside, onFree } = this.#context
+    if (this.hasStarted || (finishing.isEmpty && aside.isEmpty)) return
+    this.#finishingWait = finishing.wait(this.touches, () => onFree(this))
+    // The keys of a transaction function are unknown here, so it would overlap every call that is aside. Instead it
+    // waits before each read and before its commit, when the keys are known.
+    const isTxnFunction = this.rules.kind === 'optimistic' && this.touches === undefined
+    if (!isTxnFunction) this.#asideWait = aside.wait(this.touches, () => onFree(this))
+  }
+
+  /** From now on, only the later writes that overlap this call wait for it. */
+  leaveAs(state: 'finishing' | 'aside'): void {
+    assert(this.#state === 'queued', 'a turn leaves the queue once')
+    this.#state = state
+    this.#writersHold = this.#context[state].hold(this.touches)
+  }
+
+  /** From now on, no later write waits for this call. Allowed in every state, like the three methods below. */
+  markProposed(): void {
+    const state = this.#state
+    this.#state = 'proposed'
+    if (state === 'finishing' || state === 'aside') this.#context[state].release(this.#writersHold)
+  }
+
+  /** From now on, no later call that reads first waits for this call. */
+  releaseReaders(): void {
+    this.#context.unapplied.release(this.#readersHold)
+  }
+
+  /** Gives up the waits of a call that ends, perhaps without having started. */
+  cancelWaits(): void {
+    this.#context.unapplied.release(this.#unappliedWait)
+    this.#context.finishing.release(this.#finishingWait)
+    this.#context.aside.release(this.#asideWait)
   }
 
   /**
@@ -187,6 +210,6 @@ export class Turn implements Linked<Turn> {
    */
   makeUnordered(): void {
     this.#isUnordered = true
-    this.#holds.unapplied.release(this.#unappliedWait)
+    this.#context.unapplied.release(this.#unappliedWait)
   }
 }

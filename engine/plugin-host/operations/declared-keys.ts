@@ -1,19 +1,20 @@
 /** Tests whether a call of a plugin's operation keeps to the keys that it has declared in `touches`. */
 import type { Touched } from '../../../core/api/operations.ts'
 import type { Key } from '../../../core/api/types.ts'
+import type { UsedKey } from '../../calls/operation.ts'
 
 /**
  * Tests the keys of one call of the store. An object stands for a key that is read. A string stands for a key that is
  * written, unless `isRead` is true.
  */
-export type KeysTest = (touches: readonly (Key | Touched)[], isRead: boolean) => boolean
+export type KeysTest = (touches: readonly UsedKey[], isRead: boolean) => boolean
 
 export function keysTestOf(declared: readonly Touched[]): KeysTest {
   const mayRead = keyMatcherOf(declared)
   const mayWrite = keyMatcherOf(declared.filter((touch) => touch.isRead !== true))
   return (touches, isRead) => {
     const mayUse = isRead ? mayRead : mayWrite
-    return touches.every((touch) => (typeof touch === 'string' ? mayUse(touch) : mayRead(touch.key!)))
+    return touches.every((touch) => (typeof touch === 'string' ? mayUse(touch) : mayRead(touch.key)))
   }
 }
 

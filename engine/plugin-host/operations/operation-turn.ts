@@ -4,24 +4,21 @@
  * before it writes. If a caller starts an operation and then calls `db.put` without awaiting, the put could otherwise
  * overtake the operation's write.
  *
- * So the application and each client have a queue, the `CallOrder` (calls/order/call-order.ts). A "turn" is the place
- * of one call in that queue. operation-calls.ts creates an `OperationTurn` for each ordered call. `call.store`,
- * `call.space` and `call.propose` report the writes of `run` to it, through the interface `Steps`.
+ * So each such call takes a "turn", a place in its caller's queue. An `OperationTurn` is used in this order:
  *
- * The caller's later writes may go ahead once this call's writes are "proposed", that is, handed over for the
- * replicated log. operation-writes.ts follows them. The main cases are:
- * - when the call has ended;
- * - when the write that follows `call.nextWriteIsLast()` has been proposed (writes that overlap the call still wait);
- * - when the writes that `run` began before it returned have been proposed, if `run` returned the promise of its only
- *   write (the method `run` below names an exception), or if the operation has the order `pipelined`.
+ * 1. The constructor takes the turn.
+ * 2. `waitToStart` waits for the earlier calls, as far as the operation's rules demand.
+ * 3. `run` calls the plugin's function. The store announces each of its writes with `beginWrite`, and holds it back
+ *    with `waitToWrite` until the earlier calls have "proposed" theirs, that is, handed them to the replicated log.
+ * 4. `end` lets all later calls pass. `#waitTargetAfter` says for which calls later writes may pass sooner.
  *
- * An operation can declare in `touches` which keys a call reads and writes. Two calls "overlap" if one writes a key
- * that the other reads or writes. An operation is "undeclared" if it has none of `touches`, `order` and `passes`, and
- * its calls then overlap every other call. operation.ts describes these options.
+ * An operation can declare in `touches` which keys a call reads and writes. It is "undeclared" if it has none of the
+ * options `touches`, `order` and `passes` (operation.ts). Its calls may then use any key, and so run one at a time.
  */
 import type { Touched } from '../../../core/api/operations.ts'
 import { isThenable } from '../../../core/base/guards.ts'
 import type { Call } from '../../calls/call-options.ts'
+import type { UsedKey } from '../../calls/operation.ts'
 import type { CallOrder } from '../../calls/order/call-order.ts'
 import type { Touches } from '../../calls/order/overlaps.ts'
 import type { Steps, WriteStep } from '../../calls/order/steps.ts'
@@ -30,7 +27,7 @@ import type { Turn } from '../../calls/order/turn.ts'
 import { type KeysTest, keysTestOf } from './declared-keys.ts'
 import type { Registered } from './operation-calls.ts'
 import { declaredTouches, rulesOf } from './operation-order.ts'
-import { OperationWrites } from './operation-writes.ts'
+import { OperationWrites, type WaitTarget } from './operation-writes.ts'
 import type { OrderWarnings } from './order-warnings.ts'
 
 export class OperationTurn implements Steps {
@@ -83,19 +80,24 @@ export class OperationTurn implements Steps {
   run(operationCall: object, input: object): unknown {
     const { rules, isUnordered } = this.#turn
     const returned = this.#registered.operation.run(operationCall as never, input as never)
-    // An operation with the order `exclusive` or `grouped` and no `touches` is promised that later writes wait for its
-    // end. Any other may end with its write, as in `run: (call) => call.store.put(key, value)`.
-    const mayEndWithWrite = rules.kind === 'undeclared' || this.#declared !== undefined
-    const endsWithWrite = mayEndWithWrite && this.#writes.isPromiseOfOnlyWrite(returned)
-    const isPipelined = !rules.readsFirst
-    if (endsWithWrite || isPipelined || isUnordered) this.#writes.expectNoMore()
+    // A call is unordered if a backlog of calls of its undeclared operation has delayed others for too long.
+    const waitTarget = isUnordered ? 'start' : this.#waitTargetAfter(returned)
     this.#mayDelayAllWrites = rules.kind === 'undeclared' && isThenable(returned)
     this.#warnOfDelay()
-    // A call is unordered if a backlog of calls of its undeclared operation has delayed others for too long. Later
-    // writes then wait only for its start.
-    if (isUnordered) this.#order.queue.letAllPass(this.#turn)
-    this.#writes.letLaterCallsPass()
+    this.#writes.onRunReturned(waitTarget)
     return returned
+  }
+
+  /** What later writes wait for, once the operation's `run` has returned this value. */
+  #waitTargetAfter(returned: unknown): WaitTarget {
+    const { kind, readsFirst } = this.#turn.rules
+    // Only a `pipelined` call does not read first. Its order covers the writes that `run` begins before it returns.
+    if (!readsFirst) return 'begunWrites'
+    // The orders `exclusive` and `grouped` promise an operation without `touches` that later writes wait for its end.
+    const isPromisedEnd = kind !== 'undeclared' && this.#declared === undefined
+    if (isPromisedEnd) return 'end'
+    // `run: (call) => call.store.put(key, value)` returns the promise of its write, so it ends with that write.
+    return this.#writes.isPromiseOfOnlyWrite(returned) ? 'begunWrites' : 'end'
   }
 
   /** Ends the turn. It must be called however the call ends. */
@@ -106,9 +108,8 @@ export class OperationTurn implements Steps {
 
   /** Warns the plugin's author if this call of an undeclared operation delays other calls, or has delayed them. */
   #warnOfDelay(): void {
-    if (!this.#mayDelayAllWrites) return
-    const delaysOthers = this.#turn.later !== undefined || this.#order.slowCalls.runTicksOf(this.#turn) > 0
-    if (delaysOthers) this.#warnings.delayedWrites(this.#registered)
+    if (this.#mayDelayAllWrites && this.#order.slowCalls.hasDelayedOthers(this.#turn))
+      this.#warnings.delayedWrites(this.#registered)
   }
 
   // ---------------------------------------------------------------------- the reads and writes of `run`
@@ -152,9 +153,9 @@ export class OperationTurn implements Steps {
   }
 
   /** Warns the plugin's author if one call of the store uses a key that the operation has not declared. */
-  check(touches: Touches, isRead: boolean): void {
-    if (this.#declared === undefined || touches === undefined) return
+  check(usedKeys: readonly UsedKey[], isRead: boolean): void {
+    if (this.#declared === undefined) return
     this.#areDeclared ??= keysTestOf(this.#declared)
-    if (!this.#areDeclared(touches, isRead)) this.#warnings.undeclaredKey(this.#registered)
+    if (!this.#areDeclared(usedKeys, isRead)) this.#warnings.undeclaredKey(this.#registered)
   }
 }
