@@ -18,7 +18,6 @@ import { OperationCalls } from '../../engine/plugin-host/operations/operation-ca
 import { OrderWarnings } from '../../engine/plugin-host/operations/order-warnings.ts'
 import { postgresIn } from '../config/index.ts'
 import type { NodeParts } from './embedded-node.ts'
-import { FirstStateLog } from './managed/first-state-log.ts'
 import { memoryLimits, memoryOfProcess } from './memory-limits.ts'
 import { statusOf } from './node-status.ts'
 import { CatchUpLog } from './replicated-log/catch-up-log.ts'
@@ -108,9 +107,8 @@ function catchUpLogOf(parts: NodeParts, tokenGuard: TokenGuard): CatchUpLog | un
   const refusal = tokenGuard.needsCatchUp ? tokenGuard.refusal : undefined
   const opensCaughtUp = postgresIn(config) !== undefined
   const catchUpLog =
-    firstState === undefined
-      ? new CatchUpLog(replicatedLog, queueBytes, refusal, opensCaughtUp)
-      : new FirstStateLog(firstState, replicatedLog, queueBytes, refusal)
+    parts.autopilot?.firstStateLogOf(replicatedLog, refusal) ??
+    new CatchUpLog(replicatedLog, queueBytes, refusal, opensCaughtUp)
   const isRejoining = storage.identity.formerClusterId !== undefined && storage.identity.clusterId === ''
   if (isRejoining) catchUpLog.holdEventualReads()
   return catchUpLog

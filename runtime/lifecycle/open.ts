@@ -35,7 +35,6 @@ import { sessionsOf } from './node-sessions.ts'
 import { successionOf } from './node-succession.ts'
 import { type NodeStorage, type OpenStorage, openStorage } from './node-storage.ts'
 import { OpenNode } from './embedded-node.ts'
-import { FirstStateLog } from './managed/first-state-log.ts'
 import { type AutopilotParts, autopilotPartsOf } from './managed/autopilot-parts.ts'
 import { type LateParts, present } from './host-ports.ts'
 import type { Clock, IdentityStore } from '../../engine/ports.ts'
@@ -224,9 +223,7 @@ class NodeBuilder {
     this.#stopRenewals = await keepCertificatesCurrent(config, transport, { clock, telemetry, log })
     const peers = await peersOf(config.cluster, config, storage, transport, log, this.#system, autopilot)
     this.#peers = peers
-    if (autopilot.firstState?.hasKeepingPlugin === true)
-      peers.bootstrap.restrict({ obstacle: () => undefined, awaitsState: true })
-    autopilot.endWatch?.restrict(peers.bootstrap)
+    autopilot.restrictFounding(peers.bootstrap)
     return peers
   }
 
@@ -257,7 +254,7 @@ class NodeBuilder {
       storage,
       dataDir: description.dataDir,
       peers,
-      endWatch: autopilot.endWatch,
+      createEndWatch: autopilot.createEndWatch,
       changeLog: this.#late.changeLog,
       slices: host.slices,
       sliceSettings: host.sliceSettings,
@@ -285,8 +282,7 @@ class NodeBuilder {
     const { run } = this.#system
     const { firstState } = prepared.autopilot
     this.#late.log = replicatedLog
-    this.#late.logOfPlugins =
-      firstState && new FirstStateLog(firstState, replicatedLog, config.limits.queueBytes)
+    this.#late.logOfPlugins = prepared.autopilot.firstStateLogOf(replicatedLog)
     const node = new OpenNode({ ...this.#base, ...prepared, firstState, replicatedLog, run })
     this.#late.node = node
     run?.created(node)

@@ -81,7 +81,9 @@ export interface PeeringNode extends WatchedNode {
  * runtime/lifecycle/managed/end-watch.ts, and `Network` describes them. A node is "below the floor" while its next revisions
  * may have been used by another cluster of the same name.
  */
-type ClusterEnd = Pick<Network, 'abstains' | 'staysFollower' | 'isBelowFloor' | 'waitsFor'> & {
+type ClusterEnd = Pick<Network, 'waitsFor'> & {
+  readonly hold: Pick<Network, 'abstains' | 'staysFollower'>
+  readonly floor: { readonly isBelow: boolean }
   readonly mayBeBelowFloor: boolean
 }
 
@@ -232,15 +234,15 @@ export class Peering implements Network, TransportHandlers {
   }
 
   get abstains(): boolean {
-    return this.#parts.otherClusters?.abstains === true || this.#end?.abstains === true
+    return this.#parts.otherClusters?.abstains === true || this.#end?.hold.abstains === true
   }
 
   get staysFollower(): boolean {
-    return this.#end?.staysFollower === true
+    return this.#end?.hold.staysFollower === true
   }
 
   get isBelowFloor(): boolean {
-    return this.#end?.isBelowFloor === true
+    return this.#end?.floor.isBelow === true
   }
 
   get unsafe(): readonly string[] {

@@ -12,18 +12,22 @@
  *   for members that are gone.
  *
  * They are built in two steps. `autopilotPartsOf` creates `FirstState`, which is needed to set up the plugins. The
- * watches need the network, which is set up later, so `watchesOf` creates them then.
+ * watches need the network, which is set up later, so `watchesOf` creates them then. `EndWatch` also needs the Raft node.
  */
 import type { Log } from '../../../engine/plugin-host/context-types.ts'
 import { PluginState } from '../../../engine/plugin-host/state/space.ts'
-import type { StartableLog } from '../../../engine/node/replicated-log.ts'
+import type { ReplicatedLog, StartableLog } from '../../../engine/node/replicated-log.ts'
 import type { Clock, Discovery, IdentityStore } from '../../../engine/ports.ts'
+import type { ClusterBootstrap } from '../../../engine/raft-driver/cluster/bootstrap.ts'
+import type { RaftNode } from '../../../engine/raft-driver/node.ts'
 import type { Peering } from '../../../engine/raft-driver/peers/peering.ts'
 import type { CallRules } from '../../../engine/calls/call-options.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
 import { leaveMsOf } from './departure.ts'
-import { EndWatch } from './end-watch.ts'
+import { EndWatch, type EndWatchParts } from './end-watch.ts'
+import { FirstStateLog } from './first-state-log.ts'
 import { FirstState, awaitsState } from './first-state.ts'
+import { FoundingClaim } from './founding-claim.ts'
 import { saveLast } from './last-save.ts'
 import { OtherClusterWatch } from './other-cluster-watch.ts'
 import { FOUNDING_SPACE } from './progress-key.ts'
@@ -72,8 +76,12 @@ export interface AutopilotParts {
   readonly firstState: FirstState | undefined
   /** The second step: creates the watches. Creates none unless a plugin manages the members. */
   watchesOf(peers: OpeningPeers): Watches
-  /** Defined after `watchesOf` has been called, if a plugin manages the members. */
-  readonly endWatch: EndWatch | undefined
+  /** Adds the conditions for founding a cluster. Call it before the node listens for peers. */
+  restrictFounding(bootstrap: ClusterBootstrap): void
+  /** Returns undefined unless `watchesOf` has created watches. */
+  readonly createEndWatch: (raftNode: RaftNode) => EndWatch | undefined
+  /** Wraps the log, so that calls wait for the first state and the revision floor. Undefined without `firstState`. */
+  firstStateLogOf(log: ReplicatedLog, refusal?: () => Error | undefined): FirstStateLog | undefined
   /** Called when the node begins to stop. */
   stop(): void
   /**
@@ -100,38 +108,59 @@ export function autopilotPartsOf(node: OpeningNode): AutopilotParts {
           space: PluginState.create({ plugin: FOUNDING_SPACE, log, rules }),
         })
       : undefined
+  const stopping = new AbortController()
+  let endParts: EndWatchParts | undefined
   let endWatch: EndWatch | undefined
+  const awaitedRevision = (): number => endWatch?.floor.awaitedRevision ?? 0
   return {
     firstState,
-    get endWatch() {
-      return endWatch
-    },
     watchesOf(peers) {
-      if (!hasAutopilot) return {}
+      if (!hasAutopilot || firstState === undefined) return {}
       const watches = watchesOf(node, peers)
-      endWatch = endWatchOf(node, peers, firstState!, watches)
+      endParts = { ...node, ...watches, ...reachOf(node, peers), firstState, signal: stopping.signal }
       return watches
     },
+    restrictFounding(bootstrap) {
+      if (firstState?.hasKeepingPlugin === true)
+        bootstrap.restrict({ obstacle: () => undefined, awaitsState: true })
+      if (endParts !== undefined) requireFoundingClaim(endParts, bootstrap)
+    },
+    createEndWatch(raftNode) {
+      endWatch = endParts && new EndWatch(endParts, raftNode)
+      return endWatch
+    },
+    firstStateLogOf: (inner, refusal) =>
+      firstState && new FirstStateLog(firstState, awaitedRevision, inner, config.limits.queueBytes, refusal),
     stop() {
       firstState?.stop()
-      endWatch?.stop()
+      stopping.abort()
     },
     saveLast: async (spentMs) =>
       firstState && saveLast(node, firstState, Math.max(closeMs - spentMs, config.pluginTimeoutMs)),
   }
 }
 
-function endWatchOf(
-  node: OpeningNode,
+/**
+ * Makes nodes that find each other through DNS try to tell the keeper before they found a cluster, since the last voter
+ * may just have resumed (see `FoundingClaim`).
+ */
+function requireFoundingClaim(parts: EndWatchParts, bootstrap: ClusterBootstrap): void {
+  const { clock, firstState, otherClusters, founders, signal } = parts
+  const keeper = firstState.keeper?.end
+  if (keeper === undefined || otherClusters === undefined) return
+  const claim = new FoundingClaim(clock, keeper, signal)
+  bootstrap.restrict({
+    obstacle: () => (bootstrap.lastSearch.answered.length + 1 < founders ? undefined : claim.obstacle()),
+  })
+}
+
+/** How `EndWatch` reaches the other instances, and how many it needs. */
+function reachOf(
+  { config }: OpeningNode,
   { address, discovery, dns, peering }: OpeningPeers,
-  firstState: FirstState,
-  { otherClusters }: Watches,
-): EndWatch {
-  const { members, expect = 1 } = node.config.cluster!
-  return new EndWatch({
-    ...node,
-    firstState,
-    otherClusters,
+): Pick<EndWatchParts, 'founders' | 'candidates' | 'call'> {
+  const { members, expect = 1 } = config.cluster!
+  return {
     // How many nodes it takes to found a cluster.
     founders: members === undefined ? expect : Object.keys(members).length,
     candidates: async () => {
@@ -140,7 +169,7 @@ function endWatchOf(
       return [...new Set([...listed, ...discovery.candidates()])].filter((at) => at !== address)
     },
     call: (at, request, deadline) => peering().call({ address: at }, request, deadline),
-  })
+  }
 }
 
 function watchesOf(

@@ -1,114 +1,87 @@
 /**
- * Keeps a node that has returned with its disk out of elections, until its data is known to be current. Otherwise it
- * could elect a leader on outdated data. end-watch.ts drives this class, and explains the terms.
+ * Keeps a node that has restarted with its disk out of elections, until its data is known to be current. Otherwise it
+ * could elect a leader on outdated data. This is a synchronous state machine: end-watch.ts reports the events.
  *
- *   The node                                    may vote   may campaign
- *   has no verdict on its data yet              no         no
- *   is the last voter, and has yet to resume    no         no
- *   has the verdict "outdated"                  no         no
- *   has the verdict "behind"                    yes        no
- *   may not know the floor                      yes        no
+ *   Phase          The node                                      Event            Next phase
+ *   lastVoter      has recorded the end; abstains                resumed          restarted
+ *                                                                leaderFound      floorUnknown
+ *   restarted      abstains whenever it has no verdict           survivorFound    member
+ *                                                                leaderFound      floorUnknown if it abstains, or member
+ *   floorUnknown   follows a leader that may be below the        floorKnown       member
+ *                  floor; votes, but does not campaign
+ *   member         needs no verdict                              leaderFound      floorUnknown if it abstains
+ *
+ * Other events leave the phase as it is. In every phase, the latest verdict applies too: with "outdated" the node
+ * abstains, and with "behind" it does not campaign.
+ *
+ * Invariants: no phase leads back to `lastVoter`, and only `lastVoter` leads to `restarted`. A verdict of "outdated" is
+ * lifted only by a new verdict or by a leader, never by a failure to get a verdict.
  */
-import type { DiskCall, DiskVerdict, EndKeeper } from '../../../engine/plugin.ts'
-import type { EndWatchParts } from './end-watch.ts'
-import type { RevisionFloor } from './revision-floor.ts'
+import type { DiskVerdict } from '../../../engine/plugin.ts'
 
-/** The result of `askKeeper`. With `usable`, nothing speaks against the data, but the hold may still last. */
-type Standing =
-  | { readonly kind: 'ended' | 'resumed' | 'usable' }
-  | { readonly kind: 'outdated'; readonly reason: string }
+type Phase = 'lastVoter' | 'restarted' | 'floorUnknown' | 'member'
 
 export class ElectionHold {
-  readonly #parts: EndWatchParts
-  /** The node has started on its data, and has since found neither a leader nor a survivor. */
-  #needsVerdict: boolean
+  /** The node has started with data, and its keeper gives verdicts. Otherwise there is no verdict to wait for. */
+  readonly #canBeJudged: boolean
+  #phase: Phase
   #verdict: DiskVerdict | undefined
-  #mustResume: boolean
-  /** This node has followed a leader while it was still abstaining. That leader may not have skipped revisions yet. */
-  #lacksFloor = false
 
-  constructor(parts: EndWatchParts, { isLastVoter }: { isLastVoter: boolean }) {
-    const keeper = parts.firstState.keeper?.end
-    this.#parts = parts
-    this.#needsVerdict = parts.identity.clusterId !== '' && keeper?.judge !== undefined
-    this.#mustResume = isLastVoter && keeper !== undefined
+  constructor(start: { readonly mustResume: boolean; readonly canBeJudged: boolean }) {
+    this.#canBeJudged = start.canBeJudged
+    this.#phase = start.mustResume ? 'lastVoter' : 'restarted'
   }
 
   /** Whether the node must neither campaign nor vote. */
   get abstains(): boolean {
-    return this.#mustResume || this.awaitsVerdict || this.#verdict?.data === 'outdated'
+    return this.#phase === 'lastVoter' || this.awaitsVerdict || this.#verdict?.data === 'outdated'
   }
 
   /** Whether the node must not campaign. Unlike `abstains`, this does not keep it from voting. */
   get staysFollower(): boolean {
-    return this.#verdict?.data === 'behind' || this.#lacksFloor
+    return this.#phase === 'floorUnknown' || this.#verdict?.data === 'behind'
   }
 
   get awaitsVerdict(): boolean {
-    return this.#needsVerdict && this.#verdict === undefined
+    const needsVerdict = this.#canBeJudged && (this.#phase === 'lastVoter' || this.#phase === 'restarted')
+    return needsVerdict && this.#verdict === undefined
+  }
+
+  get phase(): Phase {
+    return this.#phase
   }
 
   get verdict(): DiskVerdict | undefined {
     return this.#verdict
   }
 
-  /** This node is the last voter, and the keeper has yet to let it resume. */
-  get mustResume(): boolean {
-    return this.#mustResume
+  /** @param verdict undefined if the keeper's answer gives none that the node may rely on. */
+  judged(verdict: DiskVerdict | undefined): void {
+    this.#verdict = verdict
   }
 
-  get lacksFloor(): boolean {
-    return this.#lacksFloor
+  /** A verdict in favor of the data may no longer be true. */
+  judgingFailed(): void {
+    if (this.#verdict?.data !== 'outdated') this.#verdict = undefined
   }
 
-  floorConfirmed(): void {
-    this.#lacksFloor = false
+  resumed(): void {
+    if (this.#phase === 'lastVoter') this.#phase = 'restarted'
   }
 
   /** No new cluster is founded while DNS lists a survivor, so the node needs no verdict. */
   survivorFound(): void {
-    this.#needsVerdict = false
+    if (this.#phase === 'restarted') this.#phase = 'member'
   }
 
-  /** The node has a leader, or no cluster. Only a doubt about the floor can remain. */
-  release(): void {
-    if (this.abstains) this.#lacksFloor = true
-    this.#needsVerdict = false
-    this.#mustResume = false
+  /** Also reported while the node has no cluster. */
+  leaderFound(): void {
+    if (this.abstains) this.#phase = 'floorUnknown'
+    else if (this.#phase === 'restarted') this.#phase = 'member'
     this.#verdict = undefined
   }
 
-  /**
-   * Gets a new verdict on the node's data, if it has any, and lets the last voter resume. No verdict is reused, because
-   * another cluster may have come and gone meanwhile.
-   */
-  async askKeeper(keeper: EndKeeper, call: DiskCall, floor: RevisionFloor): Promise<Standing> {
-    const { identity, otherClusters } = this.#parts
-    let verdict: DiskVerdict | undefined
-    try {
-      verdict = await (identity.clusterId === '' ? undefined : keeper.judge?.(call))
-    } catch (error) {
-      // A verdict in favor of the data may no longer be true.
-      if (this.#verdict?.data !== 'outdated') this.#verdict = undefined
-      throw error
-    }
-    if (verdict?.data === 'ended') return { kind: 'ended' }
-    if (verdict?.data === 'outdated') {
-      this.#verdict = verdict
-      return { kind: 'outdated', reason: verdict.reason }
-    }
-
-    // While another cluster of this name may be running, do not keep a verdict of "current" or "behind", and do not
-    // resume. That cluster can still write, and may be about to restore the last backup.
-    const isBesideOtherCluster = otherClusters?.abstains === true
-    this.#verdict = isBesideOtherCluster ? undefined : verdict
-    if (verdict?.highest !== undefined) floor.set(verdict.highest, call.signal)
-    this.#lacksFloor = false
-    if (!this.#mustResume || isBesideOtherCluster) return { kind: 'usable' }
-
-    const hasResumed = await keeper.resume(call)
-    if (!hasResumed) return { kind: 'ended' }
-    this.#mustResume = false
-    return { kind: 'resumed' }
+  floorKnown(): void {
+    if (this.#phase === 'floorUnknown') this.#phase = 'member'
   }
 }

@@ -1,53 +1,40 @@
 /**
- * Finds out whether this node's cluster has ended while the node was away. Without this, the node could wait for ever
- * for members that are gone, or elect a leader on outdated data. It runs only if a plugin such as `autopilot` manages
- * the cluster's members. autopilot-parts.ts creates it, and Raft obeys its `abstains` and `staysFollower`.
+ * Finds out whether this node's cluster was shut down and replaced while the node was away. Without this, the node could
+ * wait for ever for members that are gone, or elect a leader on outdated data.
  *
- * When all nodes of such a cluster stop in order, they give up their votes until only the "last voter" is left. That
- * node saves the state and records the "end" of the cluster. It does so through the "keeper" (`EndKeeper`), the part of
- * a plugin such as `backup` that stores the state outside the cluster. Afterwards only one of two things may happen,
- * and the keeper decides which. Either the last voter returns and "resumes" the cluster, or other nodes "claim" the
- * saved state, and "found" (create) a new cluster from it.
+ * When all nodes of an autopilot cluster stop in order, the "last voter" makes a backup, and records the "end" of the
+ * cluster. Afterwards either that node "resumes" the cluster, or other nodes "claim" the backup for a new cluster. The
+ * "keeper" (`EndKeeper`), which is part of a plugin such as `backup`, lets only one of the two happen.
  *
- * If a plugin provides such a keeper, these rules apply:
- * - A node that starts on its data asks the keeper for a "verdict" on that data: current, behind, outdated or ended.
- *   Until then it takes part in no election, unless it finds a leader or a "survivor". A survivor is a member that has
- *   known a leader at some time since its own start.
- * - The last voter also stays out of elections until the keeper has let it resume.
- * - A member without a leader normally claims after 5 s. If the cluster has ended for good, the node starts again
- *   without data. Its former data is set aside until the next cluster has restored the state.
+ * While the node has no leader, it repeats one check (`#check`):
+ * 1. Get the keeper's verdict on the node's data: current, behind, outdated or ended. The verdict may also name the
+ *    "floor", the highest revision of any backup, which the cluster has to pass (revision-floor.ts).
+ * 2. If this node is the last voter, resume.
+ * 3. If there has been no leader for some seconds, claim.
  *
- * A verdict may also name the "floor": the highest revision of any saved state. A cluster below the floor skips
- * revisions before it accepts writes, so that its fencing tokens keep rising (revision-floor.ts).
+ * `CheckSchedule` says when a check is due, and `ElectionHold` whether the node may vote and campaign meanwhile. Neither
+ * calls anything here.
  *
- * This file decides when to ask the keeper, and when to claim. election-hold.ts tracks what keeps the node out of
- * elections.
+ * Invariants:
+ * - At most one check runs at a time, and never while former data is being deleted (`#runIfIdle`).
+ * - Only the keeper's answer makes the node give up its data, and `restartEmpty` merely sets that data aside.
+ * - A leader may appear during any `await` of a check. If there is one when the check ends, the node keeps its data,
+ *   and the next poll clears the verdict and the obstacle that the check has left.
  */
-import { Backoff } from '../../../core/base/time.ts'
 import { messageOf } from '../../../core/errors.ts'
-import type { DiskCall, EndKeeper, Log } from '../../../engine/plugin.ts'
-import type { CallDeadline } from '../../../engine/node/replicated-log.ts'
+import type { DiskCall, DiskVerdict, EndKeeper } from '../../../engine/plugin.ts'
 import { LOST_MAJORITY } from '../../../engine/node/waiters.ts'
-import type { Clock, IdentityStore, Timer } from '../../../engine/ports.ts'
-import type { ClusterBootstrap } from '../../../engine/raft-driver/cluster/bootstrap.ts'
-import type { OtherClusters } from '../../../engine/raft-driver/managed/other-clusters.ts'
+import type { Timer } from '../../../engine/ports.ts'
 import type { RaftNode } from '../../../engine/raft-driver/node.ts'
+import { CheckSchedule } from './check-schedule.ts'
 import { ElectionHold } from './election-hold.ts'
-import { releaseFormerData, restartEmpty } from './ended-data.ts'
-import type { FirstState } from './first-state.ts'
-import { FoundingClaim } from './founding-claim.ts'
+import { type EndedDataParts, releaseFormerData, restartEmpty } from './ended-data.ts'
 import { RevisionFloor } from './revision-floor.ts'
-import { hasSurvivor, objectionToClaim } from './running-nodes.ts'
+import { type RunningNodesParts, hasSurvivor, objectionToClaim } from './running-nodes.ts'
 
-/**
- * How long a node must be without a leader before it claims. A last voter that starts within this time of the others
- * resumes the cluster, which saves a restore.
- */
-const LEADERLESS_MS = 5000
-const CHECK_MS = 500
-const LONGEST_PAUSE_MS = 15_000
-/** Replaces `CHECK_MS` while a node abstains, and has yet to ask the keeper. The whole cluster may be waiting. */
-const URGENT_CHECK_MS = 20
+const POLL_MS = 500
+/** Replaces `POLL_MS` while a node abstains, and has yet to ask the keeper. The whole cluster may be waiting. */
+const URGENT_POLL_MS = 20
 /** If there is no verdict after this time, a node other than the last voter also searches for a survivor. */
 const FIRST_SEARCH_MS = 2000
 const SEARCH_PAUSE_MS = 1000
@@ -55,221 +42,158 @@ const WITHOUT_KEEPER =
   "plugins.backup.atFounding: 'empty' (with a config file: CONCORD_BACKUP_AT_FOUNDING=empty)"
 const NO_ANSWER = 'the backup destination has not answered yet'
 
-export interface EndWatchParts {
-  readonly clock: Clock
-  readonly logger: Log
-  readonly identity: IdentityStore
-  readonly firstState: FirstState
-  readonly otherClusters: OtherClusters | undefined
-  /** How many running nodes ("instances") it takes to found a cluster. */
-  readonly founders: number
-  /** Addresses at which instances may be found, other than this node's. */
-  readonly candidates: () => Promise<readonly string[]>
-  readonly call: (address: string, request: Uint8Array, deadline: CallDeadline) => Promise<Uint8Array>
-  readonly deleteFormerData: () => Promise<void> | undefined
-}
+export type EndWatchParts = EndedDataParts & RunningNodesParts
 
-/** The result of one round of questions to the keeper. With `clear`, the node may go on, and no claim is due yet. */
+/** The result of one check. With `clear`, the node may go on, and no claim is due yet. */
 type Outcome = { readonly kind: 'ended' | 'clear' } | { readonly kind: 'blocked'; readonly obstacle: string }
 
 export class EndWatch {
+  /** Raft obeys these two. Only this class reports events to them. */
+  readonly hold: ElectionHold
+  readonly floor: RevisionFloor
   readonly #parts: EndWatchParts
-  readonly #stopping = new AbortController()
-  // `attach` sets these three, once the node exists.
-  #node!: RaftNode
-  #floor!: RevisionFloor
-  #hold!: ElectionHold
+  readonly #node: RaftNode
+  readonly #schedule: CheckSchedule
   #timer: Timer
-  /** A question to the keeper, or the release of former data, is under way. */
+  /** Belongs to `#runIfIdle`. */
   #isBusy = false
-  #pauses = new Backoff(CHECK_MS, LONGEST_PAUSE_MS)
-  /** The earliest times at which the node next asks the keeper, claims, and searches for a survivor. */
-  #askAtMs = 0
-  #claimAtMs = 0
+  /** The earliest time of the next search for a survivor. */
   #searchAtMs: number | 'running' = 0
-  /** Why the node is still waiting. Undefined until it asks the keeper, and after `#restUntilClaim`. */
-  #obstacle: string | undefined
 
-  constructor(parts: EndWatchParts) {
-    this.#parts = parts
-  }
-
-  /** Whether the node must neither campaign nor vote. */
-  get abstains(): boolean {
-    return this.#hold.abstains
-  }
-
-  /** Whether the node must not campaign. Unlike `abstains`, this does not keep it from voting. */
-  get staysFollower(): boolean {
-    return this.#hold.staysFollower
-  }
-
-  /**
-   * Whether this node is below the floor, or cannot rule that out. It then does not present itself as a survivor. A
-   * returning member would otherwise stop waiting for its verdict, and could lead without knowing the floor.
-   */
-  get mayBeBelowFloor(): boolean {
-    return this.#hold.awaitsVerdict || this.#hold.lacksFloor || this.isBelowFloor
-  }
-
-  get isBelowFloor(): boolean {
-    return this.#floor.isBelow
-  }
-
-  /**
-   * What the node waits for, as the text after "waits for"; undefined while the node has a leader and is not below the
-   * floor, and during an ordinary election.
-   */
-  get waitsFor(): string | undefined {
-    const { verdict, mustResume, awaitsVerdict, lacksFloor } = this.#hold
-    const obstacle = this.#obstacle
-    if (verdict?.data === 'outdated') return `an operator, because ${verdict.reason}`
-    if (mustResume)
-      return `the backup destination to record that this last voter continues its cluster: ${obstacle ?? NO_ANSWER}. If no other instance has run since it stopped, ${WITHOUT_KEEPER} lets it continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
-    if (obstacle === undefined || this.#node.hasLeader) return this.#floor.waitsFor
-    if (awaitsVerdict || lacksFloor)
-      return `the backup destination to show that its data is current: ${obstacle}. If it is, ${WITHOUT_KEEPER} lets the node continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
-    return `${missingVotersText(this.#node)}. It founds no new cluster from a backup: ${obstacle}. ${LOST_MAJORITY}`
-  }
-
-  /**
-   * Makes nodes that find each other through DNS try to tell the keeper before they found a cluster, since the last
-   * voter may just have resumed (see `FoundingClaim`). Must be called before the node listens for peers.
-   */
-  restrict(bootstrap: ClusterBootstrap): void {
-    const { clock, firstState, otherClusters, founders } = this.#parts
+  /** @param node has recovered its log, and has taken no Raft step yet. */
+  constructor(parts: EndWatchParts, node: RaftNode) {
+    const { clock, identity, firstState, logger, signal } = parts
     const keeper = firstState.keeper?.end
-    if (keeper === undefined || otherClusters === undefined) return
-    const claim = new FoundingClaim(clock, keeper, this.#stopping.signal)
-    bootstrap.restrict({
-      obstacle: () => (bootstrap.lastSearch.answered.length + 1 < founders ? undefined : claim.obstacle()),
-    })
-  }
-
-  /**
-   * Finds out whether the node is returning with data, and whether it is the last voter. Must precede any Raft step.
-   */
-  attach(node: RaftNode): void {
-    const { identity, firstState, logger } = this.#parts
-    this.#node = node
-    this.#floor = new RevisionFloor(this.#parts, node)
-    firstState.floor = this.#floor
     // `endTerm` is the term in which this node recorded the end as the last voter. Every new leader appends an entry of
     // its own term. So if the log still ends in `endTerm`, the node has seen no write since the end.
     const isLastVoter = identity.endTerm === node.consensus.durable.term
-    this.#hold = new ElectionHold(this.#parts, { isLastVoter })
-    if (isLastVoter && firstState.keeper?.end === undefined)
+    this.#parts = parts
+    this.#node = node
+    this.floor = new RevisionFloor(parts, node)
+    this.#schedule = new CheckSchedule(clock)
+    this.hold = new ElectionHold({
+      mustResume: isLastVoter && keeper !== undefined,
+      canBeJudged: identity.clusterId !== '' && keeper?.judge !== undefined,
+    })
+    signal.addEventListener('abort', () => clock.cancel(this.#timer))
+    if (isLastVoter && keeper === undefined)
       logger.warn(
         'this last voter continues its cluster, but cannot record that in the backup destination: instances that do not reach it may found a new cluster from its last backup',
       )
   }
 
+  /** Polls until the node stops. */
   start(): void {
-    const nowMs = this.#parts.clock.monotonicMs()
-    this.#claimAtMs = nowMs + LEADERLESS_MS
-    this.#searchAtMs = nowMs + FIRST_SEARCH_MS
-    if (!this.abstains) this.#restUntilClaim()
-    this.#tick()
+    this.#searchAtMs = this.#parts.clock.monotonicMs() + FIRST_SEARCH_MS
+    this.#schedule.postponeClaim()
+    if (!this.hold.abstains) this.#schedule.idleUntilClaim()
+    this.#poll()
   }
 
-  stop(): void {
-    this.#stopping.abort()
-    this.#parts.clock.cancel(this.#timer)
-  }
-
-  #tick(): void {
-    const { clock, identity } = this.#parts
-    if (this.#stopping.signal.aborted || this.#node.isStopped) return
-    const isUrgent = this.abstains && this.#obstacle === undefined
-    this.#timer = clock.after(isUrgent ? URGENT_CHECK_MS : CHECK_MS, () => this.#tick())
+  #poll(): void {
+    const { clock, identity, signal } = this.#parts
+    if (signal.aborted || this.#node.isStopped) return
+    const isUrgent = this.hold.abstains && this.#schedule.state.name === 'idle'
+    this.#timer = clock.after(isUrgent ? URGENT_POLL_MS : POLL_MS, () => this.#poll())
     const clusterId = identity.clusterId || identity.formerClusterId
-    if (this.#node.hasLeader || clusterId === undefined) return this.#standDown()
-    if (this.#hold.awaitsVerdict && !this.#hold.mustResume) void this.#searchForSurvivorIfDue()
-    this.#askKeeperIfDue(clusterId)
+    if (this.#node.hasLeader || clusterId === undefined) this.#pollWithLeader()
+    else this.#pollWithoutLeader(clusterId)
   }
 
-  /** While the node has a leader or no cluster, there is no end to watch for. */
-  #standDown(): void {
-    this.#hold.release()
-    if (this.#hold.lacksFloor) void this.#confirmFloor()
-    if (this.#obstacle !== undefined) this.#pauses = new Backoff(CHECK_MS, LONGEST_PAUSE_MS)
-    this.#claimAtMs = this.#parts.clock.monotonicMs() + LEADERLESS_MS
-    this.#restUntilClaim()
+  /** Also for a node that has never had a cluster. In both cases there is no end to watch for. */
+  #pollWithLeader(): void {
+    this.hold.leaderFound()
+    if (this.hold.phase === 'floorUnknown') void this.#confirmFloor()
+    this.#schedule.startOver()
     if (this.#parts.identity.endedClusterId !== undefined && this.#node.readiness.wasReady)
-      this.#runIfIdle(() => releaseFormerData(this.#parts, this.#stopping.signal))
+      this.#runIfIdle(() => releaseFormerData(this.#parts))
   }
 
-  #restUntilClaim(): void {
-    this.#obstacle = undefined
-    this.#askAtMs = this.#claimAtMs
-  }
-
-  #askKeeperIfDue(clusterId: string): void {
-    const { clock, firstState, otherClusters } = this.#parts
+  #pollWithoutLeader(clusterId: string): void {
+    const { firstState, otherClusters, signal } = this.#parts
+    if (this.hold.phase === 'restarted' && this.hold.awaitsVerdict) void this.#searchForSurvivorIfDue()
     const isLookingForOtherClusters = otherClusters?.abstains === true && otherClusters.problem === undefined
-    if (isLookingForOtherClusters || clock.monotonicMs() < this.#askAtMs) return
+    if (isLookingForOtherClusters || !this.#schedule.isCheckDue) return
     const keeper = firstState.keeper?.end
+    if (keeper === undefined) return this.#schedule.block('this node restores none at founding')
     const { durable, lastTimes } = this.#node.consensus
-    const call = { clusterId, term: durable.term, ...lastTimes, signal: this.#stopping.signal }
-    if (keeper === undefined) this.#obstacle = 'this node restores none at founding'
-    else this.#runIfIdle(() => this.#askKeeper(keeper, call))
+    this.#runIfIdle(() => this.#checkAndAct(keeper, { clusterId, term: durable.term, ...lastTimes, signal }))
   }
 
-  /** Runs one round, and acts on its outcome. If the cluster has ended, this restarts the node without data. */
-  async #askKeeper(keeper: EndKeeper, call: DiskCall): Promise<void> {
-    const { clock, logger } = this.#parts
-    this.#obstacle ??= NO_ANSWER
-    const formerObstacle = this.#obstacle
-    const outcome = await this.#runRound(keeper, call).catch((error: unknown): Outcome => ({
-      kind: 'blocked',
-      obstacle: messageOf(error),
-    }))
-    if (outcome.kind === 'blocked') this.#obstacle = outcome.obstacle
-    if (outcome.kind === 'clear') this.#restUntilClaim()
+  /** Runs one check, and schedules the next. If the cluster has ended, this restarts the node without data. */
+  async #checkAndAct(keeper: EndKeeper, call: DiskCall): Promise<void> {
+    const formerObstacle = this.#obstacleText
+    this.#schedule.beginCheck()
+    const outcome = await this.#check(keeper, call).catch((error: unknown) => blocked(messageOf(error)))
+    if (outcome.kind === 'blocked') this.#schedule.block(outcome.obstacle)
+    if (outcome.kind === 'clear') this.#schedule.idleUntilClaim()
 
     if (call.signal.aborted || this.#node.hasLeader) return
-    this.#askAtMs = Math.max(this.#askAtMs, clock.monotonicMs() + this.#pauses.next())
+    this.#schedule.backOff()
     if (outcome.kind === 'ended') return restartEmpty(this.#parts, this.#node, call)
     if (outcome.kind === 'blocked' && outcome.obstacle !== formerObstacle)
-      logger.warn(`this node waits for ${this.#node.status().waitsFor}`)
+      this.#parts.logger.warn(`this node waits for ${this.#node.status().waitsFor}`)
   }
 
-  /** Gets a verdict, and then resumes or claims if that is due. */
-  async #runRound(keeper: EndKeeper, call: DiskCall): Promise<Outcome> {
-    const { clock } = this.#parts
-    const wasHeldBack = this.abstains || this.staysFollower
-    const standing = await this.#hold.askKeeper(keeper, call, this.#floor)
-    if (standing.kind === 'ended') return { kind: 'ended' }
-    if (standing.kind === 'outdated') return { kind: 'blocked', obstacle: standing.reason }
-    if (standing.kind === 'resumed') this.#claimAtMs = clock.monotonicMs() + LEADERLESS_MS
-    if (wasHeldBack && !this.abstains) this.#node.input({ type: 'tick' })
+  async #check(keeper: EndKeeper, call: DiskCall): Promise<Outcome> {
+    const { identity, otherClusters } = this.#parts
+    const { hold, floor } = this
+    const wasHeldBack = hold.abstains || hold.staysFollower
 
-    const isClaimDue = this.#hold.mustResume || clock.monotonicMs() >= this.#claimAtMs
-    if (!isClaimDue) return { kind: 'clear' }
+    // 1. Get a verdict. No earlier one is reused, because another cluster may have come and gone meanwhile.
+    let verdict: DiskVerdict | undefined
+    try {
+      verdict = await (identity.clusterId === '' ? undefined : keeper.judge?.(call))
+    } catch (error) {
+      hold.judgingFailed()
+      throw error
+    }
+    if (verdict?.data === 'ended') return { kind: 'ended' }
+    if (verdict?.data === 'outdated') {
+      hold.judged(verdict)
+      return blocked(verdict.reason)
+    }
+    // While another cluster of this name may be running, do not keep a verdict of "current" or "behind", and do not
+    // resume. That cluster can still write, and may be about to restore the last backup.
+    const isOnlyCluster = otherClusters?.abstains !== true
+    hold.judged(isOnlyCluster ? verdict : undefined)
+    if (verdict?.highest !== undefined) floor.set(verdict.highest, call.signal)
+    hold.floorKnown()
+
+    // 2. Resume.
+    if (hold.phase === 'lastVoter' && isOnlyCluster) {
+      const hasResumed = await keeper.resume(call)
+      if (!hasResumed) return { kind: 'ended' }
+      hold.resumed()
+      this.#schedule.postponeClaim()
+    }
+    if (wasHeldBack && !hold.abstains) this.#node.input({ type: 'tick' })
+
+    // 3. Claim. A last voter that could not resume does so without delay.
+    if (hold.phase !== 'lastVoter' && !this.#schedule.isClaimDue) return { kind: 'clear' }
     const objection = await objectionToClaim(this.#parts, this.#node)
     const hasClaimed = await keeper.claim({ ...call, mayClaim: objection === undefined })
     if (hasClaimed) return { kind: 'ended' }
-    const reason = objection ?? 'its last voter has returned'
-    return { kind: 'blocked', obstacle: `the cluster has stopped in order, but ${reason}` }
+    return blocked(`the cluster has stopped in order, but ${objection ?? 'its last voter has returned'}`)
   }
 
   /** Tries a read through the leader. A leader that is below its floor would refuse that read. */
   async #confirmFloor(): Promise<void> {
-    const deadline = { deadlineMs: this.#parts.clock.monotonicMs() + CHECK_MS, signal: this.#stopping.signal }
+    const { clock, signal } = this.#parts
     try {
-      await this.#node.readPoint('leader', 0, deadline)
-      this.#hold.floorConfirmed()
+      await this.#node.readPoint('leader', 0, { deadlineMs: clock.monotonicMs() + POLL_MS, signal })
+      this.hold.floorKnown()
     } catch {
-      // The next tick asks again.
+      // The next poll asks again.
     }
   }
 
-  /** With a survivor, the cluster can elect a leader even while the keeper's backup destination is failing. */
+  /** With a survivor (see `hasSurvivor`), the cluster can elect a leader even while the backup destination fails. */
   async #searchForSurvivorIfDue(): Promise<void> {
     const { clock } = this.#parts
     if (this.#searchAtMs === 'running' || clock.monotonicMs() < this.#searchAtMs) return
     this.#searchAtMs = 'running'
-    if (await hasSurvivor(this.#parts, this.#node)) this.#hold.survivorFound()
+    if (await hasSurvivor(this.#parts, this.#node)) this.hold.survivorFound()
     this.#searchAtMs = clock.monotonicMs() + SEARCH_PAUSE_MS
   }
 
@@ -280,7 +204,40 @@ export class EndWatch {
       .catch((error: Error) => this.#node.fail(error))
       .finally(() => (this.#isBusy = false))
   }
+
+  // ------------------------------------------------------------------ what peers and operators are told
+
+  /**
+   * Whether this node is below the floor, or cannot rule that out. It then does not present itself as a survivor. A
+   * returning member would otherwise stop waiting for its verdict, and could lead without knowing the floor.
+   */
+  get mayBeBelowFloor(): boolean {
+    return this.hold.awaitsVerdict || this.hold.phase === 'floorUnknown' || this.floor.isBelow
+  }
+
+  /**
+   * What the node waits for, as the text after "waits for"; undefined while the node has a leader and is not below the
+   * floor, and during an ordinary election.
+   */
+  get waitsFor(): string | undefined {
+    const { phase, verdict, awaitsVerdict } = this.hold
+    const obstacle = this.#obstacleText
+    if (verdict?.data === 'outdated') return `an operator, because ${verdict.reason}`
+    if (phase === 'lastVoter')
+      return `the backup destination to record that this last voter continues its cluster: ${obstacle}. If no other instance has run since it stopped, ${WITHOUT_KEEPER} lets it continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
+    if (this.#schedule.state.name === 'idle' || this.#node.hasLeader) return this.floor.waitsFor
+    if (awaitsVerdict || phase === 'floorUnknown')
+      return `the backup destination to show that its data is current: ${obstacle}. If it is, ${WITHOUT_KEEPER} lets the node continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
+    return `${missingVotersText(this.#node)}. It founds no new cluster from a backup: ${obstacle}. ${LOST_MAJORITY}`
+  }
+
+  get #obstacleText(): string {
+    const { state } = this.#schedule
+    return state.name === 'blocked' ? state.obstacle : NO_ANSWER
+  }
 }
+
+const blocked = (obstacle: string): Outcome => ({ kind: 'blocked', obstacle })
 
 function missingVotersText({ membership }: RaftNode): string {
   const voters = [...new Set([...membership.voters, ...membership.outgoing])]

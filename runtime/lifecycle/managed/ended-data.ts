@@ -3,15 +3,25 @@
  * the folder before-rejoin. The folder is deleted only once the next cluster has restored the saved state.
  */
 import { endedError } from '../../../engine/node/state-errors.ts'
-import type { DiskCall } from '../../../engine/plugin-host/restore/whole-state-types.ts'
+import type { DiskCall, Log } from '../../../engine/plugin.ts'
+import type { IdentityStore } from '../../../engine/ports.ts'
 import type { RaftNode } from '../../../engine/raft-driver/node.ts'
-import type { EndWatchParts } from './end-watch.ts'
+import type { FirstState } from './first-state.ts'
+
+export interface EndedDataParts {
+  readonly logger: Log
+  readonly identity: IdentityStore
+  readonly firstState: FirstState
+  readonly deleteFormerData: () => Promise<void> | undefined
+  /** Aborts when the node begins to stop. */
+  readonly signal: AbortSignal
+}
 
 /**
  * Records that the next start must be without data, and fails the node with an error that makes it restart. Does
  * nothing if the node is leaving, or if its log ends in another term than when the keeper was asked.
  */
-export async function restartEmpty(parts: EndWatchParts, node: RaftNode, call: DiskCall): Promise<void> {
+export async function restartEmpty(parts: EndedDataParts, node: RaftNode, call: DiskCall): Promise<void> {
   const { identity } = parts
   if (node.consensus.durable.term !== call.term || node.autopilot?.isLeaving === true) return
   const restart = { mustRejoin: true, hasEnded: true } as const
@@ -23,8 +33,8 @@ export async function restartEmpty(parts: EndWatchParts, node: RaftNode, call: D
 }
 
 /** Deletes the data that was set aside, if the present cluster is known to continue the cluster that had ended. */
-export async function releaseFormerData(parts: EndWatchParts, signal: AbortSignal): Promise<void> {
-  const { identity, firstState, logger, deleteFormerData } = parts
+export async function releaseFormerData(parts: EndedDataParts): Promise<void> {
+  const { identity, firstState, logger, deleteFormerData, signal } = parts
   const { clusterId, endedClusterId } = identity
   const { formerClusters } = Object(firstState.origin) as { readonly formerClusters?: unknown }
   const continuesEndedCluster = [clusterId, formerClusters].flat().includes(endedClusterId)

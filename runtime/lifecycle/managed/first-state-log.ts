@@ -8,13 +8,15 @@ import { CatchUpLog } from '../replicated-log/catch-up-log.ts'
 
 export class FirstStateLog extends CatchUpLog {
   readonly #state: FirstState
+  readonly #floor: () => number
   readonly #log: ReplicatedLog
 
-  /** The other parameters are those of `CatchUpLog`. */
-  constructor(state: FirstState, log: ReplicatedLog, maxBytes: number, refusal?: () => Error | undefined) {
-    super(log, maxBytes, refusal)
+  /** `floor` returns `RevisionFloor.awaitedRevision`. */
+  constructor(state: FirstState, floor: () => number, ...catchUp: ConstructorParameters<typeof CatchUpLog>) {
+    super(...catchUp)
     this.#state = state
-    this.#log = log
+    this.#floor = floor
+    this.#log = catchUp[0]
   }
 
   override caughtUp(): void {
@@ -38,7 +40,7 @@ export class FirstStateLog extends CatchUpLog {
   }
 
   #floorOf(consistency: Consistency): number {
-    return consistency === 'eventual' ? 0 : (this.#state.floor?.awaitedRevision ?? 0)
+    return consistency === 'eventual' ? 0 : this.#floor()
   }
 
   /** Does not wait for the first state, whose restore may need a change of the members. */

@@ -43,13 +43,6 @@ export interface FirstStatePorts {
 }
 
 export class FirstState implements StateKeeping {
-  /**
-   * A second reason for calls to wait, which first-state-log.ts reads from here. A cluster that continues from its
-   * disks may find that another cluster of its name has run meanwhile, and has saved a higher revision. Linearizable
-   * reads then wait until this cluster has reached that revision, so that fencing tokens keep rising (see
-   * revision-floor.ts). end-watch.ts sets this field before the node starts, if a plugin manages the members.
-   */
-  floor: { readonly awaitedRevision: number } | undefined
   readonly #ports: FirstStatePorts
   readonly #attempts: RestoreAttempts
   readonly #waiting: WaitingCalls

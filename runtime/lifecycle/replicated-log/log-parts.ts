@@ -9,7 +9,7 @@ import type { Telemetry } from '../../../core/telemetry.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
 import type { StartAct } from '../accept-loss.ts'
 import { memoryLimits, memoryOfProcess } from '../memory-limits.ts'
-import type { EndWatch } from '../managed/end-watch.ts'
+import type { AutopilotParts } from '../managed/autopilot-parts.ts'
 import type { Peers } from '../node-peers.ts'
 import type { NodeRun } from '../node-run.ts'
 import type { NodeStorage } from '../node-storage.ts'
@@ -29,8 +29,7 @@ export interface LogParts extends Pick<
   readonly dataDir: string | undefined
   /** Undefined on a node that is configured without peers. */
   readonly peers: Peers | undefined
-  /** Only if a plugin manages the members. */
-  readonly endWatch?: EndWatch | undefined
+  readonly createEndWatch?: AutopilotParts['createEndWatch']
   readonly changeLog: NodeChangeLog | undefined
   readonly events: NodeListener
   /** Undefined unless the node can start again. */

@@ -164,7 +164,7 @@ export const deployMutants: readonly Mutant[] = [
   mutant(
     'A29',
     'lets the last voter serve without taking the end back',
-    [`${OPEN}/election-hold.ts`, 'isLastVoter && keeper !== undefined', 'false'],
+    [`${OPEN}/end-watch.ts`, 'isLastVoter && keeper !== undefined', 'false'],
     'stops',
   ),
   tested(
@@ -296,7 +296,7 @@ export const deployMutants: readonly Mutant[] = [
   mutant(
     'A49',
     'does not judge a disk that returns',
-    [`${OPEN}/election-hold.ts`, 'this.#needsVerdict && this.#verdict === undefined', 'false'],
+    [`${OPEN}/election-hold.ts`, 'needsVerdict && this.#verdict === undefined', 'false'],
     'forks',
   ),
   mutant(
