@@ -9,40 +9,44 @@
  * is recorded when it is founded. A cluster that was founded without that mark never restores a backup this way.
  * If the config asks for an empty start, the keeper has `startsEmpty`. It is asked too, but brings back no data.
  *
+ * The state is derived from the node's identity and the progress key. A node passes through the rows from the top, and
+ * stays in one of the last four:
+ *
+ *   Founded to await a state   Progress key              isAwaited                    beganAs
+ *   (no cluster yet)                                     if the node has a keeper     undefined
+ *   yes                        missing, or not done      yes                          undefined
+ *   yes                        done, with `origin`       no                           restored
+ *   yes                        done, with `foundNone`    no                           empty: no backup was found
+ *   yes                        done, with neither        no                           requested: none was looked for
+ *   no                         ignored                   no                           requested
+ *
  * This file has the part that every member runs. restore-attempts.ts has the leader's part, and progress-key.ts the
  * replicated key by which the leader tells the members how far it is.
  */
 import { ConcordError } from '../../../core/errors.ts'
 import { stoppedError } from '../../../engine/node/state-errors.ts'
-import type { ReplicatedLog } from '../../../engine/node/replicated-log.ts'
-import type { Clock, Deadline, Founding, IdentityStore, Timer } from '../../../engine/ports.ts'
-import type { Log, PluginSpace } from '../../../engine/plugin-host/context-types.ts'
+import type { Deadline, Founding, IdentityStore, Timer } from '../../../engine/ports.ts'
 import type { KeepingPlugin, StateKeeping } from '../../../engine/plugin-host/restore/state-keeping.ts'
 import type { StateKeeper } from '../../../engine/plugin-host/restore/whole-state-types.ts'
 import { WaitingCalls } from '../../waiting-calls/waiting-calls.ts'
-import { USERS_KEYS, hashesOf, progressOf } from './progress-key.ts'
-import { RISK_AND_REMEDY, RestoreAttempts, isRestored } from './restore-attempts.ts'
+import { type Progress, USERS_KEYS, hashesOf, progressOf } from './progress-key.ts'
+import { RISK_AND_REMEDY, RestoreAttempts, type RestorePorts } from './restore-attempts.ts'
 
 const POLL_MS = 50
 const MAX_WAITING = 65_536
 
 export const awaitsState = (founding: Founding | null): boolean => founding?.awaitsState === true
 
-export interface FirstStatePorts {
-  readonly clock: Clock
-  readonly logger: Log
+export interface FirstStatePorts extends RestorePorts {
   /** The config has a plugin that manages the members. */
   readonly hasAutopilot: boolean
   /** The longest time that the keeper can get to save the state when the node closes. See `WholeState.closeMs`. */
   readonly closeMs: number
-  /** Returns the node's replicated log, once the node runs. Calls on this log do not wait for the first state. */
-  readonly log: () => ReplicatedLog
   readonly identity: IdentityStore
-  /** Reads and writes the keys of `FOUNDING_SPACE`. */
-  readonly space: PluginSpace
 }
 
 export class FirstState implements StateKeeping {
+  readonly closeMs: number
   readonly #ports: FirstStatePorts
   readonly #attempts: RestoreAttempts
   readonly #waiting: WaitingCalls
@@ -54,6 +58,7 @@ export class FirstState implements StateKeeping {
   #startedWithoutCluster = false
 
   constructor(ports: FirstStatePorts) {
+    this.closeMs = ports.closeMs
     this.#ports = ports
     this.#attempts = new RestoreAttempts(ports, () => this.#plugin)
     this.#waiting = new WaitingCalls({
@@ -79,10 +84,6 @@ export class FirstState implements StateKeeping {
     return true
   }
 
-  get closeMs(): number {
-    return this.#ports.closeMs
-  }
-
   /** The keeper that saves and restores the state. Undefined if none is registered, or if it has `startsEmpty`. */
   get keeper(): StateKeeper | undefined {
     return this.#plugin?.keeper.startsEmpty === true ? undefined : this.#plugin?.keeper
@@ -99,18 +100,19 @@ export class FirstState implements StateKeeping {
     return this.#ports.identity.clusterId !== '' || this.hasKeepingPlugin
   }
 
-  /** Whether the state is awaited, and no restore has taken effect yet. */
-  get awaitsRestore(): boolean {
-    return this.isAwaited && !isRestored(this.#ports.log().machine)
-  }
-
   // ---------------------------------------------------------------------------------- how the cluster began
 
-  get origin(): object | undefined {
+  /** The value of the progress key once it is done, after which it never changes. */
+  get #finalProgress(): Progress | undefined {
     // Trust the progress key only if this cluster was founded to await a state. The command `recover` founds a new
     // cluster on existing data, which may still contain the key of the old cluster.
     const progress = awaitsState(this.#ports.identity.founding) ? progressOf(this.#ports) : undefined
-    return progress?.isDone === true ? progress.origin : undefined
+    return progress?.isDone === true ? progress : undefined
+  }
+
+  /** The keeper's note of which backup was restored; undefined unless the cluster began as `restored`. */
+  get origin(): object | undefined {
+    return this.#finalProgress?.origin
   }
 
   get foundedMs(): number | undefined {
@@ -118,23 +120,21 @@ export class FirstState implements StateKeeping {
   }
 
   /**
-   * How the cluster got its first state: `restored`, `empty` because no backup was found, or `requested` if none was
-   * looked for. After an `empty` start, `#release` stores the cluster's id as `unaskedClusterId`, so that a restarted
-   * node knows the answer before it has applied its log.
+   * See the table at the top. After an `empty` start, `#release` stores the cluster's id as `unaskedClusterId`, so that
+   * a restarted node knows the answer before it has applied its log.
    */
   get beganAs(): StateKeeping['beganAs'] {
     const { clusterId, founding, unaskedClusterId } = this.#ports.identity
     if (!awaitsState(founding)) return clusterId === '' ? undefined : 'requested'
-    const progress = progressOf(this.#ports)
-    if (progress?.isDone !== true) return unaskedClusterId === clusterId ? 'empty' : undefined
+    const progress = this.#finalProgress
+    if (progress === undefined) return unaskedClusterId === clusterId ? 'empty' : undefined
     if (progress.origin !== undefined) return 'restored'
     return progress.foundNone === true ? 'empty' : 'requested'
   }
 
   isUnchanged(plugins: readonly string[]): boolean {
-    if (this.origin === undefined) return false
-    const restoredHashes = progressOf(this.#ports)?.hashes
-    if (restoredHashes === undefined) return false
+    const { origin, hashes: restoredHashes } = this.#finalProgress ?? {}
+    if (origin === undefined || restoredHashes === undefined) return false
     const hashes = hashesOf(this.#ports.log().machine)
     return [USERS_KEYS, ...plugins].every((name) => hashes[name] === restoredHashes[name])
   }
@@ -193,7 +193,7 @@ export class FirstState implements StateKeeping {
     if (this.#hadFirstState) return true
     const { clusterId, founding } = this.#ports.identity
     if (clusterId === '') return false
-    this.#hadFirstState = !awaitsState(founding) || progressOf(this.#ports)?.isDone === true
+    this.#hadFirstState = !awaitsState(founding) || this.#finalProgress !== undefined
     return this.#hadFirstState
   }
 

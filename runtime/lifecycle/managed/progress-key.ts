@@ -7,13 +7,21 @@
  * restores, and accepts writes. If A's restore arrives now, it is refused, and so cannot replace those writes.
  */
 import { type Machine, pluginSpace } from '../../../core/machine/index.ts'
-import type { FirstStatePorts } from './first-state.ts'
+import type { ReplicatedLog } from '../../../engine/node/replicated-log.ts'
+import type { PluginSpace } from '../../../engine/plugin.ts'
 
 /** The space of the progress key. No plugin can have this name, and no backup contains the space. */
 export const FOUNDING_SPACE = '$founding'
 export const PROGRESS_KEY = 'state'
 
-/** The value of the progress key. */
+export interface ProgressPorts {
+  /** Returns the node's replicated log, once the node runs. Calls on this log do not wait for the first state. */
+  readonly log: () => ReplicatedLog
+  /** Reads and writes the keys of `FOUNDING_SPACE`. */
+  readonly space: PluginSpace
+}
+
+/** The value of the progress key. It is a stored format. */
 export interface Progress {
   readonly isDone?: true
   /**
@@ -51,5 +59,5 @@ export function hashesOf(machine: Machine): Record<string, string> {
 }
 
 /** The value in this node's copy of the store. Undefined if the key is missing, or the node has stopped. */
-export const progressOf = ({ log, space }: FirstStatePorts): Progress | undefined =>
+export const progressOf = ({ log, space }: ProgressPorts): Progress | undefined =>
   log().isStopped ? undefined : space.local.get<Progress>(PROGRESS_KEY)

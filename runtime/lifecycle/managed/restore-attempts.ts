@@ -1,13 +1,18 @@
 /**
  * The leader's part in giving a new cluster its first state (first-state.ts). An attempt takes over the progress key,
  * lets a plugin's "keeper" restore the state, and marks the key as done. A failed attempt is repeated after a pause.
+ *
+ * Invariant: every write of the key, and the restore itself, succeeds only if the key is unchanged since this node last
+ * read or wrote it. So each write cancels any restore that was begun before it, on this node or on a former leader.
  */
 import { Backoff } from '../../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { LATER_REVISIONS, type Machine, STAGED_PREFIX, pluginSpace } from '../../../core/machine/index.ts'
 import type { KeepingPlugin } from '../../../engine/plugin-host/restore/state-keeping.ts'
-import type { FirstStatePorts } from './first-state.ts'
-import { FOUNDING_SPACE, PROGRESS_KEY, type Progress, hashesOf, progressOf } from './progress-key.ts'
+import type { Log } from '../../../engine/plugin.ts'
+import type { Clock } from '../../../engine/ports.ts'
+import { FOUNDING_SPACE, PROGRESS_KEY, hashesOf, progressOf } from './progress-key.ts'
+import type { Progress, ProgressPorts } from './progress-key.ts'
 
 /** The pause after a failed attempt to restore. It doubles each time, since an attempt may download a whole backup. */
 const FIRST_PAUSE_MS = 1000
@@ -24,8 +29,12 @@ export const RISK_AND_REMEDY =
  */
 export const isRestored = (machine: Machine): boolean => machine.revision > LATER_REVISIONS
 
+const takenOverError = (): Error => new ConcordError('CONFLICT', 'another leader has taken over the restore')
+
+export type RestorePorts = ProgressPorts & { readonly clock: Clock; readonly logger: Log }
+
 export class RestoreAttempts {
-  readonly #ports: FirstStatePorts
+  readonly #ports: RestorePorts
   readonly #plugin: () => KeepingPlugin | undefined
   readonly #pauses = new Backoff(FIRST_PAUSE_MS, LONGEST_PAUSE_MS)
   /** Aborts the attempt that is running. There is at most one. */
@@ -37,15 +46,14 @@ export class RestoreAttempts {
    */
   #ownRevision: number | undefined
 
-  constructor(ports: FirstStatePorts, plugin: () => KeepingPlugin | undefined) {
+  constructor(ports: RestorePorts, plugin: () => KeepingPlugin | undefined) {
     this.#ports = ports
     this.#plugin = plugin
   }
 
   startIfDue(): void {
-    if (this.#running !== undefined) return
-    if (this.#lastFailure !== undefined && this.#ports.clock.monotonicMs() < this.#lastFailure.retryAtMs)
-      return
+    const isPausing = this.#lastFailure && this.#ports.clock.monotonicMs() < this.#lastFailure.retryAtMs
+    if (this.#running !== undefined || isPausing === true) return
     this.#running = new AbortController()
     const { signal } = this.#running
     void this.#attempt(signal)
@@ -63,10 +71,10 @@ export class RestoreAttempts {
     const entry = await space.getEntry<Progress>(PROGRESS_KEY, { consistency: 'strong', signal })
     if (entry?.value.isDone === true) return
     // Take over the key, so that no restore that was begun earlier can still take effect.
-    if (entry === undefined) await this.#writeKey({}, 0, signal)
-    else if (entry.revision !== this.#ownRevision) await this.#writeKey(entry.value, entry.revision, signal)
+    if (entry === undefined) await this.#writeKey({}, signal, 0)
+    else if (entry.revision !== this.#ownRevision) await this.#writeKey(entry.value, signal, entry.revision)
     const origin = isRestored(log().machine) ? entry?.value.origin : await this.#restore(signal)
-    await this.#writeKey(this.#finalProgress(origin), this.#ownRevision!, signal)
+    await this.#writeKey(this.#finalProgress(origin), signal)
   }
 
   /** Lets the keeper restore its state. Resolves with that state's origin, or with undefined if there is none. */
@@ -85,7 +93,7 @@ export class RestoreAttempts {
     await plugin.keeper.restore({
       signal,
       restore: async (state, options, origin) => {
-        const revision = await this.#writeKey(origin ? { origin } : {}, this.#ownRevision!, signal)
+        const revision = await this.#writeKey(origin ? { origin } : {}, signal)
         // A restore first uploads the state in parts, as keys. Delete the parts that an interrupted restore has left,
         // because they would count against the memory quota for hours.
         const partKeys = Array.from(plugin.space.local.scan({ prefix: STAGED_PREFIX }), ({ key }) => key)
@@ -109,37 +117,38 @@ export class RestoreAttempts {
   /**
    * Writes the progress key, and resolves with its new revision.
    *
-   * @throws `CONFLICT` - the key no longer has `expectedRevision`.
+   * @param expected the revision that the key must have. Pass it only to take over the key; 0 means that it is missing.
+   * @throws `CONFLICT` - the key has another revision, or this node has not taken it over.
    */
-  async #writeKey(value: Progress, expectedRevision: number, signal: AbortSignal): Promise<number> {
+  async #writeKey(value: Progress, signal: AbortSignal, expected = this.#ownRevision): Promise<number> {
+    if (expected === undefined) throw takenOverError()
     const key = PROGRESS_KEY
     const { succeeded, revision } = await this.#ports.space.txn(
-      { compare: [{ key, revision: expectedRevision }], success: [{ op: 'put', key, value }] },
+      { compare: [{ key, revision: expected }], success: [{ op: 'put', key, value }] },
       { signal },
     )
-    if (!succeeded) throw new ConcordError('CONFLICT', 'another leader has taken over the restore')
+    if (!succeeded) throw takenOverError()
     this.#ownRevision = revision
     return revision
   }
 
   /** Never rejects. */
   async #handleFailure(error: unknown, signal: AbortSignal): Promise<void> {
-    const { clock, logger } = this.#ports
     const progress = progressOf(this.#ports)
-    const ownRevision = this.#ownRevision
-    // A restore was begun, and may still take effect. Make the next attempt take over the key again, to prevent that.
-    if (progress?.origin !== undefined) this.#ownRevision = undefined
-    if (signal.aborted) return
+    const hasRewrittenKey = !signal.aborted && (await this.#reportFailure(error, progress, signal))
+    // A restore was begun, and may still take effect. Make the next attempt take over the key again, to cancel it.
+    if (progress?.origin !== undefined && !hasRewrittenKey) this.#ownRevision = undefined
+  }
 
+  /** Sets the time of the next attempt, and tells all members why they wait. Resolves with whether it wrote the key. */
+  async #reportFailure(error: unknown, progress: Progress | undefined, signal: AbortSignal) {
+    const { clock, logger } = this.#ports
     const problem = messageOf(error).slice(0, MAX_REASON_LENGTH)
-    const isNewProblem = problem !== this.#lastFailure?.problem
-    this.#lastFailure = { problem, retryAtMs: clock.monotonicMs() + this.#pauses.next() }
-    if (isNewProblem)
+    if (problem !== this.#lastFailure?.problem)
       logger.error(`this new cluster serves no calls until its newest backup is restored: ${problem}`)
-
-    // Write the problem into the key, so that all members can say why they wait.
-    const needsReport = progress !== undefined && progress.isDone !== true && progress.problem !== problem
-    if (needsReport && ownRevision !== undefined)
-      await this.#writeKey({ ...progress, problem }, ownRevision, signal).catch(() => undefined)
+    this.#lastFailure = { problem, retryAtMs: clock.monotonicMs() + this.#pauses.next() }
+    if (progress === undefined || progress.isDone === true || progress.problem === problem) return false
+    const [write] = await Promise.allSettled([this.#writeKey({ ...progress, problem }, signal)])
+    return write.status === 'fulfilled'
   }
 }
