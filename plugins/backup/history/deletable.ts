@@ -6,19 +6,19 @@
  * Retention, which deletes old backups, asks `inheritedBy` and `fallbackOf`. keeper.ts asks `spentRecords`.
  * founder-rules.ts has the founder's rules, and decide.ts defines the terms "line", "fork", "mark" and "record".
  */
-import { farFutureOf, markedBy, withoutUploads } from './history.ts'
+import { markedBy, withoutUploads } from './history.ts'
 import type { Backup, Evidence, StoredRecord } from './questions.ts'
-import { type Descent, Lineage } from './lineage.ts'
+import { type DiskDescent, Lineage, descentOfDisk, stateOf } from './lineage.ts'
 import { NO_BACKUP } from './marks.ts'
 
 /**
  * Returns the names of the backups that the cluster `heir` inherits from its former clusters. Its retention counts
  * these backups, and may delete them. Backups at or before a fork are not inherited.
  */
-export function inheritedBy(heir: Omit<Descent, 'createdMs'>, evidence: Evidence): Set<string> {
+export function inheritedBy(heir: DiskDescent, evidence: Evidence): Set<string> {
   const { backups, choices, marks } = withoutUploads(evidence)
-  const lineage = new Lineage([...backups, { ...heir, createdMs: Infinity }])
-  const isPast = (backup: Backup): boolean => lineage.isAfter(farFutureOf(heir.cluster), backup)
+  const lineage = new Lineage([...backups, descentOfDisk(heir)])
+  const isPast = (backup: Backup): boolean => lineage.isAfter(stateOf(heir.cluster), backup)
   const names = new Set<string>()
   // `saved` is a backup of the latest cluster in the line that has any. A founder would go by that cluster.
   const [saved] = lineage
@@ -30,7 +30,7 @@ export function inheritedBy(heir: Omit<Descent, 'createdMs'>, evidence: Evidence
   // then ignores the backups that were given up, and may have to restore a backup of a former cluster.
   if (choice?.givenUp.some(isOurs) === true && choice.chosen !== heir.cluster) return names
   // A former cluster may have run and stopped again, without a write, after `heir` branched off. Keep the last backup
-  // of that stop. A mark names it, so a founder would wait if it were missing: see `marksOfLostEnds`.
+  // of that stop. A mark names it, so a founder would wait if it were missing: see `lostEndsAfter`.
   const isAwaited = (backup: Backup): boolean =>
     backup.createdMs > (saved?.ancestry?.restoredMs ?? NO_BACKUP) &&
     backup.createdMs > (lineage.branchFrom(backup.cluster, heir.cluster)?.createdMs ?? Infinity) &&
@@ -56,7 +56,7 @@ export function fallbackOf(cluster: string, { backups, choices }: Evidence): num
   if (choice === undefined || choice.chosen === cluster) return undefined
   const lineage = new Lineage(backups)
   const passed = backups.filter(
-    (backup) => backup.cluster === cluster && lineage.isAfter(farFutureOf(choice.chosen), backup),
+    (backup) => backup.cluster === cluster && lineage.isAfter(stateOf(choice.chosen), backup),
   )
   return passed.toSorted((a, b) => b.createdMs - a.createdMs)[0]?.createdMs
 }

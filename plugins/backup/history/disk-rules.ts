@@ -2,11 +2,23 @@
  * Decides whether a node may go on with the data on its disk. The node gives up its disk only if a new cluster has, or
  * is sure to get, all the writes of that disk. If the disk lacks writes of another cluster and cannot be given up, the
  * node waits for an operator. decide.ts explains the terms, and marks.ts the order in which the marks are written.
+ *
+ * The first row that applies decides:
+ *
+ *   The evidence shows                              Decision                        Why it comes here
+ *   a `replaced` mark that covers the disk          give up the disk                that mark is final
+ *   a rival: another cluster's backup with writes   `forDiskWithRival`              no role may go on beside it
+ *     that the disk lacks
+ *   a newer file that cannot be read                wait                            it may be a rival
+ *   nothing of these                                the rules of the asker's role
+ *
+ * A function named `require…` returns undefined if its condition holds, and otherwise the decision to return instead.
  */
 import type { Point } from '../format/header.ts'
-import { CONTINUE, hasWritten, wait, writeMark } from './decisions.ts'
+import { CONTINUE, markOnce, nextClaimStep, wait } from './decisions.ts'
 import { describe, diskForkText, forkText } from './fork-advice.ts'
-import { type History, farFutureOf, givesUp, headsOf, markedBy } from './history.ts'
+import { type History, givesUp, headsOf, markedBy } from './history.ts'
+import { stateOf } from './lineage.ts'
 import { type Mark, NO_BACKUP, find, hasLastBackup, newestOf, openEnd } from './marks.ts'
 import type { Backup, Decision, Disk, Question, Unreadable } from './questions.ts'
 
@@ -65,8 +77,7 @@ function lastStopOf(history: History, question: DiskQuestion): LastStop {
 }
 
 function backupsLackedBy({ cluster, clusterTime }: Disk, { countedBackups, lineage }: History): Backup[] {
-  const diskPoint: Point = { ...farFutureOf(cluster), clusterTime }
-  return countedBackups.filter((backup) => !lineage.supersedes(diskPoint, backup))
+  return countedBackups.filter((backup) => !lineage.supersedes(stateOf(cluster, clusterTime), backup))
 }
 
 /** Finds an unreadable file that is newer than the disk and its cluster's backups, and is not its last backup. */
@@ -118,19 +129,14 @@ function forClaimant(history: History, question: ClaimantQuestion, laterBackup?:
   if (lastStop.kind === 'past') {
     // `resumed` may be missing: the last voter went on without this plugin, or with an earlier version. Write the mark,
     // to tell the nodes with older logs. COMPAT(wire, e996b295)
-    if (!hasWritten(question, lastStop.mark, 'resumed')) return writeMark(lastStop.mark, 'resumed')
-    return wait('the cluster has run again since its last orderly stop')
+    const reason = 'the cluster has run again since its last orderly stop'
+    return markOnce(question, lastStop.mark, 'resumed') ?? wait(reason)
   }
   const { end } = lastStop
   // A cluster that ended without a state is claimed even without `mayClaim`. It has nothing to continue, and no restore
   // would ever claim it.
   if (hasLastBackup(end) && !question.mayClaim) return CONTINUE
-  const doubt = doubtOfEnd(history, question, end)
-  if (doubt !== undefined) return doubt
-  // Each step is followed by a new listing. So `replaced` is written only if the end is still open after `claimed`.
-  if (!hasWritten(question, end, 'claimed')) return writeMark(end, 'claimed')
-  if (!hasWritten(question, end, 'replaced')) return writeMark(end, 'replaced')
-  return GIVE_UP_DISK
+  return requireNoLoss(history, question, end) ?? nextClaimStep(question, end) ?? GIVE_UP_DISK
 }
 
 /** Decides whether the last voter resumes its cluster, or gives up its disk because its end has been claimed. */
@@ -144,20 +150,18 @@ function forLastVoter(history: History, question: DiskQuestion): Decision {
   if (claim === undefined) {
     // Write `resumed` even if the listing has no `ended` mark, because that mark may still arrive.
     const stop = marks[0] ?? { clusterId, term, backupMs: NO_BACKUP }
-    return hasWritten(question, stop, 'resumed') ? CONTINUE : writeMark(stop, 'resumed')
+    return markOnce(question, stop, 'resumed') ?? CONTINUE
   }
   // Check the last backup before giving up the disk. Empty instances claim an end without reading its backup, so this
   // disk may be the only intact copy.
-  const doubt = doubtOfEnd(history, question, claim)
-  if (doubt !== undefined) return doubt
-  return hasWritten(question, claim, 'replaced') ? GIVE_UP_DISK : writeMark(claim, 'replaced')
+  return requireNoLoss(history, question, claim) ?? markOnce(question, claim, 'replaced') ?? GIVE_UP_DISK
 }
 
 /**
  * Checks that a new cluster would begin with all the writes up to this end. Returns undefined if so. Otherwise returns
  * a `wait`, or the step that verifies the backup.
  */
-function doubtOfEnd(history: History, question: DiskQuestion, end: Mark): Decision | undefined {
+function requireNoLoss(history: History, question: DiskQuestion, end: Mark): Decision | undefined {
   if (!hasLastBackup(end)) return undefined
   const { ownBackups, lineage } = history
   const lastBackup = markedBy(end, ownBackups)

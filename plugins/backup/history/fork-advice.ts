@@ -1,12 +1,17 @@
 /**
  * Tells an operator how to end a fork, in which two clusters of one name each have writes that the other lacks. Only
- * an operator may give up one side, with the command `backup choose`. ../forks.ts recognizes these texts by their words.
+ * an operator may give up one side, with the command `backup choose`.
  */
-import { type History, givesUp, headsOf, historyOf } from './history.ts'
-import type { Backup, Evidence } from './questions.ts'
+import { type History, givesUp, headsOf } from './history.ts'
+import type { Backup } from './questions.ts'
 
+/** Begins every description of a fork, so that `forkInReason` finds it. */
+const FORKED = 'the history has forked'
 const WHERE = 'Without a config file, run the command beside a node, and add --data with its data directory'
 const choose = (cluster: string): string => `npx concord-kv backup choose ${cluster}`
+
+/** Returns the description of a fork within a reason to wait, if any. A reason may have passed through an `Error`. */
+export const forkInReason = (text: string): string | undefined => RegExp(`${FORKED}.*`, 's').exec(text)?.[0]
 
 export function describe({ cluster, name, ancestry }: Backup): string {
   const text = `cluster ${cluster}, up to ${name}`
@@ -15,12 +20,12 @@ export function describe({ cluster, name, ancestry }: Backup): string {
 }
 
 export function forkText({ head, otherHead }: { readonly head: Backup; readonly otherHead: Backup }): string {
-  return `the history has forked: there are writes only in ${describe(head)}, and only in ${describe(otherHead)}. Choose the one that continues, and give up the rest: \`${choose(head.cluster)}\`, or the same with ${otherHead.cluster}. ${WHERE}`
+  return `${FORKED}: there are writes only in ${describe(head)}, and only in ${describe(otherHead)}. Choose the one that continues, and give up the rest: \`${choose(head.cluster)}\`, or the same with ${otherHead.cluster}. ${WHERE}`
 }
 
 /** The advice for a node with data of `cluster`, which competes with the backup `rival`. */
 export function diskForkText(history: History, cluster: string, rival: Backup): string {
-  const fork = `the history has forked: this node has the data of cluster ${cluster}, which lacks the writes of ${describe(rival)}`
+  const fork = `${FORKED}: this node has the data of cluster ${cluster}, which lacks the writes of ${describe(rival)}`
   const keepDisk = `give up those writes, run \`${choose(cluster)} --over ${rival.cluster}\``
   if (givesUp(history.choice, cluster))
     return `${fork}. An operator has given up this node's cluster: move this node's data directory aside. Only to reverse that choice, and ${keepDisk}. ${WHERE}`
@@ -43,12 +48,7 @@ export function emptyChoiceText(history: History): string | undefined {
  * Returns a message for the operator if a new cluster would not go on from the backups of the `running` cluster,
  * because of a fork or a choice. Otherwise returns undefined.
  */
-export function forkIn(
-  evidence: Evidence,
-  clusterName: string | undefined,
-  running?: string,
-): string | undefined {
-  const history = historyOf(evidence, clusterName)
+export function forkIn(history: History, running?: string): string | undefined {
   const { choice } = history
   if (running !== undefined && choice?.givenUp.includes(running) === true)
     return `an operator has given up this cluster for cluster ${choice.chosen}. Its writes will be lost: stop its instances, and move their data directories aside. Only to reverse that choice, run \`${choose(running)} --over ${choice.chosen}\`. ${WHERE}`

@@ -24,16 +24,17 @@ export function forFounder(history: History): Answer {
 /**
  * Whether an unreadable file may be the backup to restore. A file that is older than a head does not count: it is normal
  * that buckets archive old files, and that keys are retired. If there is a head, a file without a time in its name does
- * not count either, because it is a renamed copy. Its `createdMs` is NaN, so each comparison is false.
+ * not count either, because it is a renamed copy.
  */
 function mayBeHead({ createdMs, hasFailed }: Unreadable, heads: Heads, { backups }: History): boolean {
+  if (Number.isNaN(createdMs)) return heads.kind === 'none'
   if (heads.kind === 'none') return hasFailed || !backups.some((backup) => backup.createdMs > createdMs)
   if (heads.kind === 'single') return createdMs >= heads.head.createdMs
   return createdMs >= heads.head.createdMs && createdMs >= heads.otherHead.createdMs
 }
 
 function restoreOrWait(history: History, head: Backup): Answer {
-  const loss = lossText(marksOfLostEnds(history, head), [])
+  const loss = lossText(lostEndsAfter(head, history), [])
   if (loss !== undefined) return wait(loss)
   const { lineage, damaged, highest = head } = history
   const damagedMs = damaged.map(({ createdMs }) => createdMs).filter(Number.isFinite)
@@ -58,7 +59,7 @@ function obstacleToEmptyStart(history: History): string | undefined {
   if (upload !== undefined)
     return `${upload.name} was uploaded, and no cluster of this name has made a backup here. To use it, start empty, and run \`npx concord-kv backup restore ${upload.name}\``
 
-  return lossText(marksOfLostEnds(history, undefined), recordsOfLostBackup(history))
+  return lossText(lostEnds(history).filter(hasLastBackup), recordsOfLostBackup(history))
 }
 
 /** Describes the loss of a last backup, given the files that show the loss. Returns undefined if there are none. */
@@ -84,32 +85,31 @@ function recordsOfLostBackup({ records, marks, backups, highest }: History): Sto
   return restored.some((record) => record === highest) && marks.some(isLost) ? restored : []
 }
 
-/** Returns the marks of the ends whose last backup cannot be restored, and may have writes that `head` lacks. */
-function marksOfLostEnds(history: History, head: Backup | undefined): StoredMark[] {
-  const { lineage, ownBackups, records, damaged, marks, choice } = history
+/** Returns the marks of the ends whose last backup is damaged or missing, and is not made up for by another backup. */
+function lostEnds(history: History): StoredMark[] {
+  const { lineage, ownBackups, records, marks, choice } = history
   const ownClusters = new Set([...ownBackups, ...records].flatMap(({ cluster }) => lineage.lineOf(cluster)))
   const points = ownBackups.flatMap((backup) => [backup, ...(backup.ancestry?.branches ?? [])])
-  const pointsByCluster = Map.groupBy<string, Point>(points, ({ cluster }) => cluster)
   return marks.filter((mark) => {
-    const isDamaged = damaged.some((file) => namesFile(mark, file))
     // A damaged backup is normally passed over. But `replaced` means that instances gave up their disks for it.
-    if (isDamaged) return mark.kind === 'replaced' && endedAfter(mark, head)
+    if (isDamaged(mark, history)) return mark.kind === 'replaced'
     if (!ownClusters.has(mark.clusterId) || givesUp(choice, mark.clusterId)) return false
-    if (isSettled(mark, head)) return false
-    const clusterPoints = pointsByCluster.get(mark.clusterId) ?? []
-    return !clusterPoints.some((point) => hasWritesOfEnd(point, mark))
+    return !points.some((point) => point.cluster === mark.clusterId && hasWritesOfEnd(point, mark))
   })
 }
 
-const endedAfter = (end: Mark, head: Backup | undefined): boolean =>
-  head === undefined ? hasLastBackup(end) : end.backupMs > head.createdMs
-
-/** Whether the end had nothing to lose, or came before the founding of the head's cluster, which has dealt with it. */
-function isSettled(end: Mark, head: Backup | undefined): boolean {
-  if (head === undefined || head.cluster === end.clusterId) return !hasLastBackup(end)
-  const foundedMs = head.ancestry?.restoredMs ?? head.ancestry?.beganMs
-  return end.backupMs <= (foundedMs ?? head.createdMs)
+/** Returns the `lostEnds` that may have writes that `head` lacks. */
+function lostEndsAfter(head: Backup, history: History): StoredMark[] {
+  const foundedMs = head.ancestry?.restoredMs ?? head.ancestry?.beganMs ?? head.createdMs
+  return lostEnds(history).filter((end) => {
+    if (isDamaged(end, history)) return end.backupMs > head.createdMs
+    if (end.clusterId === head.cluster) return hasLastBackup(end)
+    // If another cluster ended before the head's cluster was founded, that founding has dealt with the loss.
+    return end.backupMs > foundedMs
+  })
 }
+
+const isDamaged = (end: Mark, { damaged }: History): boolean => damaged.some((file) => namesFile(end, file))
 
 /**
  * A missing last backup is no loss if another backup of its cluster has its writes. That can be a later backup, which

@@ -3,10 +3,16 @@
  * cluster of this name would restore.
  *
  * Not every file counts. Clusters of other names may share the destination, an uploaded file may come from another
- * deployment, and an operator may have given up one side of a fork. lineage.ts compares the backups that remain.
+ * deployment, and an operator may have given up one side of a fork. `Lineage` compares the backups that remain, in
+ * three ways. Each includes the one before it:
+ *
+ *   isAfter(x, y)      The history of x has passed through y.
+ *   contains(x, y)     x has every write of y. Also true if y's cluster wrote nothing after a restore that x is after.
+ *   supersedes(x, y)   A cluster may go on from x. Also true if y's loss is accepted, as when y was damaged.
+ *
+ * So the rules use `contains` before a node gives up its disk, and `supersedes` to find out whether there is a fork.
  */
-import type { Point } from '../format/header.ts'
-import { type Descent, Lineage, MAX_LISTED } from './lineage.ts'
+import { type DiskDescent, Lineage, MAX_LISTED, descentOfDisk, stateOf } from './lineage.ts'
 import { type Mark, namesFile } from './marks.ts'
 import type { Backup, Choice, Damaged, Evidence, Reached, StoredRecord } from './questions.ts'
 import { tagOf } from './records.ts'
@@ -33,11 +39,7 @@ export type Heads =
   | { readonly kind: 'fork'; readonly head: Backup; readonly otherHead: Backup }
 
 /** @param disk the data of the node that asks, if it has any. */
-export function historyOf(
-  listing: Evidence,
-  clusterName: string | undefined,
-  disk?: Omit<Descent, 'createdMs'>,
-): History {
+export function historyOf(listing: Evidence, clusterName: string | undefined, disk?: DiskDescent): History {
   const evidence = withoutUploads(listing)
   const hasName = (backup: Backup): boolean => backup.clusterName === clusterName
   const uploads = listing.backups.filter((backup) => hasName(backup) && !isEvidence(backup, listing))
@@ -53,12 +55,12 @@ export function historyOf(
     .toSorted((a, b) => b.revision - a.revision || b.clusterTime - a.clusterTime || b.createdMs - a.createdMs)
   const [highest] = [...ownBackups, ...records].toSorted((a, b) => b.revision - a.revision)
 
-  const descents = disk === undefined ? ownBackups : [...ownBackups, { ...disk, createdMs: Infinity }]
+  const descents = disk === undefined ? ownBackups : [...ownBackups, descentOfDisk(disk)]
   const lineage = new Lineage(descents, clustersThatFoundNoBackup(records))
   const choice = choiceInForce(evidence, clusters, lineage)
   // A backup of a cluster that is given up still counts if the chosen cluster comes after it.
   const isGivenUp = (backup: Backup): boolean =>
-    choice?.givenUp.includes(backup.cluster) === true && !lineage.isAfter(farFutureOf(choice.chosen), backup)
+    choice?.givenUp.includes(backup.cluster) === true && !lineage.isAfter(stateOf(choice.chosen), backup)
   const countedBackups = ownBackups.filter((backup) => !isGivenUp(backup))
   return { ...evidence, records, lineage, ownBackups, countedBackups, choice, uploads, highest }
 }
@@ -97,23 +99,15 @@ function choiceInForce({ choices }: Evidence, ids: Set<string>, lineage: Lineage
   const choice = choices.findLast(({ chosen, givenUp }) => [chosen, ...givenUp].some((id) => ids.has(id)))
   if (choice === undefined) return undefined
   const lines = [...ids].map((cluster) => lineage.lineOf(cluster))
-  const isContinued = lines.some((line) => line.includes(choice.chosen))
+  if (lines.some((line) => line.includes(choice.chosen))) return choice
   // A line lists only `MAX_LISTED` former clusters. After that many foundings, the chosen line names neither side of
   // the choice any more, but the choice still applies.
   const isOutlived = lines.some((line) => line.length > MAX_LISTED && !line.some((id) => givesUp(choice, id)))
-  return isContinued || isOutlived ? choice : undefined
+  return isOutlived ? choice : undefined
 }
 
 export const givesUp = (choice: Choice | undefined, cluster: string): boolean =>
   choice !== undefined && choice.givenUp.includes(cluster)
-
-/** A point that no state of the cluster comes after, for comparisons. */
-export const farFutureOf = (cluster: string): Point => ({
-  cluster,
-  createdMs: Infinity,
-  revision: Infinity,
-  clusterTime: Infinity,
-})
 
 /** Finds the last backup that a mark names. */
 export const markedBy = (mark: Mark, backups: readonly Backup[]): Backup | undefined =>

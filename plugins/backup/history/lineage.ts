@@ -44,6 +44,17 @@ export interface Descent extends Pick<Header, 'formerClusters' | 'ancestry'> {
   readonly createdMs: number
 }
 
+/** Where the cluster on a node's disk comes from. */
+export type DiskDescent = Omit<Descent, 'createdMs'>
+
+/** A disk does not tell when its cluster received its first data. */
+export const descentOfDisk = (disk: DiskDescent): Descent => ({ ...disk, createdMs: Infinity })
+
+/** The state of a cluster at `clusterTime`, for comparisons. Default: a state that none of the cluster comes after. */
+export function stateOf(cluster: string, clusterTime = Infinity): Point {
+  return { cluster, createdMs: Infinity, revision: Infinity, clusterTime }
+}
+
 /** Copies only the fields of a `Point`, for example from the whole header of a backup. */
 export function pointOf({ cluster, createdMs, revision, clusterTime, isUnchanged, endTerm }: Point): Point {
   return { cluster, createdMs, revision, clusterTime, isUnchanged, endTerm }

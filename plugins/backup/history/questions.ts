@@ -1,6 +1,6 @@
 /** The input and the output of `decide`: the evidence, the questions and the decisions. decide.ts explains the terms. */
 import type { Ancestry, Header, Point } from '../format/header.ts'
-import type { Descent } from './lineage.ts'
+import type { Descent, DiskDescent } from './lineage.ts'
 import type { Mark, StoredMark } from './marks.ts'
 
 /**
@@ -64,7 +64,7 @@ export interface Evidence {
 }
 
 /** The state that a node has in its data directory. */
-export interface Disk extends Omit<Descent, 'createdMs'> {
+export interface Disk extends DiskDescent {
   /** The term of the last entry in the node's log. */
   readonly term: number
   readonly clusterTime: number
