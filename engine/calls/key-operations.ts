@@ -44,8 +44,8 @@ import type {
   TxnOperation,
   TxnRequest,
 } from '../../core/api/types.ts'
-import { NO_ACCESS } from './write/requested-write.ts'
-import { encodeOne, put as runPut, singleWrite, write } from './write/write.ts'
+import { NO_ACCESS, encodeOne, singleWrite } from './write/requested-write.ts'
+import { put as runPut, write } from './write/write.ts'
 
 /** The kind of a parameter that is a key, so that a declaration can say `params: { key }`. */
 const key = 'data'

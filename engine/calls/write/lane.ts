@@ -23,7 +23,7 @@ export interface PendingWrite {
   readonly touches: () => Touches
   readonly isMessage?: boolean
   /** Whether the write still waits for its authorization or its `write` hooks. Absent if it is past them already. */
-  readonly awaitsHooks?: (() => boolean) | undefined
+  readonly awaitsHooks?: boolean
 }
 
 /** A wait for earlier writes. */
@@ -78,7 +78,7 @@ export class Lane {
 
   /** Called for a write that has been in the lane for too long. It keeps delaying the writes that overlap it. */
   letMessagesPassIfStuck(place: Place): void {
-    const isStuckItself = place.write.awaitsHooks?.() === true
+    const isStuckItself = place.write.awaitsHooks === true
     if (isStuckItself) this.#stuckInHooks.add(place)
     const mayBeBehindStuckWrite = this.#stuckInHooks.size > 0 && !isFree(place.keysWait?.claim)
     if (isStuckItself || mayBeBehindStuckWrite) this.#messageHolds.release(place.messagesHold)

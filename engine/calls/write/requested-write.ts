@@ -1,19 +1,11 @@
-/** Describes what a call wants to write, and derives from that the permissions it needs and the keys it touches. */
+/** Describes what a call wants to write, and derives from that the permissions that it needs. */
 import type { Access, Write } from '../../../core/api/hook-events.ts'
+import { encodeDelete, encodeIncrement, encodePut, encodeTouch } from '../../../core/machine/index.ts'
 import { channelOfWrites } from '../../helpers/message-keys.ts'
-import type { Call } from '../call-options.ts'
-import { touchesOfCall, touchesOfCommand } from '../order/touches.ts'
 import type { Encode } from './bare-command.ts'
-import type { PendingWrite } from './lane.ts'
 import type { MapResult } from './revocable-write.ts'
 
 export const NO_ACCESS: readonly Access[] = []
-
-/**
- * For the order of postponed writes, every message of `db.publish` counts as writing this one range. So a message waits
- * for the earlier messages of its caller, however long a hook function takes.
- */
-const MESSAGES = [{ space: 'messages', prefix: '' }] as const
 
 /** The writes of one call, and how to turn them into a command. */
 export interface RequestedWrite<R> {
@@ -31,6 +23,20 @@ export interface RequestedWrite<R> {
   readonly checkLimits?: (() => Promise<never> | undefined) | undefined
 }
 
+/** Describes a call that makes one write, reads nothing, and has the name of that write. */
+export function singleWrite<R>(keyWrite: Write): RequestedWrite<R> {
+  return { operation: keyWrite.op, writes: [keyWrite], reads: NO_ACCESS, encode: encodeOne }
+}
+
+/** Encodes the command of a call that writes one key. */
+export const encodeOne: Encode = (writer, header, [only], maxBytes) => {
+  if (only === undefined) return
+  if (only.op === 'put') encodePut(writer, header, only.key, only.value, only.ttlMs, maxBytes)
+  else if (only.op === 'delete') encodeDelete(writer, header, only.key)
+  else if (only.op === 'touch') encodeTouch(writer, header, only.key, only.ttlMs)
+  else encodeIncrement(writer, header, only.key, only.by, only.ttlMs)
+}
+
 export const writeAccess = ({ op, key }: Write): Access => ({
   permission: op === 'delete' ? 'delete' : 'write',
   key,
@@ -45,19 +51,4 @@ export function accessOf(writes: readonly Write[], reads: readonly Access[]): re
   // A message is written as a put and a delete of an internal key. The caller needs the permission for the name of the
   // message's channel, not for that key.
   return [{ permission: 'write', key: channel }, ...reads]
-}
-
-/** Describes a write for `PostponedWrites`, which decides from that which earlier writes it must follow. */
-export function pendingOf<R>(
-  call: Call,
-  { writes, reads }: RequestedWrite<R>,
-  awaitsHooks?: () => boolean,
-): PendingWrite {
-  const isMessage = reads.length === 0 && channelOfWrites(writes) !== undefined
-  return {
-    call,
-    isMessage,
-    awaitsHooks,
-    touches: () => touchesOfCall(isMessage ? MESSAGES : touchesOfCommand(writes, reads), call),
-  }
 }

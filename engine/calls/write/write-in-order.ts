@@ -1,25 +1,32 @@
 /**
- * The way of a write that may have to wait: for its authorization, for `write` hooks, or for earlier writes. The write
- * is prepared at once, and proposed when its turn has come (postponed-writes.ts). No step is asynchronous unless it has
- * to be, so a write whose hooks are synchronous is normally proposed before `writeInOrder` returns.
+ * Prepares a write that may have to wait, and proposes it when its turn has come (postponed-writes.ts). The order is:
+ *
+ *   copy the values -> await the authorization -> `runHooks` -> `encodeIfSlow` -> await the turn -> `proposePrepared`
+ *
+ * The steps are joined by `andThen`, not by `await`, which would always yield. So a write whose hooks are synchronous is
+ * normally proposed before `writeInOrder` returns.
  */
 import type { Write } from '../../../core/api/hook-events.ts'
 import type { Admitted } from '../admission.ts'
 import type { Call } from '../call-options.ts'
 import type { Backend } from '../operation.ts'
 import { andThen } from '../transforms.ts'
-import { encodeBare, whenEncoded } from './bare-command.ts'
+import { type BareCommand, encodeBare, whenEncoded } from './bare-command.ts'
 import { copyWrites, fingerprintOf } from './copied-values.ts'
+import { pendingOf } from './pending-write.ts'
 import { HELD_CALL_BYTES } from './postponed-writes.ts'
 import { propose, proposeBare } from './propose-write.ts'
-import { type RequestedWrite, pendingOf } from './requested-write.ts'
+import type { RequestedWrite } from './requested-write.ts'
 
 /** Memory of each write of a waiting call, besides its key and value. */
 const HELD_WRITE_BYTES = 64
 
-/** Proposes a write that is prepared. */
-type Proposal<R> = () => Promise<R>
+/** A write that is authorized and past its hooks, and waits only for its turn. */
+type Prepared =
+  | { readonly kind: 'writes'; readonly admitted: Admitted; readonly writes: readonly Write[] }
+  | { readonly kind: 'encoded'; readonly admitted: Admitted; readonly bare: BareCommand }
 
+/** @throws `OVERLOADED` - too many writes wait already. */
 export function writeInOrder<R>(
   backend: Backend,
   originalCall: Call,
@@ -37,19 +44,28 @@ export function writeInOrder<R>(
     HELD_CALL_BYTES + valueBytes,
   )
 
-  let awaitsHooks = true
-  const runHooksAndPrepare = (admitted: Admitted): Proposal<R> | Promise<Proposal<R>> =>
-    andThen(admission.runWriteHooks(admitted.request, copies), (writes) => {
-      awaitsHooks = false
-      return prepareProposal(backend, call, { ...requested, writes }, admitted)
-    })
-  return admission.postponedWrites.inOrder(
-    backend,
-    pendingOf(call, requested, () => awaitsHooks),
-    bytes,
-    () => andThen(admitting, runHooksAndPrepare),
-    (proposal) => proposal(),
-  )
+  const pending = { ...pendingOf(call, requested), awaitsHooks: true }
+
+  function runHooks(admitted: Admitted): Prepared | Promise<Prepared> {
+    const rewriting = admission.runWriteHooks(admitted.request, copies)
+    return andThen(rewriting, (writes) => encodeIfSlow(admitted, writes))
+  }
+
+  function encodeIfSlow(admitted: Admitted, writes: readonly Write[]): Prepared | Promise<Prepared> {
+    pending.awaitsHooks = false
+    if (!mayEncodeSlowly(backend)) return { kind: 'writes', admitted, writes }
+    const encoding = encodeBare(backend, writes, call, requested.encode)
+    return whenEncoded(encoding, (bare): Prepared => ({ kind: 'encoded', admitted, bare }))
+  }
+
+  function proposePrepared(prepared: Prepared): Promise<R> {
+    if (prepared.kind === 'encoded')
+      return proposeBare(backend, prepared.bare, requested.map, prepared.admitted)
+    return propose(backend, call, { ...requested, writes: prepared.writes }, prepared.admitted)
+  }
+
+  const prepare = () => andThen(admitting, runHooks)
+  return admission.postponedWrites.inOrder(backend, pending, bytes, prepare, proposePrepared)
 }
 
 /**
@@ -60,23 +76,11 @@ function withFingerprint(call: Call, operation: string, writes: readonly Write[]
   return { ...call, fingerprint: call.fingerprint ?? fingerprintOf(call, [operation, writes]) }
 }
 
-/** @param rewritten has the writes that the hooks have returned. */
-function prepareProposal<R>(
-  backend: Backend,
-  call: Call,
-  rewritten: RequestedWrite<R>,
-  admitted: Admitted,
-): Proposal<R> | Promise<Proposal<R>> {
-  if (!mayWaitForEncoding(backend)) return () => propose(backend, call, rewritten, admitted)
-  const encoding = encodeBare(backend, rewritten.writes, call, rewritten.encode)
-  return whenEncoded(encoding, (bare) => () => proposeBare(backend, bare, rewritten.map, admitted))
-}
-
 /**
  * Whether encoding may have to wait, for compression or for the members' answer about a `Buffer`. Such a write is
  * encoded before its turn. If only `propose` found out, the write would be postponed again, and lose its place among
  * the other postponed writes.
  */
-function mayWaitForEncoding({ admission, buffers }: Backend): boolean {
+function mayEncodeSlowly({ admission, buffers }: Backend): boolean {
   return admission.compresses || (!admission.postponedWrites.isIdle && buffers.mustAsk)
 }

@@ -2,31 +2,34 @@
  * The entry for all writes of the store. The writes of one call become one command, which is proposed: handed to the
  * replicated log, so that every member's state machine applies it.
  *
- * `write` has the call admitted (authorized by plugins), and then chooses one of two ways:
+ * A write goes through these steps, and skips those that it does not need:
  *
- * - If there are no `write` hooks and there is nothing to wait for, it proposes the command at once (propose-write.ts).
- * - Otherwise the write takes its place among its caller's other writes, and is proposed later (write-in-order.ts).
+ *   1. admit      plugins authorize the call                            this file
+ *   2. prepare    `write` hooks run, and large values are compressed    write-in-order.ts
+ *   3. wait       earlier writes of the caller to its keys go first     write-in-order.ts
+ *   4. propose    the command gets its header, and enters the log       propose-write.ts
  *
- * `put` also has a fast path for the most common case, in which neither admission nor waiting is needed.
+ * No step is asynchronous unless it has to be, so most writes are proposed before the call returns. Two rules hold on
+ * every route:
+ *
+ * - The caller may change its objects once the call has returned. By then the values are encoded, copied or primitive.
+ * - By then the write is also either proposed or in a queue, so that no later write to its keys can overtake it.
  */
-import type { Access, Write } from '../../../core/api/hook-events.ts'
+import type { Access } from '../../../core/api/hook-events.ts'
 import type { Key, PutResult } from '../../../core/api/types.ts'
-import type { Writer } from '../../../core/codec/bytes.ts'
 import { checkKey } from '../../../core/codec/index.ts'
-import { encodeDelete, encodeIncrement, encodePut, encodeTouch } from '../../../core/machine/index.ts'
 import { type Observer, observe, relay } from '../../node/waiters.ts'
 import type { Admitted } from '../admission.ts'
 import { recordTtl } from '../call-events.ts'
 import type { Call } from '../call-options.ts'
 import { checkTtl } from '../ttl.ts'
 import type { Backend } from '../operation.ts'
-import type { Encode } from './bare-command.ts'
 import { enableGuards, mustEnableGuards, withGuardAccess } from './guard.ts'
+import { mustWait } from './pending-write.ts'
+import { proposePut } from './propose-once.ts'
 import { propose } from './propose-write.ts'
-import { mayNeedReencoding, reencode } from './reencode.ts'
-import { NO_ACCESS, type RequestedWrite, accessOf, pendingOf } from './requested-write.ts'
+import { NO_ACCESS, type RequestedWrite, accessOf, singleWrite } from './requested-write.ts'
 import { orFirstResult } from './retried-write.ts'
-import { headerOf } from './revocable-write.ts'
 import { writeInOrder } from './write-in-order.ts'
 
 /** Authorizes the writes of a call, and proposes them as one command. Throws or rejects if the call is refused. */
@@ -38,12 +41,13 @@ export function write<R>(backend: Backend, call: Call, requested: RequestedWrite
     call.record.touchesNonRecord = true
   const access = admission.hasNoTaps ? NO_ACCESS : withGuardAccess(accessOf(writes, reads), call.guard)
   if (call.requestId === undefined) return attempt(backend, call, requested, access)
+  // This may be a retry. If it is refused, the caller must still get the result of a first attempt that was applied.
   return orFirstResult(backend, call, requested, access, (attemptCall) =>
     attempt(backend, attemptCall, requested, access),
   )
 }
 
-/** Checks the call's limits and permissions, and sends it on one of the two ways. */
+/** Checks the call's limits, and takes it through the four steps. */
 function attempt<R>(
   backend: Backend,
   call: Call,
@@ -61,12 +65,6 @@ function attempt<R>(
   if (needsHooks || admitting instanceof Promise || mustWait(backend, call, requested))
     return writeInOrder(backend, call, requested, admitting)
   return propose(backend, call, requested, admitting)
-}
-
-/** Whether the write must follow a postponed write of its caller. */
-function mustWait<R>(backend: Backend, call: Call, requested: RequestedWrite<R>): boolean {
-  const { postponedWrites } = backend.admission
-  return !postponedWrites.isIdle && !postponedWrites.isTurnOf(backend, pendingOf(call, requested))
 }
 
 /**
@@ -97,55 +95,14 @@ export function put(
 ): Promise<PutResult> {
   const ttlMs = checkTtl(call.options.ttl)
   checkKey(key)
-  if (mayTakeFastPath(backend, call)) return proposePut(backend, call, key, value, ttlMs, observer)
+  if (needsOnlyProposal(backend, call)) return proposePut(backend, call, key, value, ttlMs, observer)
   const result = write<PutResult>(backend, call, singleWrite({ op: 'put', key, value, ttlMs }))
   return call.record === undefined ? relay(result, observer) : observe(result, observer)
 }
 
-function mayTakeFastPath({ log, admission }: Backend, call: Call): boolean {
+/** Whether steps 1 to 3 have nothing to do, whatever the call writes. This is the most common case. */
+function needsOnlyProposal({ log, admission }: Backend, call: Call): boolean {
   if (admission.authorizes || admission.hasWriteHooks) return false
   if (call.requestId !== undefined) return false
   return admission.postponedWrites.isIdle && !mustEnableGuards(log, call.guard)
-}
-
-/**
- * The fast path of `put`. It does the same as `proposeDirectly` in propose-write.ts, but creates no objects to describe
- * the write. For the same reason, its arguments are not bundled.
- */
-function proposePut(
-  backend: Backend,
-  call: Call,
-  key: Key,
-  value: unknown,
-  ttlMs: number | undefined,
-  observer: Observer | undefined,
-): Promise<PutResult> {
-  const { log, admission, buffers } = backend
-  if (ttlMs !== undefined && call.record !== undefined) call.record.ttl = ttlMs / 1000
-  const header = headerOf(call, admission.traceOf('put', call))
-  const compressor = admission.compressorOf(call)
-  const encodeCommand = (writer: Writer): void => {
-    const start = writer.length
-    buffers.prepare(writer)
-    encodePut(writer, header, key, value, ttlMs, log.machine.settings.valueBytes)
-    if (!mayNeedReencoding(backend, call, writer, start, compressor)) return
-    const encoded = { writer, start, header, compressor }
-    const requested = singleWrite({ op: 'put', key, value, ttlMs })
-    reencode(backend, call, requested, encoded, (encodeLate) => log.propose(encodeLate, call))
-  }
-  return log.propose<PutResult>(encodeCommand, call, undefined, observer)
-}
-
-/** Describes a call that makes one write, reads nothing, and has the name of that write. */
-export function singleWrite<R>(keyWrite: Write): RequestedWrite<R> {
-  return { operation: keyWrite.op, writes: [keyWrite], reads: NO_ACCESS, encode: encodeOne }
-}
-
-/** Encodes the command of a call that writes one key. */
-export const encodeOne: Encode = (writer, header, [only], maxBytes) => {
-  if (only === undefined) return
-  if (only.op === 'put') encodePut(writer, header, only.key, only.value, only.ttlMs, maxBytes)
-  else if (only.op === 'delete') encodeDelete(writer, header, only.key)
-  else if (only.op === 'touch') encodeTouch(writer, header, only.key, only.ttlMs)
-  else encodeIncrement(writer, header, only.key, only.by, only.ttlMs)
 }
