@@ -28,12 +28,18 @@ export const HELD_CALL_BYTES = 512
 /** The store on which a write is made. */
 type Origin = Pick<Backend, 'log' | 'clock' | 'lane'>
 
+/**
+ * Tells callers apart. A store that serves one caller has an object for this, `Backend.lane`. The callers of any other
+ * store are told apart by a string of their kind and their token.
+ */
+type CallerId = object | string
+
 export class PostponedWrites {
   readonly #limitBytes: number
   /** Memory of the writes that are not proposed yet, and of abandoned ones that a plugin is still processing. */
   #heldBytes = 0
-  /** The lanes that are not empty, by `laneKey`. */
-  readonly #lanes = new Map<unknown, Lane>()
+  /** The lanes that are not empty, by their caller. */
+  readonly #lanes = new Map<CallerId, Lane>()
   #total = 0
 
   /** @param limitBytes bound of the memory of all waiting writes. */
@@ -59,7 +65,7 @@ export class PostponedWrites {
   /** Whether the write has no earlier one to wait for. */
   isTurnOf(origin: Origin, write: PendingWrite): boolean {
     if (this.isIdle) return true
-    const lane = this.#lanes.get(laneKey(origin, write.call))
+    const lane = this.#lanes.get(callerIdOf(origin, write.call))
     return lane === undefined || lane.isTurnOf(write)
   }
 
@@ -111,19 +117,19 @@ export class PostponedWrites {
     propose: (prepared: P) => Promise<R>,
   ): Promise<{ readonly answer: Promise<R> }> {
     const { log, clock } = origin
-    const key = laneKey(origin, write.call)
-    const lane = this.#lanes.get(key) ?? new Lane()
-    this.#lanes.set(key, lane)
+    const callerId = callerIdOf(origin, write.call)
+    const lane = this.#lanes.get(callerId) ?? new Lane()
+    this.#lanes.set(callerId, lane)
     const place = lane.enter(write)
-    const timer = clock.after(patienceMsOf(write.call), () => lane.letMessagesPassIfStuck(place))
+    const timer = clock.after(patienceMsOf(write.call), place.markOverdue)
     try {
-      const turn = Promise.all([preparing, place.keysWait?.ended, place.messageWait?.ended])
+      const turn = Promise.all([preparing, ...place.earlierWrites])
       const [prepared] = await log.within(turn, withGrace(write.call))
       return { answer: asPromise(() => propose(prepared)) }
     } finally {
       clock.cancel(timer)
-      lane.leave(place)
-      if (lane.isEmpty) this.#lanes.delete(key)
+      place.leave()
+      if (lane.isEmpty) this.#lanes.delete(callerId)
     }
   }
 }
@@ -131,11 +137,7 @@ export class PostponedWrites {
 /** A write on a plugin's store gets no patience, because hook functions themselves publish through that store. */
 const patienceMsOf = ({ caller }: Call): number => (caller === 'plugin' ? 0 : HOOK_PATIENCE_MS)
 
-/**
- * Returns the key of the caller's lane in `#lanes`. A store without a `lane` serves many callers. They are then told
- * apart by their kind and their token.
- */
-const laneKey = ({ lane }: Origin, { caller, options }: Call): unknown =>
+const callerIdOf = ({ lane }: Origin, { caller, options }: Call): CallerId =>
   lane ?? `${caller} ${String(options.token)}`
 
 const tooManyWait = (): ConcordError =>
