@@ -2,11 +2,14 @@
  * Checks that a change fits into the memory quota (memory-quota.ts) if its size cannot be told from one command, as for
  * a new index or the restore of a backup. A backup is first "staged": its bytes are stored as temporary keys.
  */
-import type { MemoryStatus } from '../../core/api/status.ts'
+import type { MemoryLimits, MemoryStatus } from '../../core/api/status.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { MemoryUse } from '../../core/machine/index.ts'
 import { coveredByReserves, volumeReserveOf } from './plugin-reserves.ts'
-import { inMiB, memoryFull, usedOf, usedShare } from './quota-reports.ts'
+import { exceeds, inMiB, memoryFull, usedOf } from './quota-reports.ts'
+
+/** Limits, and the member that an error should name for them. */
+type NamedLimits = MemoryLimits & Pick<MemoryStatus, 'limitedBy'>
 
 /**
  * The share by which a store is assumed to exceed its quota at most, apart from reserves. Several nodes may accept
@@ -25,15 +28,17 @@ const STAGED_LOG_BYTES = 384 * 1024 * 1024
  * restore is checked against these limits, so that a full store can restore its own backup. The volume is left to
  * `checkFitsVolume`.
  *
+ * For example, a quota of 100 MiB and one plugin with 2 MiB of data give 100 * 1.01 + 2 = 103 MiB.
+ *
  * @param ofPlugins the size of each part of the data that has a reserve of its own.
  */
-export function withReserves(status: MemoryStatus, ofPlugins: Iterable<MemoryUse>): MemoryStatus {
-  const { bytes, heapBytes } = coveredByReserves(ofPlugins, status)
+export function withReserves<L extends MemoryLimits>(limits: L, ofPlugins: Iterable<MemoryUse>): L {
+  const { bytes, heapBytes } = coveredByReserves(ofPlugins, limits)
   const most = (quota: number, covered: number): number => Math.floor(quota * (1 + OVERSHOOT_SHARE) + covered)
   return {
-    ...status,
-    quotaBytes: most(status.memoryQuotaBytes ?? status.quotaBytes, bytes),
-    heapQuotaBytes: most(status.heapQuotaBytes, heapBytes),
+    ...limits,
+    quotaBytes: most(limits.memoryQuotaBytes ?? limits.quotaBytes, bytes),
+    heapQuotaBytes: most(limits.heapQuotaBytes, heapBytes),
   }
 }
 
@@ -42,12 +47,10 @@ export function withReserves(status: MemoryStatus, ofPlugins: Iterable<MemoryUse
  * so a low configured quota does not refuse it, just as it does not keep a node from starting. The limits are based on
  * `capacityBytes`: a member's default quota, which depends on its memory, or its configured quota if that is higher.
  */
-export function withLimitsOfHost(status: MemoryStatus, ofPlugins: Iterable<MemoryUse>): MemoryStatus {
-  const limits = withReserves(
-    { ...status, quotaBytes: status.capacityBytes, memoryQuotaBytes: undefined },
-    ofPlugins,
-  )
-  return { ...limits, capacityBytes: limits.quotaBytes }
+export function withLimitsOfHost<L extends MemoryLimits>(limits: L, ofPlugins: Iterable<MemoryUse>): L {
+  const ofHost = { ...limits, quotaBytes: limits.capacityBytes, memoryQuotaBytes: undefined }
+  const raised = withReserves(ofHost, ofPlugins)
+  return { ...raised, capacityBytes: raised.quotaBytes }
 }
 
 /**
@@ -58,11 +61,11 @@ export function withLimitsOfHost(status: MemoryStatus, ofPlugins: Iterable<Memor
  * @param peak the use while it runs, which may exceed a configured quota as long as the process can hold it.
  * @throws `MEMORY_FULL`
  */
-export function checkFits(subject: string, status: MemoryStatus, after: MemoryUse, peak: MemoryUse): void {
-  const whenComplete = { ...status, ...usedOf(after) }
-  if (usedShare(whenComplete, whenComplete) > 1) throw memoryFull(subject, whenComplete)
-  const atPeak = { ...status, ...usedOf(peak), quotaBytes: status.capacityBytes }
-  if (usedShare(atPeak, atPeak) > 1) throw memoryFull(`${subject} in progress`, atPeak)
+export function checkFits(subject: string, limits: NamedLimits, after: MemoryUse, peak: MemoryUse): void {
+  if (exceeds(after, limits)) throw memoryFull(subject, { ...limits, ...usedOf(after) })
+  const peakLimits = { ...limits, quotaBytes: limits.capacityBytes }
+  if (exceeds(peak, peakLimits))
+    throw memoryFull(`${subject} in progress`, { ...peakLimits, ...usedOf(peak) })
 }
 
 /**

@@ -27,7 +27,7 @@ import { withLimitsOfHost } from './large-changes.ts'
 import type { NodeState } from './node-state.ts'
 import { PluginReserves, type Reserve, usesOfPluginSpaces } from './plugin-reserves.ts'
 import { type MemberLimits, QuotaLimits } from './quota-limits.ts'
-import { type MemoryLevel, memoryFull, nextLevel, usedOf, usedShare } from './quota-reports.ts'
+import { type MemoryLevel, exceeds, memoryFull, nextLevel, usedOf, usedShare } from './quota-reports.ts'
 
 /** The leader proposes commands just to remove expired request ids if their table exceeds this share of what is free. */
 const REQUESTS_SHARE = 1 / 100
@@ -36,14 +36,22 @@ const REQUESTS_DELAY_MS = 1000
 
 type LevelListener = (level: MemoryLevel, status: MemoryStatus) => void
 
+/**
+ * `#free` caches the size of the data, and what that leaves under the limits. It is renewed by one rule:
+ *
+ * - Whatever changes `#limits` or reports the use measures anew (`#measure`).
+ * - A check of a command measures only if an entry has been applied since (`catchUp`), because it runs for every write.
+ * - `spareBytes` and `hasExpiredRequests` take the last measurement, which `check` renews at every tick.
+ */
 export class MemoryQuota {
   readonly #node: NodeState
   readonly #limits: QuotaLimits
   readonly #free = new FreeMemory()
   readonly #reserves: PluginReserves
-  /** How much the commands that passed `reserve` will add. A command counts until it is applied or given up. */
+  /** How much the commands that passed `allocate` will add. A command counts until it is applied or given up. */
   readonly #pending = noUse()
   readonly #onLevel: LevelListener
+  /** The level that `#onLevel` was last told. */
   #level: MemoryLevel = 'ok'
 
   constructor(node: NodeState, limitsOfProcess: MemoryLimits, onLevel: LevelListener) {
@@ -81,13 +89,13 @@ export class MemoryQuota {
     this.#followVolume()
     this.#measure()
     const { use } = this.#free
-    const level = nextLevel(this.#level, usedShare(usedOf(use), this.#limits.inForce))
+    const level = nextLevel(this.#level, usedShare(use, this.#limits.inForce))
     if (level === this.#level) return
     this.#level = level
     this.#onLevel(level, this.#statusOf(use))
   }
 
-  /** Whether commands of this total size fit, whatever they contain, so that the costly `reserve` can be skipped. */
+  /** Whether commands of this total size fit, whatever they contain, so that the costly `allocate` can be skipped. */
   isFarFromQuota(queuedBytes: number, hasRequestId: boolean): boolean {
     this.#free.catchUp(this.#node.machine, this.#limits.inForce)
     return this.#free.certainlyFits(queuedBytes, hasRequestId)
@@ -100,7 +108,7 @@ export class MemoryQuota {
    *
    * @throws `MEMORY_FULL`
    */
-  reserve(encoded: Uint8Array): (() => void) | undefined {
+  allocate(encoded: Uint8Array): (() => void) | undefined {
     const command = decodeCommand(encoded)
     const { machine } = this.#node
     this.#free.catchUp(machine, this.#limits.inForce)
@@ -155,11 +163,11 @@ export class MemoryQuota {
   refusalOfIndex(heapBytes: number): ConcordError | undefined {
     const { machine } = this.#node
     const { ofProcess } = this.#limits
-    const used = usedOf(sumOf(memoryUse(machine), { bytes: heapBytes, heapBytes }))
-    if (usedShare(used, ofProcess) <= 1) return undefined
-    const status = { ...used, ...ofProcess, limitedBy: this.#nodeName }
-    const raisedStatus = withLimitsOfHost(status, usesOfPluginSpaces(machine).values())
-    return usedShare(used, raisedStatus) > 1 ? memoryFull('this index', raisedStatus) : undefined
+    const after = sumOf(memoryUse(machine), { bytes: heapBytes, heapBytes })
+    if (!exceeds(after, ofProcess)) return undefined
+    const ofHost = withLimitsOfHost(ofProcess, usesOfPluginSpaces(machine).values())
+    if (!exceeds(after, ofHost)) return undefined
+    return memoryFull('this index', { ...usedOf(after), ...ofHost, limitedBy: this.#nodeName })
   }
 
   #followVolume(): void {

@@ -2,6 +2,17 @@
  * Works out which limits on the size of the data are in force. Every member holds all data in memory, and in snapshots
  * on its volume (the disk of its data directory). So the lowest limit of any member applies to the whole cluster.
  *
+ * A member has these limits. `MemoryLimits` is a public type, in which `quotaBytes` is always the limit for all data:
+ *
+ *   memoryQuotaBytes   what its memory allows; absent if no volume sets a limit, and then equal to `quotaBytes`
+ *   volumeQuotaBytes   what its volume allows
+ *   quotaBytes         the lower of these two (but see `reported`)
+ *   heapQuotaBytes     what its heap allows for keys and indexes
+ *   capacityBytes      what its process can hold for a short time, whatever quota is configured
+ *
+ * For example, n1 has memory for 800 MiB and a volume for 444 MiB, and n2 has memory for 600 MiB and no volume. In force
+ * are then 600 MiB by memory and 444 MiB by volume, so `quotaBytes` is 444 MiB.
+ *
  * The limits come from the members' status reports, not from the log. So a member that restarts with more memory needs
  * no write to say so, and members of earlier versions, which report no quota, can take part. COMPAT(wire, 1d2f6fa6)
  */
@@ -77,13 +88,12 @@ export class QuotaLimits {
 
   /** Compares a size of the data with the limits in force, and names the member that it would fill most. */
   statusOf(use: MemoryUse, localName: string): MemoryStatus {
-    const used = usedOf(use)
-    let fullest = { name: localName, share: usedShare(used, this.#local) }
+    let fullest = { name: localName, share: usedShare(use, this.#local) }
     for (const { name, limits } of this.#others) {
-      const share = usedShare(used, withVolume(limits, limits.volumeQuotaBytes))
+      const share = usedShare(use, withVolume(limits, limits.volumeQuotaBytes))
       if (share > fullest.share) fullest = { name, share }
     }
-    return { ...used, ...this.#inForce, limitedBy: fullest.name }
+    return { ...usedOf(use), ...this.#inForce, limitedBy: fullest.name }
   }
 
   #lowest(): MemoryLimits {

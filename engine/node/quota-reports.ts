@@ -17,16 +17,23 @@ const FULL_SHARE = 0.99
  */
 const HYSTERESIS = 0.02
 
-type Used = Pick<MemoryStatus, 'usedBytes' | 'heapUsedBytes'>
+/** The two limits with which a `MemoryUse` is compared: one for all data, and one for the part on the heap. */
+type Quotas = Pick<MemoryLimits, 'quotaBytes' | 'heapQuotaBytes'>
 
-export const usedOf = ({ bytes, heapBytes }: MemoryUse): Used => ({
+/** Gives a use the field names of the public `MemoryStatus`. */
+export const usedOf = ({
+  bytes,
+  heapBytes,
+}: MemoryUse): Pick<MemoryStatus, 'usedBytes' | 'heapUsedBytes'> => ({
   usedBytes: bytes,
   heapUsedBytes: heapBytes,
 })
 
 /** The used share of whichever of the two quotas is fuller. It is 1 when that quota is reached. */
-export const usedShare = (used: Used, limits: MemoryLimits): number =>
-  Math.max(used.usedBytes / limits.quotaBytes, used.heapUsedBytes / limits.heapQuotaBytes)
+export const usedShare = (use: MemoryUse, quotas: Quotas): number =>
+  Math.max(use.bytes / quotas.quotaBytes, use.heapBytes / quotas.heapQuotaBytes)
+
+export const exceeds = (use: MemoryUse, quotas: Quotas): boolean => usedShare(use, quotas) > 1
 
 function levelAt(share: number): MemoryLevel {
   if (share >= FULL_SHARE) return 'full'
@@ -41,40 +48,44 @@ export function nextLevel(level: MemoryLevel, share: number): MemoryLevel {
 
 export const inMiB = (bytes: number): string => `${Math.round((bytes / 1024 / 1024) * 10) / 10} MiB`
 
-const isHeapFuller = (status: MemoryStatus): boolean =>
-  status.heapUsedBytes / status.heapQuotaBytes > status.usedBytes / status.quotaBytes
+/** Which resource of the member `limitedBy` is nearest to its limit. */
+function scarcestOf(status: MemoryStatus): 'heap' | 'volume' | 'memory' {
+  if (status.heapUsedBytes / status.heapQuotaBytes > status.usedBytes / status.quotaBytes) return 'heap'
+  return status.quotaBytes === status.volumeQuotaBytes ? 'volume' : 'memory'
+}
 
-const isOfVolume = (status: MemoryStatus): boolean =>
-  status.quotaBytes === status.volumeQuotaBytes && !isHeapFuller(status)
+const quotaNameOf = (status: MemoryStatus): string => (scarcestOf(status) === 'volume' ? 'volume' : 'memory')
 
 /** Describes the use of the fuller quota, for example as `41 MiB of the 48 MiB that n2 has for data`. */
 export function describeMemory(status: MemoryStatus): string {
   const { usedBytes, quotaBytes, heapUsedBytes, heapQuotaBytes, limitedBy } = status
-  if (isHeapFuller(status))
+  const scarcest = scarcestOf(status)
+  if (scarcest === 'heap')
     return `${inMiB(heapUsedBytes)} of the ${inMiB(heapQuotaBytes)} of heap that ${limitedBy} has for keys and indexes`
-  const holder = isOfVolume(status) ? `the volume of ${limitedBy}` : limitedBy
+  const holder = scarcest === 'volume' ? `the volume of ${limitedBy}` : limitedBy
   return `${inMiB(usedBytes)} of the ${inMiB(quotaBytes)} that ${holder} has for data`
 }
 
-function remedyFor(status: MemoryStatus): string {
-  if (isOfVolume(status))
-    return `delete keys, or give ${status.limitedBy} more space on the volume of its storage.dir, which must hold the data twice`
-  return isHeapFuller(status)
-    ? `delete keys, or give ${status.limitedBy} a larger heap (--max-old-space-size)`
-    : `delete keys, or give ${status.limitedBy} more memory (limits.memoryBytes)`
-}
+const REMEDIES = {
+  heap: 'a larger heap (--max-old-space-size)',
+  volume: 'more space on the volume of its storage.dir, which must hold the data twice',
+  memory: 'more memory (limits.memoryBytes)',
+} as const
+
+const remedyFor = (status: MemoryStatus): string =>
+  `delete keys, or give ${status.limitedBy} ${REMEDIES[scarcestOf(status)]}`
 
 /** Returns the warning for the node's log and for `status().unsafe`, or undefined below 80 % of the quota. */
 export function memoryQuotaWarning(status: MemoryStatus): string | undefined {
-  const level = levelAt(usedShare(status, status))
+  const level = levelAt(usedShare({ bytes: status.usedBytes, heapBytes: status.heapUsedBytes }, status))
   if (level === 'ok') return undefined
   const when = level === 'full' ? 'are refused' : 'will be refused at the quota'
-  return `${isOfVolume(status) ? 'volume' : 'memory'}: the store uses ${describeMemory(status)}. Writes that add data ${when}: ${remedyFor(status)}`
+  return `${quotaNameOf(status)}: the store uses ${describeMemory(status)}. Writes that add data ${when}: ${remedyFor(status)}`
 }
 
 /** @param after the use if `subject` were carried out. */
 export function memoryFull(subject: string, after: MemoryStatus): ConcordError {
   const { limitedBy: member, ...details } = after
-  const text = `${isOfVolume(after) ? 'volume' : 'memory'} quota exceeded: with ${subject}, the store would use ${describeMemory(after)}; ${remedyFor(after)}`
+  const text = `${quotaNameOf(after)} quota exceeded: with ${subject}, the store would use ${describeMemory(after)}; ${remedyFor(after)}`
   return new ConcordError('MEMORY_FULL', text, { details: { member, ...details } })
 }
