@@ -21,7 +21,6 @@
  *                         identify, mayRead   ask the taps a question, and do not refuse the call
  */
 import type { Access, CallRequest } from '../../core/api/hook-events.ts'
-import { Writer } from '../../core/codec/bytes.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { type Hooks, valuePlugins } from '../../core/hooks/hooks.ts'
 import type { Machine } from '../../core/machine/index.ts'
@@ -29,14 +28,8 @@ import type { CallDeadline, ReplicatedLog } from '../node/replicated-log.ts'
 import { type Admitted, Authorizer, requestOf } from './authorizer.ts'
 import type { Call } from './call-options.ts'
 import { ValueHooks } from './value-hooks.ts'
-import { PermissionsOrder } from './write/permissions-order.ts'
-import { PostponedWrites } from './write/postponed-writes.ts'
-import { SharedHeaders } from './write/shared-headers.ts'
 
 export type { Admitted }
-
-/** The default of `limitBytes`, equal to that of `limits.queueBytes`. */
-const HELD_BYTES = 64 * 1024 * 1024
 
 type NewCall = Pick<Call, 'options' | 'caller' | 'isDryRun' | 'record'>
 
@@ -50,8 +43,20 @@ export interface NodeGate {
   readonly tryToCatchUp: (deadline: CallDeadline) => Promise<unknown> | undefined
 }
 
-/** A node has one `Admission`. Calls also reach the other hooks through it, and the state that all writes share. */
-export class Admission extends ValueHooks {
+interface AdmissionParts {
+  readonly hooks: Hooks
+  /** Returns this node's current state machine. */
+  readonly machine: () => Machine
+  readonly replay?: ReplicatedLog['replay']
+  /** The names of the plugins that are not built in. */
+  readonly foreignPlugins?: readonly string[]
+  readonly gate?: NodeGate | undefined
+}
+
+/** A node has one `Admission`. Its fields never change: all that is known about a call is in that call's `Admitted`. */
+export class Admission {
+  /** The hooks through which the values of an admitted call pass. */
+  readonly values: ValueHooks
   /** Undefined if the node never refuses all callers. */
   readonly gate: NodeGate | undefined
   /** A plugin taps `authorize`. */
@@ -62,46 +67,24 @@ export class Admission extends ValueHooks {
   readonly replay: ReplicatedLog['replay']
   readonly #authorizer: Authorizer
 
-  /** Keeps the order of writes that cannot be proposed at once, for example because they wait for a `write` tap. */
-  readonly postponedWrites: PostponedWrites
-  /** Keeps later writes from overtaking a write that has to be authorized again because its permissions have changed. */
-  readonly permissionsOrder: PermissionsOrder
-  readonly sharedHeaders = new SharedHeaders()
-  /** A buffer that is reused to encode commands. */
-  readonly scratch = new Writer()
-
-  /**
-   * @param machine returns this node's current state machine.
-   * @param limitBytes bounds the memory of the writes that wait in `postponedWrites`, and separately in `permissionsOrder`.
-   * @param foreignPlugins the names of the plugins that are not built in.
-   */
-  constructor(
-    hooks: Hooks,
-    machine: () => Machine,
-    limitBytes = HELD_BYTES,
-    replay?: ReplicatedLog['replay'],
-    foreignPlugins: readonly string[] = [],
-    gate?: NodeGate,
-  ) {
-    super(hooks, machine)
+  constructor({ hooks, machine, replay, foreignPlugins = [], gate }: AdmissionParts) {
+    this.values = new ValueHooks(hooks, machine)
     this.gate = gate
     this.replay = replay
     this.authorizes = hooks.authorize.isUsed()
     const tappingPlugins = [...hooks.authorize.taps.map(({ name }) => name), ...valuePlugins(hooks)]
     this.hasForeignTaps = tappingPlugins.some((name) => foreignPlugins.includes(name))
     this.#authorizer = new Authorizer(hooks.authorize, machine, replay)
-    this.postponedWrites = new PostponedWrites(limitBytes)
-    this.permissionsOrder = new PermissionsOrder(limitBytes)
   }
 
   /** No plugin has a say in reads. */
   get hasNoReadTaps(): boolean {
-    return !this.authorizes && !this.hasReadHooks
+    return !this.authorizes && !this.values.hasReadHooks
   }
 
   /** No plugin has a say in reads or writes. */
   get hasNoTaps(): boolean {
-    return this.hasNoReadTaps && !this.hasWriteHooks
+    return this.hasNoReadTaps && !this.values.hasWriteHooks
   }
 
   /** Authorizes a call by the present state. Throws the error that refuses it. */
@@ -122,11 +105,7 @@ export class Admission extends ValueHooks {
   admitsNow(operation: string, access: Access, call: NewCall): boolean {
     const request = requestOf(operation, [access], call, 'first')
     try {
-      this.#authorizer.check(request)
-      return true
-    } catch (error) {
-      if (request.decidedBy === undefined) throw error
-      return false
+      return this.#authorizer.allows(request)
     } finally {
       recordActor(call, request)
     }

@@ -22,7 +22,7 @@ import {
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import type { Call } from './call-options.ts'
 import { deferredCheckIn } from './deferred-check.ts'
-import { MEMORY, memoryIn } from './read-memory.ts'
+import { MEMORY, type ReadMemory, memoryIn } from './read-memory.ts'
 
 /**
  * These calls can be authorized even before a restarted node has replayed its log. Operators need them when the replay
@@ -53,7 +53,10 @@ export class Authorizer {
   /** Tells how far the node is with applying its log again after a restart. */
   readonly #replay: ReplicatedLog['replay']
   readonly #machine: () => Machine
-  /** The mark is on the error and not on the request, because `admit` may throw the refusal of a deferred check. */
+  /**
+   * The errors that `admit` has thrown for requests that were decided by state. The request alone would not tell: `admit`
+   * may also throw the refusal of another request, that of a deferred check.
+   */
   readonly #refusalsByState = new WeakSet<object>()
   /** The cache of `#permissionsNow`. One entry is enough, because most calls are decided by the same key. */
   #lastLookup: Lookup | undefined
@@ -74,12 +77,23 @@ export class Authorizer {
     if (this.#isDecidedByOlderState(request)) throw notReplayed()
   }
 
+  /** Like `check`, but returns false instead of throwing a refusal that is based on the node's state. */
+  allows(request: CallRequest): boolean {
+    try {
+      this.check(request)
+      return true
+    } catch (error) {
+      if (isDecidedByState(request)) return false
+      throw error
+    }
+  }
+
   /** Like `check`, but also notes by which permissions the request was allowed, so that it can be checked again. */
   admit(request: CallRequest): Admitted {
     try {
       this.check(request)
     } catch (error) {
-      if (request.decidedBy !== undefined) this.#refusalsByState.add(error as object)
+      if (isDecidedByState(request)) this.#refusalsByState.add(error as object)
       throw error
     }
     const { decidedBy } = request
@@ -97,8 +111,8 @@ export class Authorizer {
 
   /** Whether the stored permissions that admitted a call have changed on this node since. */
   isOutdated({ request, permissions }: Admitted): boolean {
-    if (permissions === undefined) return false
-    return this.#permissionsNow(request.decidedBy!)?.revision !== permissions.revision
+    if (permissions === undefined || request.decidedBy === undefined) return false
+    return this.#permissionsNow(request.decidedBy)?.revision !== permissions.revision
   }
 
   /** Returns the permissions revision in this node's state, or undefined if the space has not been written to yet. */
@@ -112,7 +126,7 @@ export class Authorizer {
     const { key } = decidedBy
     const slot = find(space, key)
     const revision = slot === -1 ? 0 : revisionAt(space, slot)
-    // Keep the object while the key is unchanged, because write/shared-headers.ts compares these objects by identity.
+    // Most writes leave this key alone. Reusing the object then saves an allocation.
     const permissions =
       last?.permissions.revision === revision ? last.permissions : { space: space.id, key, revision }
     this.#lastLookup = { decidedBy, storeRevision: machine.revision, permissions }
@@ -127,6 +141,9 @@ export class Authorizer {
     return decidedBy !== undefined && this.#replay?.mayBeOlder === true && !NODE_STATUS_CALLS.has(operation)
   }
 }
+
+/** Whether a tap has looked at a stored key. A more recent state may then lead to another decision. */
+const isDecidedByState = (request: CallRequest): boolean => request.decidedBy !== undefined
 
 const notReplayed = (): ConcordError =>
   new ConcordError(
@@ -157,9 +174,15 @@ export function requestOf(
     visible: undefined,
   }
   const memory = memoryIn(options) ?? memoryIn(call)
-  if (memory === undefined) return request
-  // A call from another process can carry a share of the node's memory for reads, in which its values stay encoded.
-  // Move that share from the options to the request. A hook may pass the options to a read of its own, and must get
-  // decoded values from that read.
-  return Object.assign(request, { options: { ...options, [MEMORY]: undefined }, [MEMORY]: memory })
+  return memory === undefined ? request : withReadMemory(request, memory)
+}
+
+/**
+ * A call from another process can carry a share of the node's memory for reads, in which its values stay encoded. This
+ * puts the share on the request, where `memoryIn(request)` finds it, and hides it in the options that the taps see. A tap
+ * may pass those options to a read of its own, and must get decoded values from that read.
+ */
+function withReadMemory(request: CallRequest, memory: ReadMemory): CallRequest {
+  const options = { ...request.options, [MEMORY]: undefined }
+  return Object.assign(request, { options, [MEMORY]: memory })
 }

@@ -29,7 +29,7 @@ export function fastPut(
 ): Promise<PutResult> {
   const { backend } = store
   const span = store.startSpan('put')
-  const mayWait = store.order?.mustWait === true || backend.admission.hasWriteHooks
+  const mayWait = store.order?.mustWait === true || backend.admission.values.hasWriteHooks
   if (span !== undefined || store.scope !== undefined || mayWait)
     return runCall(store, { operation: put, first: key, second: value, options, span }) as Promise<PutResult>
 
@@ -41,7 +41,7 @@ export function fastPut(
   let result: Promise<PutResult>
   try {
     result = proposePut(backend, store.checkReported(put, options, report), key, value, observer)
-    const mayBePostponed = !backend.admission.postponedWrites.isIdle
+    const mayBePostponed = !backend.writeState.postponedWrites.isIdle
     if (mayBePostponed && store.unfinished !== undefined) result = store.unfinished.write(result)
   } catch (error) {
     result = rejectCall(error, key, observer)
@@ -92,7 +92,7 @@ export function fastRead(
  */
 function readySlot(store: StoreContext, key: Key, call: Call | undefined): number | undefined {
   const { backend } = store
-  if (backend.admission.hasReadHookFor(key) || store.parts.refusal() !== undefined) return undefined
+  if (backend.admission.values.hasReadHookFor(key) || store.parts.refusal() !== undefined) return undefined
   if (call === undefined)
     return store.defaults.signal === undefined ? slotNow(backend, key, store.consistency) : undefined
   if (call.signal?.aborted === true || call.minRevision !== 0) return undefined

@@ -208,14 +208,14 @@ export class Kv extends StoreMethods {
   [READ_HOOKS](): ReadHooks {
     const { admission } = this.#context.backend
     return (stored) => {
-      if (!admission.hasReadHookFor(stored.key)) return stored.value
+      if (!admission.values.hasReadHookFor(stored.key)) return stored.value
       const call = this.#context.check(undefined, OPTIONS.read)
       const { request } = admission.reauthorize({
         ...call,
         operation: 'get',
         access: [readAccess(stored.key)],
       })
-      return admission.afterReadHooks(stored.value, stored, request)
+      return admission.values.afterReadHooks(stored.value, stored, request)
     }
   }
 

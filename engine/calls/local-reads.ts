@@ -31,7 +31,7 @@ export function localReads(store: StoreContext): LocalReads {
   const get = (key: Key, options?: unknown, collection?: unknown): unknown => {
     checkLocalRead(options, collection)
     const mayBeRefused = admission.authorizes || log.isStopped || isRefused()
-    if (mayBeRefused || admission.hasReadHookFor(checkKey(key))) return getEntry(key)?.value
+    if (mayBeRefused || admission.values.hasReadHookFor(checkKey(key))) return getEntry(key)?.value
     const { users } = log.machine
     const slot = find(users, key)
     const isPermanent = slot !== NO_SLOT && expiresAt(users, slot) === 0

@@ -16,12 +16,14 @@ import type { CallRecord, Called } from './call-events.ts'
 import { type Call, OPTIONS } from './call-options.ts'
 import type { KeyLocks } from './txn/key-locks.ts'
 import type { BufferRules } from './write/buffer-rules.ts'
+import type { WriteState } from './write/write-state.ts'
 
 /** What the calls of a store use of their node. Reads, writes and transactions are functions over this record. */
 export interface Backend {
   readonly log: ReplicatedLog
   readonly clock: Clock
   readonly admission: Admission
+  readonly writeState: WriteState
   readonly monitor: AccessMonitor
   /** The memory budget of the iterators of all stores on this node. */
   readonly iterators: Budget

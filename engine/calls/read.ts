@@ -58,9 +58,9 @@ export function resultValue(
   request: CallRequest,
 ): unknown {
   const memory = memoryIn(request)
-  if (memory === undefined) return admission.runReadHooks(record, request)
-  if (!admission.hasReadHookFor(record.key)) return memory.keepStored(record.value)
-  return memory.keep(admission.runReadHooks(record, request), uncompressedBytes(record.value))
+  if (memory === undefined) return admission.values.runReadHooks(record, request)
+  if (!admission.values.hasReadHookFor(record.key)) return memory.keepStored(record.value)
+  return memory.keep(admission.values.runReadHooks(record, request), uncompressedBytes(record.value))
 }
 
 export const valueOf: Convert<unknown> = ({ admission }, record, _, request) =>

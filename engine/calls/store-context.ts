@@ -176,7 +176,7 @@ export class StoreContext implements CalledOn {
 }
 
 function backendOf(parts: KvParts, lane: object | undefined): Backend {
-  const { log, clock, admission, monitor, iterators, keyLocks, status, leave } = parts
+  const { log, clock, admission, writeState, monitor, iterators, keyLocks, status, leave } = parts
   const buffers = new BufferRules(log)
-  return { log, clock, admission, monitor, iterators, keyLocks, status, leave, lane, buffers }
+  return { log, clock, admission, writeState, monitor, iterators, keyLocks, status, leave, lane, buffers }
 }

@@ -7,6 +7,7 @@
 import { type Machine, createBudget, find, openAt } from '../../core/machine/index.ts'
 import { AccessMonitor } from '../../engine/calls/access-monitor.ts'
 import { Admission, type NodeGate } from '../../engine/calls/admission.ts'
+import { WriteState } from '../../engine/calls/write/write-state.ts'
 import { CallEvents } from '../../engine/calls/call-events.ts'
 import type { KvParts } from '../../engine/calls/store-context.ts'
 import { CallOrder } from '../../engine/calls/order/call-order.ts'
@@ -50,14 +51,17 @@ export class NodeCalls {
     host.hooks.records.declare(config.records, (key) => storedValue(machine(), key))
     this.catchUpLog = catchUpLogOf(parts, this.tokenGuard)
     const gate = gateOf(this.tokenGuard, this.catchUpLog)
-    const admission = new Admission(host.hooks, machine, queueBytes, replicatedLog.replay, config.use, gate)
+    const { replay } = replicatedLog
+    const admission = new Admission({ hooks: host.hooks, machine, replay, foreignPlugins: config.use, gate })
+    const writeState = new WriteState(queueBytes)
     const iterators = createBudget(iteratorBytes)
-    this.order = callOrderOf(parts, admission)
+    this.order = callOrderOf(parts, writeState)
     this.readers = new OpenReaders(clock, iterators, machine, memoryLimits(config, memoryOfProcess()))
     this.#shared = {
       log: this.catchUpLog ?? replicatedLog,
       clock,
       admission,
+      writeState,
       monitor: new AccessMonitor(clock, admission),
       events: this.events,
       operations: this.operations,
@@ -124,13 +128,13 @@ function gateOf(tokenGuard: TokenGuard, catchUpLog: CatchUpLog | undefined): Nod
   }
 }
 
-function callOrderOf({ config, clock, rules, replicatedLog }: NodeParts, admission: Admission): CallOrder {
+function callOrderOf({ config, clock, rules, replicatedLog }: NodeParts, writeState: WriteState): CallOrder {
   // Writes that wait for their turn may hold twice `queueBytes`, because their arguments take more memory than the
   // commands that are encoded from them.
   return new CallOrder(clock, 2 * config.limits.queueBytes, {
     reachLog: async () =>
       replicatedLog.readPoint('strong', 0, { deadlineMs: rules.nowMs() + rules.timeoutMs }),
-    hasPostponedWrites: (lane) => admission.postponedWrites.hasWritesIn(lane),
+    hasPostponedWrites: (lane) => writeState.postponedWrites.hasWritesIn(lane),
   })
 }
 

@@ -140,7 +140,7 @@ export class CurrentRecord implements ScannedRecord {
   #keep(): unknown {
     const memory = this.#memory
     if (memory === undefined) return this.value
-    if (!memory.isEncoded || this.#admission.hasReadHookFor(this.key))
+    if (!memory.isEncoded || this.#admission.values.hasReadHookFor(this.key))
       return memory.keep(this.value, this.#uncompressedBytes)
     if (!this.#isOpen) this.openedBytes += this.#uncompressedBytes
     return memory.keepStored(this.#kept?.envelope ?? recordAt(this.#space!, this.#slot).value)
@@ -174,7 +174,7 @@ export class CurrentRecord implements ScannedRecord {
   /** Decodes the value, and passes it through the read hooks if any apply to this key. */
   #open(): unknown {
     const keptRecord = this.#kept
-    if (!this.#admission.hasReadHookFor(this.key)) {
+    if (!this.#admission.values.hasReadHookFor(this.key)) {
       return keptRecord === undefined
         ? openAt(this.#space!, this.#slot)
         : openStored(unpacked(keptRecord.envelope))
@@ -183,6 +183,6 @@ export class CurrentRecord implements ScannedRecord {
       keptRecord === undefined
         ? recordAt(this.#space!, this.#slot)
         : { ...keptRecord, value: unpacked(keptRecord.envelope) }
-    return this.#admission.runReadHooks(record, this.#admitted!.request)
+    return this.#admission.values.runReadHooks(record, this.#admitted!.request)
   }
 }

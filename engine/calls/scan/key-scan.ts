@@ -213,11 +213,12 @@ export class KeyScan<T> implements Scan<T> {
    */
   #checkIndex(index: FieldIndex, slice: TimeSlice): boolean {
     const { log, admission } = this.#parts
-    if (!admission.hasReadHooks || !admission.readTaps.concernsPrefix(index.definition.prefix)) return true
+    if (!admission.values.hasReadHooks || !admission.values.readTaps.concernsPrefix(index.definition.prefix))
+      return true
     const { request } = this.#admitted!
     const check = indexCheckOf(index, request)
     for (;;) {
-      const verdict = check.step(log.machine, admission.readTaps, request)
+      const verdict = check.step(log.machine, admission.values.readTaps, request)
       if (verdict === 'sound') return true
       this.#mayUseIndex =
         verdict === 'pending' && ++this.#checkSteps < maxCheckSteps(log.machine, index.definition)

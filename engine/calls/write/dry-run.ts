@@ -153,7 +153,7 @@ async function checkBatch(
     }
     // Wait until this node has caught up with the leader. Then run the hooks, and encode the command.
     await log.readPoint('leader', 0, call)
-    const preparing = andThen(admission.runWriteHooks(admitted.request, writes), (rewritten) =>
+    const preparing = andThen(admission.values.runWriteHooks(admitted.request, writes), (rewritten) =>
       whenEncoded(encodeBare(backend, rewritten, call, encodeBatch), (bare) => bare.command),
     )
     const encoded = await log.within(Promise.resolve(preparing), call)

@@ -27,7 +27,7 @@ export function pendingOf<R>(call: Call, { writes, reads }: RequestedWrite<R>): 
 
 /** Whether the write must follow a postponed write of its caller. */
 export function mustWait<R>(backend: Backend, call: Call, requested: RequestedWrite<R>): boolean {
-  const { postponedWrites } = backend.admission
+  const { postponedWrites } = backend.writeState
   return !postponedWrites.isIdle && !postponedWrites.isTurnOf(backend, pendingOf(call, requested))
 }
 
@@ -38,7 +38,7 @@ export function proposeWhenReady<R>(
   { bytes, ready }: PendingCommand,
   proposeReady: (bare: BareCommand) => Promise<R>,
 ): Promise<R> {
-  const { postponedWrites } = backend.admission
+  const { postponedWrites } = backend.writeState
   return asPromise(() =>
     postponedWrites.inOrder(backend, pending, HELD_CALL_BYTES + bytes, () => ready, proposeReady),
   )

@@ -44,7 +44,7 @@ export class PermissionsOrder {
 
   /** Whether a write that was admitted by `permissions` may be proposed now, without overtaking an earlier write. */
   isTurnOf(permissions: PermissionsRevision | undefined): boolean {
-    return !this.#hasWaiting && (this.#inProgress === 0 || same(permissions, this.#permissions))
+    return !this.#hasWaiting && (this.#inProgress === 0 || isSameRevision(permissions, this.#permissions))
   }
 
   get #hasWaiting(): boolean {
@@ -124,8 +124,10 @@ export class PermissionsOrder {
   }
 }
 
-const same = (a: PermissionsRevision | undefined, b: PermissionsRevision | undefined): boolean =>
-  a?.revision === b?.revision && a?.key === b?.key && a?.space === b?.space
+export const isSameRevision = (
+  a: PermissionsRevision | undefined,
+  b: PermissionsRevision | undefined,
+): boolean => a?.revision === b?.revision && a?.key === b?.key && a?.space === b?.space
 
 const tooManyWait = (): ConcordError =>
   new ConcordError('OVERLOADED', 'too many writes wait while rights change; slow down and try again')

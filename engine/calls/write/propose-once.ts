@@ -31,8 +31,8 @@ export function proposeOnce<R>(
   request: CallRequest,
 ): Promise<R> {
   const { log, admission, buffers } = backend
-  const compressor = admission.compressorOf(call)
-  const header = headerOf(call, admission.traceOf(request.operation, call), request.actor)
+  const compressor = admission.values.compressorOf(call)
+  const header = headerOf(call, admission.values.traceOf(request.operation, call), request.actor)
   const mapResult = mapperOf(requested.map, request)
   const observer = observerOf(backend, request)
   const encodeCommand = (writer: Writer): void => {
@@ -59,8 +59,8 @@ export function proposePut(
 ): Promise<PutResult> {
   const { log, admission, buffers } = backend
   if (ttlMs !== undefined && call.record !== undefined) call.record.ttl = ttlMs / 1000
-  const header = headerOf(call, admission.traceOf('put', call))
-  const compressor = admission.compressorOf(call)
+  const header = headerOf(call, admission.values.traceOf('put', call))
+  const compressor = admission.values.compressorOf(call)
   const encodeCommand = (writer: Writer): void => {
     const start = writer.length
     buffers.prepare(writer)
@@ -83,7 +83,7 @@ export function proposeBareOnce<R>(
   map: MapResult<R> | undefined,
   request: CallRequest,
 ): Promise<R> {
-  const header = headerOf(call, backend.admission.traceOf(request.operation, call), request.actor)
+  const header = headerOf(call, backend.admission.values.traceOf(request.operation, call), request.actor)
   const encodeCommand = (writer: Writer): void => encodeUnder(writer, header, command)
   return backend.log.propose(encodeCommand, call, mapperOf(map, request), observerOf(backend, request))
 }

@@ -32,14 +32,14 @@ export function propose<R>(
 ): Promise<R> {
   if (admitted.permissions === undefined) return proposeOnce(backend, call, requested, admitted.request)
 
-  const { log, admission } = backend
+  const { log, admission, writeState } = backend
   const { writes, encode, map } = requested
-  const compressor = admission.compressorOf(call)
-  const isTurn = admission.permissionsOrder.isTurnOf(admitted.permissions)
+  const compressor = admission.values.compressorOf(call)
+  const isTurn = writeState.permissionsOrder.isTurnOf(admitted.permissions)
   if (isTurn && writes.every((write) => isSmallPrimitive(write, compressor))) {
     const encodeWrites: EncodeUnder = (writer, header) =>
       encode(writer, header, writes, log.machine.settings.valueBytes)
-    return new RevocableWrite(log, admission, admitted, { encode: encodeWrites, call, map }).propose()
+    return new RevocableWrite(backend, admitted, { encode: encodeWrites, call, map }).propose()
   }
 
   // A write that must wait for older permissions is encoded in advance too, so that its size is known.

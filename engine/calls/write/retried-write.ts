@@ -93,15 +93,15 @@ async function firstResult<R>(
  * if the writes still cannot be encoded, which means that no cluster could have applied them.
  */
 function plainCommand<R>(
-  { admission }: Backend,
+  { writeState }: Backend,
   { writes, encode }: RequestedWrite<R>,
 ): Uint8Array | undefined {
   try {
-    encodeInto(admission.scratch, (writer) => encode(writer, PLAIN_HEADER, writes, MAX_VALUE_BYTES))
+    encodeInto(writeState.scratch, (writer) => encode(writer, PLAIN_HEADER, writes, MAX_VALUE_BYTES))
   } catch {
     return undefined
   }
-  return admission.scratch.take()
+  return writeState.scratch.take()
 }
 
 /**

@@ -30,7 +30,6 @@ import {
   type Header,
   USERS,
 } from '../../../core/machine/index.ts'
-import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Observer } from '../../node/waiters.ts'
 
 /** Encodes the command with the given header. It is called again for each new proposal, whose header may differ. */
@@ -57,17 +56,18 @@ export interface RevocableCommand<R> {
  * @param bytes returns the memory that the command holds while it waits.
  */
 export function proposeRevocably<R>(
-  { log, admission }: Pick<Backend, 'log' | 'admission'>,
+  backend: Backend,
   admitted: Admitted,
   command: RevocableCommand<R>,
   bytes: () => number,
 ): Promise<R> {
-  if (admission.permissionsOrder.isTurnOf(admitted.permissions))
-    return new RevocableWrite(log, admission, admitted, command).propose()
-  return admission.permissionsOrder.inTurn(
+  const { log, admission, writeState } = backend
+  if (writeState.permissionsOrder.isTurnOf(admitted.permissions))
+    return new RevocableWrite(backend, admitted, command).propose()
+  return writeState.permissionsOrder.inTurn(
     bytes(),
     (turn) => log.within(turn, command.call),
-    () => new RevocableWrite(log, admission, admission.recheck(admitted), command).propose(),
+    () => new RevocableWrite(backend, admission.recheck(admitted), command).propose(),
   )
 }
 
@@ -76,16 +76,14 @@ export function proposeRevocably<R>(
  * does. If the command was refused, `instead` can give the caller another answer.
  */
 export class RevocableWrite<R> implements Observer {
-  readonly #log: ReplicatedLog
-  readonly #admission: Admission
+  readonly #backend: Backend
   readonly #command: RevocableCommand<R>
   #admitted: Admitted
   /** True exactly while `PermissionsOrder` counts this write as in progress, between its `begin` and its `end`. */
   #isInProgress = false
 
-  constructor(log: ReplicatedLog, admission: Admission, admitted: Admitted, command: RevocableCommand<R>) {
-    this.#log = log
-    this.#admission = admission
+  constructor(backend: Backend, admitted: Admitted, command: RevocableCommand<R>) {
+    this.#backend = backend
     this.#admitted = admitted
     this.#command = command
   }
@@ -97,14 +95,14 @@ export class RevocableWrite<R> implements Observer {
   propose(): Promise<R> {
     const { request, permissions } = this.#admitted
     const { encode, call, map, isOfPlugin } = this.#command
-    const trace = isOfPlugin ? undefined : this.#admission.traceOf(request.operation, call)
+    const trace = isOfPlugin ? undefined : this.#backend.admission.values.traceOf(request.operation, call)
     const header =
       trace === undefined && call.requestId === undefined && call.guard === undefined
-        ? this.#admission.sharedHeaders.headerOf(request.actor, permissions!)
+        ? this.#backend.writeState.sharedHeaders.headerOf(request.actor, permissions!)
         : headerOf(call, trace, request.actor, permissions)
-    this.#admission.permissionsOrder.begin(permissions)
+    this.#backend.writeState.permissionsOrder.begin(permissions)
     this.#isInProgress = true
-    return this.#log.propose<R>(
+    return this.#backend.log.propose<R>(
       (writer) => encode(writer, header),
       call,
       map && ((done) => map(done, request)),
@@ -125,7 +123,7 @@ export class RevocableWrite<R> implements Observer {
   instead(refused: ErrorCode, details: Details): Promise<R> | undefined {
     if (refused === 'RIGHTS_CHANGED') return this.#proposeAgain()
     // The error of a unique index names the other key with that value. Hide that key if the caller may not read it.
-    const error = hiddenViolation(this.#admission, this.#admitted.request, refused, details)
+    const error = hiddenViolation(this.#backend.admission, this.#admitted.request, refused, details)
     if (error === undefined) return undefined
     this.#end()
     return Promise.resolve(lateRejection(error)) as Promise<R>
@@ -133,10 +131,10 @@ export class RevocableWrite<R> implements Observer {
 
   /** Waits for the other writes in progress, authorizes this write again, and proposes it if it is still allowed. */
   #proposeAgain(): Promise<R> {
-    const result = this.#admission.permissionsOrder.retry(
-      (turn) => this.#log.within(turn, this.#command.call),
+    const result = this.#backend.writeState.permissionsOrder.retry(
+      (turn) => this.#backend.log.within(turn, this.#command.call),
       () => {
-        this.#admitted = this.#admission.recheck(this.#admitted)
+        this.#admitted = this.#backend.admission.recheck(this.#admitted)
         return this.propose()
       },
     )
@@ -151,7 +149,7 @@ export class RevocableWrite<R> implements Observer {
   #end(): void {
     if (!this.#isInProgress) return
     this.#isInProgress = false
-    this.#admission.permissionsOrder.end()
+    this.#backend.writeState.permissionsOrder.end()
   }
 }
 

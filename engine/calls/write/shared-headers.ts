@@ -3,6 +3,7 @@
  * name) share one header object for as long as the permissions revision stays the same.
  */
 import { type Header, type PermissionsRevision, USERS, sharedHeader } from '../../../core/machine/index.ts'
+import { isSameRevision } from './permissions-order.ts'
 
 const MAX_HEADERS = 1000
 
@@ -13,7 +14,7 @@ export class SharedHeaders {
 
   /** Returns the header for a command that has no request id, trace or guard. */
   headerOf(actor: string | undefined, permissions: PermissionsRevision): Header {
-    if (this.#permissions !== permissions) this.#byActor.clear()
+    if (!isSameRevision(this.#permissions, permissions)) this.#byActor.clear()
     this.#permissions = permissions
     const cachedHeader = this.#byActor.get(actor)
     if (cachedHeader !== undefined) return cachedHeader

@@ -12,7 +12,7 @@
  * `UNSUPPORTED`. For an increment, it tries the hooks on a sample number. A change that no `read` hook undoes, such as
  * turning an address into lower case, is normally allowed, because callers then read what is stored.
  *
- * `Admission` runs the `write` hooks through this file whenever a plugin has a `read` hook.
+ * `ValueHooks` runs the `write` hooks through this file whenever a plugin has a `read` hook.
  */
 import type { CallRequest, Write, WriteRequest } from '../../../core/api/hook-events.ts'
 import type { Key } from '../../../core/api/types.ts'

@@ -33,10 +33,10 @@ export function writeInOrder<R>(
   requested: RequestedWrite<R>,
   admitting: Admitted | Promise<Admitted>,
 ): Promise<R> {
-  const { admission } = backend
+  const { admission, writeState } = backend
   // Copy the values now, because the caller may change its objects while the write waits.
   const { own: copies, bytes: valueBytes } = copyWrites(requested.writes)
-  const call = admission.hasWriteHooks
+  const call = admission.values.hasWriteHooks
     ? withFingerprint(originalCall, requested.operation, copies)
     : originalCall
   const bytes = copies.reduce(
@@ -47,7 +47,7 @@ export function writeInOrder<R>(
   const pending = { ...pendingOf(call, requested), awaitsHooks: true }
 
   function runHooks(admitted: Admitted): Prepared | Promise<Prepared> {
-    const rewriting = admission.runWriteHooks(admitted.request, copies)
+    const rewriting = admission.values.runWriteHooks(admitted.request, copies)
     return andThen(rewriting, (writes) => encodeIfSlow(admitted, writes))
   }
 
@@ -65,7 +65,7 @@ export function writeInOrder<R>(
   }
 
   const prepare = () => andThen(admitting, runHooks)
-  return admission.postponedWrites.inOrder(backend, pending, bytes, prepare, proposePrepared)
+  return writeState.postponedWrites.inOrder(backend, pending, bytes, prepare, proposePrepared)
 }
 
 /**
@@ -81,6 +81,6 @@ function withFingerprint(call: Call, operation: string, writes: readonly Write[]
  * encoded before its turn. If only `propose` found out, the write would be postponed again, and lose its place among
  * the other postponed writes.
  */
-function mayEncodeSlowly({ admission, buffers }: Backend): boolean {
-  return admission.compresses || (!admission.postponedWrites.isIdle && buffers.mustAsk)
+function mayEncodeSlowly({ admission, writeState, buffers }: Backend): boolean {
+  return admission.values.compresses || (!writeState.postponedWrites.isIdle && buffers.mustAsk)
 }

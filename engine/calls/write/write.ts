@@ -37,7 +37,7 @@ export function write<R>(backend: Backend, call: Call, requested: RequestedWrite
   const { admission } = backend
   const { writes, reads } = requested
   recordTtl(call.record, writes)
-  if (call.record?.within !== undefined && admission.touchesNonRecord(writes))
+  if (call.record?.within !== undefined && admission.values.touchesNonRecord(writes))
     call.record.touchesNonRecord = true
   const access = admission.hasNoTaps ? NO_ACCESS : withGuardAccess(accessOf(writes, reads), call.guard)
   if (call.requestId === undefined) return attempt(backend, call, requested, access)
@@ -61,7 +61,7 @@ function attempt<R>(
   let admitting = admission.admitOrRefresh(log, requested.operation, access, call)
   if (mustEnableGuards(log, call.guard)) admitting = thenEnableGuards(backend, call, admitting)
 
-  const needsHooks = admission.needsWriteHooks(requested.writes)
+  const needsHooks = admission.values.needsWriteHooks(requested.writes)
   if (needsHooks || admitting instanceof Promise || mustWait(backend, call, requested))
     return writeInOrder(backend, call, requested, admitting)
   return propose(backend, call, requested, admitting)
@@ -101,8 +101,8 @@ export function put(
 }
 
 /** Whether steps 1 to 3 have nothing to do, whatever the call writes. This is the most common case. */
-function needsOnlyProposal({ log, admission }: Backend, call: Call): boolean {
-  if (admission.authorizes || admission.hasWriteHooks) return false
+function needsOnlyProposal({ log, admission, writeState }: Backend, call: Call): boolean {
+  if (admission.authorizes || admission.values.hasWriteHooks) return false
   if (call.requestId !== undefined) return false
-  return admission.postponedWrites.isIdle && !mustEnableGuards(log, call.guard)
+  return writeState.postponedWrites.isIdle && !mustEnableGuards(log, call.guard)
 }

@@ -339,12 +339,12 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   #afterReadHooks(stored: Parameters<OperationCall['afterReadHooks']>[0]): unknown {
     const { admission } = this.#checked.store
     const request = this.#requestToRead(stored.key)
-    this.#hasRunTaps ||= admission.hasReadHookFor(stored.key)
-    return admission.afterReadHooks(stored.value, stored, request)
+    this.#hasRunTaps ||= admission.values.hasReadHookFor(stored.key)
+    return admission.values.afterReadHooks(stored.value, stored, request)
   }
 
   async #beforeWriteHooks(stored: Parameters<OperationCall['beforeWriteHooks']>[0]): Promise<unknown> {
-    return this.#checked.store.admission.beforeWriteHooks(stored, this.#requestToRead(stored.key))
+    return this.#checked.store.admission.values.beforeWriteHooks(stored, this.#requestToRead(stored.key))
   }
 
   /**
@@ -361,7 +361,7 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   #resultMemory(): ResultMemory {
     const { admission } = this.#checked.store
     const memory = this.#memory()
-    return admission.hasReadHooks
+    return admission.values.hasReadHooks
       ? new TappedMemory(memory, admission, this.#afterReadHooks.bind(this))
       : memory
   }

@@ -61,7 +61,7 @@ export function streamCall(
       calledAt: beginsNow && replay !== undefined ? replay.finalRevision(signal) : calledAt,
       reauthorize: newRecordCheck(admitted, begun),
       pause: newStreamPause(clock),
-      takeHasRunTaps: store.admission.hasReadHooks ? () => admitted.takeHasRunTaps() : undefined,
+      takeHasRunTaps: store.admission.values.hasReadHooks ? () => admitted.takeHasRunTaps() : undefined,
       toCallerError: (error) => toCallerError(target, error, admitted.hasChanged(error)),
     }
   }

@@ -19,7 +19,7 @@ export class TappedMemory implements ResultMemory {
 
   keepChanged(change: RecordedChange, field: 'value' | 'previous'): unknown {
     const { key } = change
-    if (!this.#admission.hasReadHookFor(key)) return this.counted.keepChanged(change, field)
+    if (!this.#admission.values.hasReadHookFor(key)) return this.counted.keepChanged(change, field)
     const value = change[field]
     if (value === undefined) return undefined
     const revision = field === 'value' ? change.revision : change.previousRevision

@@ -79,9 +79,9 @@ function checkCommand(writer: SpaceWriter, options: ProposeOptions | undefined) 
  * write that is postponed.
  */
 function canProposeDirectly({ authority }: SpaceWriter, { requestId, guard }: Call): boolean {
-  const admission = authority?.backend.admission
-  if (admission === undefined || requestId !== undefined || guard !== undefined) return false
-  return !admission.authorizes && admission.postponedWrites.isIdle
+  if (authority === undefined || requestId !== undefined || guard !== undefined) return false
+  const { admission, writeState } = authority.backend
+  return !admission.authorizes && writeState.postponedWrites.isIdle
 }
 
 /**

@@ -23,7 +23,7 @@ const scanOf = (log: Pick<Log, 'machine'>, definition?: IndexRange['definition']
     admission: {
       admitOrRefresh: () => ({ request: {} }),
       recheck: (admitted: unknown) => admitted,
-      hasReadHookFor: () => false,
+      values: { hasReadHookFor: () => false },
     },
     iterators: createBudget(1e6),
     plugin: 'indexer',

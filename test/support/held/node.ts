@@ -5,6 +5,7 @@ import { CallEvents } from '../../../engine/calls/call-events.ts'
 import { createTelemetry } from '../../../core/telemetry.ts'
 import { AccessMonitor } from '../../../engine/calls/access-monitor.ts'
 import { Admission } from '../../../engine/calls/admission.ts'
+import { WriteState } from '../../../engine/calls/write/write-state.ts'
 import { KeyLocks } from '../../../engine/calls/txn/key-locks.ts'
 import { createHooks } from '../../../core/hooks/hooks.ts'
 import { ReadBudget } from '../../../engine/calls/read-budget.ts'
@@ -244,11 +245,12 @@ export function storeOn(raftNode: RaftNode, clock: HeldClock): Kv {
   const hooks = createHooks({ nowMs: () => 0, failed: () => {}, slow: () => {} })
   hooks.seal()
   const events = new CallEvents(createTelemetry('n1'), () => clock.nowMs)
-  const admission = new Admission(hooks.hooks, () => raftNode.machine)
+  const admission = new Admission({ hooks: hooks.hooks, machine: () => raftNode.machine })
   return new Kv({
     log: raftNode,
     clock,
     admission,
+    writeState: new WriteState(64 * MIB),
     monitor: new AccessMonitor(clock, admission),
     rules: { nowMs: () => clock.nowMs, timeoutMs: 5000, consistency: 'leader', pluginOptions: new Map() },
     events,

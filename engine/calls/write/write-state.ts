@@ -1,0 +1,21 @@
+/** What the writes of all stores on one node share. */
+import { Writer } from '../../../core/codec/bytes.ts'
+import { PermissionsOrder } from './permissions-order.ts'
+import { PostponedWrites } from './postponed-writes.ts'
+import { SharedHeaders } from './shared-headers.ts'
+
+export class WriteState {
+  /** Keeps the order of writes that cannot be proposed at once, for example because they wait for a `write` hook. */
+  readonly postponedWrites: PostponedWrites
+  /** Keeps later writes from overtaking a write that has to be authorized again because its permissions have changed. */
+  readonly permissionsOrder: PermissionsOrder
+  readonly sharedHeaders = new SharedHeaders()
+  /** A buffer that is reused to encode commands. */
+  readonly scratch = new Writer()
+
+  /** @param limitBytes bounds the memory of the writes that wait in `postponedWrites`, and separately in `permissionsOrder`. */
+  constructor(limitBytes: number) {
+    this.postponedWrites = new PostponedWrites(limitBytes)
+    this.permissionsOrder = new PermissionsOrder(limitBytes)
+  }
+}
