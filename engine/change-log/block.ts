@@ -31,6 +31,7 @@ export class Block implements ChangeBlock {
   /** The time of that entry, in ms. */
   clusterTime: number
   sizeBytes = 0
+  readonly #startIndex: number
   /** The buffer whose first `sizeBytes` bytes are the block. Undefined while the bytes are not in memory. */
   #bytes: Buffer | undefined
   /** The decoder, which returns one batch after another from `#bytes`. */
@@ -48,6 +49,7 @@ export class Block implements ChangeBlock {
 
   constructor({ after, revision, index, term, clusterTime }: Omit<ChangeBlock, 'sizeBytes'>) {
     this.after = after
+    this.#startIndex = index
     this.revision = revision
     this.index = index
     this.term = term
@@ -70,6 +72,11 @@ export class Block implements ChangeBlock {
   share(): Buffer | undefined {
     this.#isShared = true
     return this.bytes
+  }
+
+  /** Whether `grow` has added an entry. */
+  get hasGrown(): boolean {
+    return this.index !== this.#startIndex
   }
 
   get isInMemory(): boolean {

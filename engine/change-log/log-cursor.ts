@@ -10,22 +10,23 @@ import { ConcordError } from '../../core/errors.ts'
 import type { RecordedBatch } from '../../core/machine/index.ts'
 import type { Block } from './block.ts'
 import { BlockCursor } from './block-cursor.ts'
-import type { NodeChangeLog } from './change-log.ts'
+import type { Lookup } from './lookup.ts'
 import { prefixesOverlap } from './restores.ts'
 import type { ChangeSelection } from './types.ts'
 
 export class LogCursor {
   /** The changes up to this revision had been compacted when the reading began. They may not be erased yet. */
   readonly compactedAtStart: number
-  readonly #log: NodeChangeLog
+  readonly #lookup: Lookup
   /** Given the prefix that a restore has replaced, returns whether the consumer needs any key under that prefix. */
   readonly #needsPrefix: (restored: string) => boolean
   #position: number
+  /** The block that was entered last. `skipThrough` may have moved past it, so `enterBlock` checks it each time. */
   #blockCursor: BlockCursor | undefined
 
-  constructor(log: NodeChangeLog, { after, prefix = '', needsPrefix }: ChangeSelection, compacted: number) {
+  constructor(lookup: Lookup, { after, prefix = '', needsPrefix }: ChangeSelection, compacted: number) {
     this.compactedAtStart = compacted
-    this.#log = log
+    this.#lookup = lookup
     this.#needsPrefix = needsPrefix ?? ((restored) => prefixesOverlap(prefix, restored))
     this.#position = after
   }
@@ -65,13 +66,13 @@ export class LogCursor {
   enterBlock(): BlockCursor | undefined {
     const position = this.#position
     // A compaction that begins later gives open readers about a second to pass, and only then raises `endedThrough`.
-    const compactedThrough = Math.max(this.compactedAtStart, this.#log.compaction.endedThrough)
+    const compactedThrough = Math.max(this.compactedAtStart, this.#lookup.compaction.endedThrough)
     const currentBlock = this.#blockCursor?.block
     if (position >= compactedThrough && hasChangesAfter(currentBlock, position)) return this.#blockCursor
 
-    const block = this.#log.requestBlock(position, compactedThrough)
+    const block = this.#lookup.requestBlock(position, compactedThrough)
     if (block === undefined) return undefined
-    if (block !== currentBlock) this.#blockCursor = new BlockCursor(block, this.#log.decoded)
+    if (block !== currentBlock) this.#blockCursor = new BlockCursor(block, this.#lookup.decoded)
     return this.#blockCursor
   }
 

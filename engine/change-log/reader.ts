@@ -5,24 +5,26 @@
  * The changes come from the node's change log (change-log.ts). All changes of one revision form a "batch", and the
  * reader is an async iterator of batches. It has no queue of batches, so a slow consumer costs little memory.
  *
- * `LogCursor` finds the batches. This file does the waiting, in two steps:
- *
- * 1. `take` returns the next batch if that is possible without waiting.
- * 2. If it is not, `whenMore` calls back when step 1 is worth trying again, for example after a new change.
- *
- * `next` runs this loop for the consumer. A consumer that wants to avoid a promise for each batch runs it itself.
+ * `LogCursor` finds the batches, and this file does the waiting. `take` returns a batch if one is ready. If none is,
+ * `whenMore` calls back when `take` is worth trying again. `next` is a loop over these two steps, with a promise.
  *
  * A reader with a prefix wants only the batches in which some key starts with that prefix. A thousand such readers
  * should not each examine every write. Once it has caught up, it joins the dispatcher (dispatcher.ts), which examines
  * each new batch once, and notes the matching revisions in the reader's inbox. If the inbox gets too full, the
  * dispatcher drops the reader, which then examines every batch until it has caught up again.
+ *
+ * Invariants:
+ * - The cursor's position only rises, and a batch is returned only if it lies after that position. So none is repeated.
+ * - There is one consumer at a time: while a call of `next` waits, `take` and `whenMore` do nothing.
+ * - A wake is only a hint to try again. One that was requested for an earlier wait can arrive late, and does no harm.
  */
 import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 import { AbortError } from '../../core/errors.ts'
+import { Waiter } from '../helpers/waiter.ts'
 import type { Block } from './block.ts'
-import type { NodeChangeLog } from './change-log.ts'
-import type { Notices, PrefixReader } from './dispatcher.ts'
+import type { Dispatcher, Notices, PrefixReader } from './dispatcher.ts'
 import { LogCursor } from './log-cursor.ts'
+import type { Lookup } from './lookup.ts'
 import type { ChangeBatch, ChangeReading, ChangeSelection } from './types.ts'
 
 type Result = IteratorResult<ChangeBatch, undefined>
@@ -32,32 +34,40 @@ const DONE: Result = { done: true, value: undefined }
 const SKIPS_PER_BATCH = 8
 
 export class ChangeReader implements ChangeReading, PrefixReader {
-  readonly #log: NodeChangeLog
+  readonly #lookup: Lookup
+  readonly #dispatcher: Dispatcher
   readonly #cursor: LogCursor
   /** Empty if the consumer wants all keys. */
   readonly #prefix: string
   readonly #signal: AbortSignal | undefined
-  /** The first read opens the reader. An aborted reader ends at its next read, which throws. */
+  readonly #waiter = new Waiter()
+  /** Tells the waiting consumer to try again. */
+  readonly wake = this.#waiter.wake
+  /**
+   * unused  -> open     at the first read or wait
+   * open    -> aborted  when the signal aborts. The next read throws.
+   * any     -> ended    when a read throws, or the consumer calls `return`
+   */
   #state: 'unused' | 'open' | 'aborted' | 'ended' = 'unused'
   /** An error that occurred while the reader waited. The next read throws it. */
   #failure: { readonly error: unknown } | undefined
   /** Resolves when the last of the waiting calls of `next` ends. Undefined if no call waits. */
   #waitingCalls: Promise<Result> | undefined
-  /** The function that `wake` calls, once, when there may be more to read. */
-  #waiter: (() => void) | undefined
   /** Set when a reader with a prefix joins the dispatcher. */
   #inbox: Notices | undefined
-  /** The batch that the dispatcher is offering. Set only while `offer` runs. */
+  /** The batch that the dispatcher is offering. Only `offer` sets and clears it. */
   #offeredBatch: ChangeBatch | undefined
+  /** Keeps a second wait from loading a block while the first load is still running. */
   #isLoading = false
 
-  constructor(log: NodeChangeLog, selection: ChangeSelection) {
+  constructor(lookup: Lookup, dispatcher: Dispatcher, selection: ChangeSelection) {
     const { prefix = '', continues, signal } = selection
     // A reader that takes over from another one also gets that reader's time to pass a recent compaction.
     const compactedAtStart =
-      continues instanceof ChangeReader ? continues.#cursor.compactedAtStart : log.compaction.through
-    this.#log = log
-    this.#cursor = new LogCursor(log, selection, compactedAtStart)
+      continues instanceof ChangeReader ? continues.#cursor.compactedAtStart : lookup.compaction.through
+    this.#lookup = lookup
+    this.#dispatcher = dispatcher
+    this.#cursor = new LogCursor(lookup, selection, compactedAtStart)
     this.#prefix = prefix
     this.#signal = signal
   }
@@ -87,8 +97,7 @@ export class ChangeReader implements ChangeReading, PrefixReader {
   whenMore(fn: () => void): (() => void) | undefined {
     if (this.#waitingCalls !== undefined || this.#state === 'ended') return undefined
     if (this.#state === 'unused') this.#open()
-    this.#wakeLater(fn)
-    return this.#forgetWaiter
+    return this.#wait(fn)
   }
 
   next(): Promise<Result> {
@@ -118,20 +127,19 @@ export class ChangeReader implements ChangeReading, PrefixReader {
    */
   offer(batch: ChangeBatch): boolean {
     // The reader can be ahead of the dispatcher when it joins.
-    if (batch.revision <= this.#cursor.position) return true
-    if (this.#waiter === undefined) return false
-    this.#offeredBatch = batch
-    this.wake()
-    const isTaken = this.#offeredBatch === undefined
-    this.#offeredBatch = undefined
-    return isTaken
+    if (batch.revision > this.#cursor.position && this.#waiter.isWaiting) {
+      this.#offeredBatch = batch
+      this.wake()
+      this.#offeredBatch = undefined
+    }
+    return batch.revision <= this.#cursor.position
   }
 
   // ------------------------------------------------------------------------------------ opening and ending
 
   #open(): void {
     this.#state = this.#signal?.aborted === true ? 'aborted' : 'open'
-    this.#log.opened(this)
+    this.#lookup.openReaders.add(this)
     addAbortListener(this.#signal, this.#abort)
   }
 
@@ -143,10 +151,10 @@ export class ChangeReader implements ChangeReading, PrefixReader {
   #end(): void {
     if (this.#state === 'ended') return
     this.#state = 'ended'
-    this.#log.closed(this)
+    this.#lookup.openReaders.delete(this)
     removeAbortListener(this.#signal, this.#abort)
-    this.#log.listeners.remove(this.wake)
-    if (this.#inbox !== undefined) this.#log.dispatcher.leave(this.#inbox)
+    this.#lookup.listeners.remove(this.wake)
+    if (this.#inbox !== undefined) this.#dispatcher.leave(this.#inbox)
     this.#cursor.leaveBlock()
   }
 
@@ -159,10 +167,10 @@ export class ChangeReader implements ChangeReading, PrefixReader {
       if (this.#state === 'aborted') throw new AbortError(this.#signal?.reason, 'not-applied')
       if (this.#failure !== undefined) throw this.#failure.error
       // All readers together get only so many batches in a turn of the event loop, so as not to block the node.
-      if (!this.#log.batchLimit.take()) return undefined
+      if (!this.#lookup.batchLimit.take()) return undefined
       const offeredBatch = this.#offeredBatch
-      if (offeredBatch === undefined) return this.#prefix === '' ? this.#cursor.next() : this.#nextMatch()
-      this.#offeredBatch = undefined
+      if (offeredBatch === undefined || offeredBatch.revision <= this.#cursor.position)
+        return this.#prefix === '' ? this.#cursor.next() : this.#nextMatch()
       this.#cursor.skipThrough(offeredBatch.revision)
       return offeredBatch
     } catch (error) {
@@ -177,7 +185,7 @@ export class ChangeReader implements ChangeReading, PrefixReader {
       if (this.#inbox !== undefined && this.#skipByInbox(this.#inbox) === 'caught-up') return undefined
       const batch = this.#cursor.next()
       if (batch === undefined || this.#matches(batch)) return batch
-      if (skipped % SKIPS_PER_BATCH === 0 && !this.#log.batchLimit.take()) return undefined
+      if (skipped % SKIPS_PER_BATCH === 0 && !this.#lookup.batchLimit.take()) return undefined
     }
   }
 
@@ -199,11 +207,64 @@ export class ChangeReader implements ChangeReading, PrefixReader {
     return 'read-on'
   }
 
+  // ---------------------------------------------------------------------------------------------- waiting
+
+  /** Calls `fn` once, when there may be more to read. Returns a function that cancels this. */
+  #wait(fn: () => void): () => void {
+    const cancel = this.#waiter.wait(fn)
+    const { batchLimit } = this.#lookup
+    try {
+      if (this.#state === 'aborted') this.#wakeInMicrotask()
+      // Check the limit before the rest. A consumer that is woken in a microtask would hit the limit again and ask for
+      // another wake, in an endless chain of microtasks that blocks the event loop.
+      else if (!batchLimit.isFree) void batchLimit.next().then(this.wake)
+      else if (this.#inbox === undefined) this.#waitForLog()
+      else this.#waitForInbox(this.#inbox)
+    } catch (error) {
+      this.#failure = { error }
+      this.#wakeInMicrotask()
+    }
+    return cancel
+  }
+
+  /** Waits for the next block to be loaded, or else for new changes. */
+  #waitForLog(): void {
+    const blockCursor = this.#cursor.enterBlock()
+    if (blockCursor !== undefined) return void this.#loadAndWake(blockCursor.block)
+    const canJoin = this.#prefix !== '' && this.#cursor.position >= this.#lookup.head.revision
+    if (canJoin) this.#inbox ??= this.#dispatcher.join(this.#prefix, this)
+    else this.#lookup.listeners.add(this.wake)
+  }
+
+  /** With an empty inbox there is nothing to arrange, because the dispatcher wakes the reader at the next match. */
+  #waitForInbox(inbox: Notices): void {
+    if (!inbox.isFollowed) this.#wakeInMicrotask()
+    else if (inbox.nextAfter(this.#cursor.position) !== undefined) this.#waitForLog()
+  }
+
+  #wakeInMicrotask(): void {
+    void Promise.resolve().then(this.wake)
+  }
+
+  async #loadAndWake(block: Block): Promise<void> {
+    if (this.#isLoading) return
+    this.#isLoading = true
+    try {
+      this.#cursor.loaded(block, await this.#lookup.blocks.load(block))
+    } catch (error) {
+      this.#failure = { error }
+    }
+    this.#isLoading = false
+    this.wake()
+  }
+
+  // ------------------------------------------------------------------------------ the calls of `next` that wait
+
   async #waitForBatch(): Promise<Result> {
     while (this.#state !== 'ended') {
       const batch = this.#takeOrEnd()
       if (batch !== undefined) return { done: false, value: batch }
-      await new Promise<void>((resolve) => this.#wakeLater(resolve))
+      await new Promise<void>((resolve) => void this.#wait(resolve))
     }
     return DONE
   }
@@ -216,67 +277,5 @@ export class ChangeReader implements ChangeReading, PrefixReader {
       if (this.#waitingCalls === settled) this.#waitingCalls = undefined
     })
     return result
-  }
-
-  // ---------------------------------------------------------------------------------------------- waiting
-
-  /**
-   * Tells the waiting consumer to try again. There may still be nothing to read, because a wake that was requested for
-   * an earlier wait can arrive late.
-   */
-  readonly wake = (): void => {
-    const waiter = this.#waiter
-    this.#waiter = undefined
-    waiter?.()
-  }
-
-  readonly #forgetWaiter = (): void => {
-    this.#waiter = undefined
-  }
-
-  #wakeInMicrotask(): void {
-    void Promise.resolve().then(this.wake)
-  }
-
-  /** Calls `waiter` once, when there may be more to read. If that fails, the next read throws the error. */
-  #wakeLater(waiter: () => void): void {
-    this.#waiter = waiter
-    try {
-      if (this.#state === 'aborted') this.#wakeInMicrotask()
-      else if (this.#log.batchLimit.isFree) this.#wakeAtNextBatch()
-      else void this.#log.batchLimit.next().then(this.wake)
-    } catch (error) {
-      this.#failure = { error }
-      this.#wakeInMicrotask()
-    }
-  }
-
-  /**
-   * May wake the consumer in a microtask, so call it only while `batchLimit` is free. The consumer would otherwise hit
-   * the limit again and ask for another wake, in an endless chain of microtasks that blocks the event loop.
-   */
-  #wakeAtNextBatch(): void {
-    const { position } = this.#cursor
-    // The dispatcher has dropped this reader, so it goes on reading from the log.
-    if (this.#inbox?.isFollowed === false) return this.#wakeInMicrotask()
-    // The inbox is empty, and the dispatcher wakes the reader at the next match.
-    if (this.#inbox !== undefined && this.#inbox.nextAfter(position) === undefined) return
-
-    const blockCursor = this.#cursor.enterBlock()
-    if (blockCursor !== undefined) void this.#loadAndWake(blockCursor.block)
-    else if (this.#prefix === '' || position < this.#log.range.newest) this.#log.listeners.add(this.wake)
-    else this.#inbox ??= this.#log.dispatcher.join(this.#prefix, this)
-  }
-
-  async #loadAndWake(block: Block): Promise<void> {
-    if (this.#isLoading) return
-    this.#isLoading = true
-    try {
-      this.#cursor.loaded(block, await this.#log.load(block))
-    } catch (error) {
-      this.#failure = { error }
-    }
-    this.#isLoading = false
-    this.wake()
   }
 }

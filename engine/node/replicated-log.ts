@@ -69,7 +69,7 @@ export interface ReplicatedLog {
    * The change log, which is the history that watches read. `lastChange` is the last revision that may have changed a
    * user's key. Absent when no plugin reads the change log.
    */
-  readonly changeLog?: { readonly lastChange: number } | undefined
+  readonly changeLog?: { readonly head: { readonly lastChange: number } } | undefined
   nowMs(): number
   /**
    * Proposes one command. `encode` writes the command at the end of the entry that is being collected. Once this node

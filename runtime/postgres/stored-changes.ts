@@ -185,7 +185,7 @@ export class StoredChanges {
       const row = await this.#blockWith(gap.through, seen)
       // The gap has changed during the query, for example because the process has loaded another snapshot.
       if (changeLog.gap !== gap) continue
-      if (row !== undefined && isSkip(row.block)) changeLog.noteSkip(row.block.after, row.block.revision)
+      if (row !== undefined && isSkip(row.block)) changeLog.head.noteSkip(row.block.after, row.block.revision)
       if (row === undefined) changeLog.giveUpGap()
       else await changeLog.fill(gap, row.block, row.bytes)
     }

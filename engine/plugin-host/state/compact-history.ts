@@ -65,7 +65,7 @@ export async function compactHistory(
   // Compact no further than the last change to the application's keys. Suppose that this change has revision 90, and
   // the store is at 100. A watch that has seen 90 is up to date. But if the history were compacted through 100, the
   // watch would seem to have missed the revisions 91 to 100.
-  const through = Math.min(revision, log.changeLog?.lastChange ?? newest)
+  const through = Math.min(revision, log.changeLog?.head.lastChange ?? newest)
   checkVersions(await log.memberStates(deadline))
   // Raising the revision twice does no harm, so an attempt with an unknown outcome is retried too. `RIGHTS_CHANGED`
   // means that permissions changed after the caller was checked, and the next attempt checks the caller again.

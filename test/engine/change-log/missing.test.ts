@@ -285,7 +285,7 @@ test('pieces of different blocks are never joined', async () => {
 test('a member that cannot read its history is passed over, and does not stop the node that asks', async (t) => {
   const node = await member(130, 70)
   const [leader, second] = [await member(800, 90), await member(800, 90)]
-  t.mock.method(leader.log, 'load', () => Promise.reject(new ConcordError('STORAGE_FAILED', 'EIO')))
+  t.mock.method(leader.log, 'blockWith', () => Promise.reject(new ConcordError('STORAGE_FAILED', 'EIO')))
   install(node, leader)
   await untilDone(asking(node, { leader, second }), node)
   assert.deepEqual(await node.revisions(0), upTo(800))

@@ -49,7 +49,11 @@ export const changeMutants: readonly Mutant[] = [
     name: 'drops blocks without reporting that their changes are gone',
     needs,
     edits: [
-      inLog('throw compacted(after, location.keptAfter)', 'return this.requestBlock(location.keptAfter, 0)'),
+      {
+        file: 'engine/change-log/lookup.ts',
+        find: 'throw compacted(after, location.keptAfter)',
+        put: 'return this.requestBlock(location.keptAfter, 0)',
+      },
     ],
   },
   {

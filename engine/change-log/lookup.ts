@@ -1,17 +1,29 @@
 /**
- * Looks backward from a revision through the blocks of the change log, for the changes of one key or for the last
- * batch. If it reaches changes that this node is still missing (the "gap"), it waits a while for them to be fetched.
+ * The read side of the change log: finds the block that a read needs. `requestBlock` serves readers, which go forward.
+ * `search` and `lastBatch` look backward. What they do depends on where a revision is (`KeptBlocks.locate`):
+ *
+ * | Location | Meaning                             | Forward     | Backward                     |
+ * |----------|-------------------------------------|-------------|------------------------------|
+ * | kept     | a block has it                      | reads it    | reads it                     |
+ * | missing  | it is in the gap, yet to be fetched | waits       | waits up to `SEARCH_WAIT_MS` |
+ * | dropped  | it is gone for good                 | `COMPACTED` | ends                         |
+ * | future   | it is not recorded yet              | waits       | finds nothing                |
  *
  * Blocks can be fetched, dropped or compacted during every `await`. So each step locates its block anew.
  */
 import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
 import { TimeSlice } from '../../core/base/time.ts'
-import { AbortError } from '../../core/errors.ts'
+import { AbortError, ConcordError } from '../../core/errors.ts'
 import { restoreMarkIn } from '../../core/machine/index.ts'
 import type { Clock } from '../ports.ts'
-import type { NodeChangeLog } from './change-log.ts'
-import { checkRevision } from './errors.ts'
+import { BatchLimit } from './batch-limit.ts'
+import type { Block } from './block.ts'
+import type { Compaction } from './compaction.ts'
+import { DecodedBlocks } from './decoded-blocks.ts'
+import { checkRevision, compacted } from './errors.ts'
+import type { Head } from './head.ts'
 import type { ChangeGap, KeptBlocks } from './kept-blocks.ts'
+import { Listeners } from './listeners.ts'
 import { changesOfKey, lastBatchIn } from './search.ts'
 import type { ChangeSearch, FoundChanges, LastBatch } from './types.ts'
 
@@ -24,53 +36,87 @@ const SEARCH_SLICE_MS = 2
 const SEARCH_WAIT_MS = 2000
 const NO_BYTES = Buffer.alloc(0)
 
-export class LookBack {
-  readonly #log: NodeChangeLog
-  readonly #blocks: KeptBlocks
+export class Lookup {
+  readonly blocks: KeptBlocks
+  readonly head: Head
+  readonly compaction: Compaction
+  readonly batchLimit: BatchLimit
+  /** Keeps the batches of a few blocks in decoded form, so that readers can share them. */
+  readonly decoded = new DecodedBlocks()
+  readonly listeners = new Listeners()
+  /** A reader is in this set from its first read to its end, so that a compaction can wait for it. */
+  readonly openReaders = new Set<{ readonly position: number }>()
+  /** PostgreSQL has the missing changes after this revision. See `NodeChangeLog.offerMissing`. */
+  fetchableAfter: number | undefined
   readonly #clock: Clock
+  #stoppedError: ConcordError | undefined
   /**
    * When searches stop waiting for the next block of `gap`. Each fetched block leaves a new, smaller gap, which gets a
    * new deadline. So searches keep waiting as long as blocks keep arriving.
    */
   #deadline: { readonly gap: ChangeGap; readonly atMs: number } | undefined
 
-  constructor(log: NodeChangeLog, blocks: KeptBlocks, clock: Clock) {
-    this.#log = log
-    this.#blocks = blocks
+  constructor(blocks: KeptBlocks, head: Head, compaction: Compaction, clock: Clock) {
+    this.blocks = blocks
+    this.head = head
+    this.compaction = compaction
+    this.batchLimit = new BatchLimit(clock)
     this.#clock = clock
+  }
+
+  /** The changes after this revision can be read, if necessary after they have been fetched. */
+  get oldest(): number {
+    const { oldest, gap } = this.blocks
+    const fetchableAfter = gap?.through === oldest ? this.fetchableAfter : undefined
+    return Math.max(Math.min(oldest, fetchableAfter ?? oldest), this.compaction.through)
+  }
+
+  /**
+   * Returns the block that a reader needs next, if it has read through the revision `after`. Returns undefined if the
+   * reader must wait: either it has read all changes, or the next ones are in the gap, and are hereby asked for.
+   *
+   * @param compactedThrough the reader may not get the changes up to this revision, even if they are not erased yet.
+   * @throws `COMPACTED`, `REVISION_UNKNOWN`, `STOPPED`
+   */
+  requestBlock(after: number, compactedThrough: number): Block | undefined {
+    this.#throwIfStopped()
+    if (after < compactedThrough) throw compacted(after, this.oldest)
+    this.head.throwIfSkipped(after)
+    const location = this.blocks.locate(after + 1)
+    if (location.kind === 'kept') return location.block
+    if (location.kind === 'dropped') throw compacted(after, location.keptAfter)
+    if (location.kind === 'missing') this.blocks.wantChangesAfter(after)
+    return undefined
   }
 
   /**
    * Finds the changes of one key in the block that contains the revision `through`. To go further back, the caller
    * calls again with the result's `after`. Resolves with undefined if the node has dropped or compacted that revision.
    */
-  async search(
-    { key, through: newest, signal }: ChangeSearch,
-    appliedRevision: number,
-  ): Promise<FoundChanges | undefined> {
+  async search({ key, through: newest, signal }: ChangeSearch): Promise<FoundChanges | undefined> {
     checkRevision('through', newest)
-    const through = Math.min(newest, appliedRevision)
+    const through = Math.min(newest, this.head.revision)
     const slice = new TimeSlice(this.#clock, SEARCH_SLICE_MS)
     for (;;) {
       await slice.next()
-      this.#log.throwIfStopped()
+      this.#throwIfStopped()
       if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
-      const location = this.#blocks.locate(through)
+      const location = this.blocks.locate(through)
       if (through === 0 || location.kind === 'future') return { batches: [], after: 0, searchedBytes: 0 }
       if (location.kind === 'dropped') return undefined
       if (location.kind === 'missing') {
         // Ask for the whole gap, not only for its next block. A fetch starts only at the node's periodic tick, so the
         // search would otherwise wait one tick for every block.
-        this.#blocks.wantChangesAfter(0)
+        this.blocks.wantChangesAfter(0)
         if (await this.#waitForBlock(location.gap, signal)) continue
         return { batches: [], after: location.gap.next.after, searchedBytes: 0, isMissing: true }
       }
 
       const { block } = location
-      const bytes = await this.#blocks.load(block)
+      const bytes = await this.blocks.load(block)
       if (bytes === undefined) return undefined
       const batchesOfKey = await changesOfKey(bytes, key, { after: block.after, through }, slice)
-      const after = Math.max(block.after, this.#log.compaction.through)
+      const after = Math.max(block.after, this.compaction.through)
       if (through <= after) return undefined
       const batches = batchesOfKey.filter(({ revision }) => revision > after)
       const result = { batches, after, searchedBytes: bytes.length }
@@ -82,10 +128,9 @@ export class LookBack {
 
   /** Goes back from block to block until one has a batch. If none has, returns the revision at which it had to stop. */
   async lastBatch(newest: number): Promise<LastBatch> {
-    const blocks = this.#blocks
-    const { compaction } = this.#log
+    const { blocks, compaction } = this
     while (blocks.gap !== undefined && newest < blocks.gap.through) {
-      this.#log.throwIfStopped()
+      this.#throwIfStopped()
       blocks.wantChangesAfter(newest - 1)
       if (!(await this.#waitForBlock(blocks.gap))) break
     }
@@ -123,13 +168,23 @@ export class LookBack {
     return new Promise((resolve) => {
       const done = (): void => {
         this.#clock.cancel(timer)
-        this.#log.listeners.remove(done)
+        this.listeners.remove(done)
         removeAbortListener(signal, done)
         resolve()
       }
       const timer = this.#clock.after(Math.ceil(limitMs), done, { keepAlive: false })
-      this.#log.listeners.add(done)
+      this.listeners.add(done)
       addAbortListener(signal, done)
     })
+  }
+
+  /** Makes all waiting and later reads fail with `STOPPED`. */
+  stop(): void {
+    this.#stoppedError ??= new ConcordError('STOPPED', 'the node has stopped')
+    this.listeners.wake()
+  }
+
+  #throwIfStopped(): void {
+    if (this.#stoppedError !== undefined) throw this.#stoppedError
   }
 }
