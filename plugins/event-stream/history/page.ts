@@ -9,6 +9,9 @@ export const PAGE_BYTES = 4 * 1024 * 1024
 
 type Call = Pick<OperationCall, 'afterReadHooks' | 'memory'>
 
+/** The fields that say where the page ends, and whether a kept version follows on from the logged changes. */
+type KeptEnding = { readonly ending: Partial<History>; readonly hasVersions: boolean }
+
 export class Page {
   readonly changes: HistoryChange[] = []
   readonly #call: Call
@@ -33,22 +36,26 @@ export class Page {
     return true
   }
 
-  /** Continues with the versions of `keep`, as `KeptKey.stretch` selects them. Returns the fields that say where the page ends. */
-  addKept(keptKey: KeptKey | undefined, through: Revision, expected: Revision | undefined): Partial<History> {
-    if (keptKey === undefined) return {}
+  /** Continues with the versions of `keep`, as `KeptKey.stretch` selects them. */
+  addKept(keptKey: KeptKey | undefined, through: Revision, expected: Revision | undefined): KeptEnding {
+    if (keptKey === undefined) return { ending: {}, hasVersions: false }
     const { versions, beforeGap } = keptKey.stretch(through, expected)
     const gap = beforeGap === undefined ? {} : { beforeGap }
-    let reach: Partial<History> = {}
+    let reach: Pick<History, 'oldest'> | undefined
     for (const version of versions) {
       const { revision, change, uncompressedBytes } = version
       const read = (): unknown => keptKey.value(version)
-      if (change === undefined)
-        return { ...reach, ...this.earliest(revision, read, uncompressedBytes), ...gap }
+      if (change === undefined) {
+        const value = this.earliest(revision, read, uncompressedBytes)
+        const hasVersions = reach !== undefined || value.earliest !== undefined
+        return { ending: { ...reach, ...value, ...gap }, hasVersions }
+      }
       const { previousRevision, seenAfter: _, ...facts } = change
-      if (!this.add({ ...facts, revision }, read, uncompressedBytes)) return { ...reach, next: revision + 1 }
+      const isAdded = this.add({ ...facts, revision }, read, uncompressedBytes)
+      if (!isAdded) return { ending: { ...reach, next: revision + 1 }, hasVersions: true }
       reach = { oldest: previousRevision || revision - 1 }
     }
-    return { ...reach, ...gap }
+    return { ending: { ...reach, ...gap }, hasVersions: reach !== undefined }
   }
 
   earliest(revision: Revision, read: () => unknown, bytes: number): Pick<History, 'earliest'> {
