@@ -2,12 +2,10 @@
  * Picks the changes that one watch has selected from one batch of the change log. A batch can be large, so the work
  * pauses whenever the watch's budget refuses the time or the memory for the next change.
  */
-import type { Change, ChangeBatch, LoggedChange } from '../../engine/plugin.ts'
-import type { Matches } from './equal-selections.ts'
+import type { Change, ChangeBatch, LoggedChange, ResultMemory, Revision } from '../../engine/plugin.ts'
 import type { BatchSize } from './errors.ts'
 import type { WatchBatch, WatchedChange } from './methods.ts'
-import type { SelectedReadingOptions } from './selected-reading.ts'
-import type { Match } from './selection.ts'
+import type { Match, Selected } from './selection.ts'
 import type { WatchBudget } from './watch-budget.ts'
 
 /**
@@ -16,19 +14,30 @@ import type { WatchBudget } from './watch-budget.ts'
  */
 const MAX_UNCOMPRESSED_BYTES = 256 * 1024 * 1024
 
+export interface SelectionOptions {
+  readonly selected: Selected
+  /** Whether each change also carries the value that the key had before. */
+  readonly previous: boolean
+  readonly maxBatchBytes: number
+  readonly memory: ResultMemory
+  /** Creates the error for a batch whose selected values are too large. */
+  readonly tooLarge: (revision: Revision, size: BatchSize) => Error
+}
+
 export class BatchSelection {
   readonly batch: ChangeBatch
-  readonly #options: SelectedReadingOptions
+  readonly #options: SelectionOptions
   readonly #budget: WatchBudget
-  readonly #sharedMatches: Matches | undefined
+  readonly #sharedMatches: SharedMatches | undefined
   readonly #selectedChanges: WatchedChange[] = []
+  /** The change at which `advance` continues. The changes before it have been matched and counted. */
   #nextIndex = 0
   /** The size of the values selected so far, as they are stored. */
   #storedBytes = 0
   #uncompressedBytes = 0
 
   /** @param matches lets watches with the same selection match each key only once between them. */
-  constructor(batch: ChangeBatch, options: SelectedReadingOptions, budget: WatchBudget, matches?: Matches) {
+  constructor(batch: ChangeBatch, options: SelectionOptions, budget: WatchBudget, matches?: SharedMatches) {
     this.batch = batch
     this.#options = options
     this.#budget = budget
@@ -38,14 +47,16 @@ export class BatchSelection {
   /** Continues until the end of the batch, or until the budget demands a pause. */
   advance(): 'done' | 'paused' {
     const { changes } = this.batch
+    const { selected } = this.#options
+    const shared = this.#sharedMatches
     if (this.#budget.isWaitingForRoom) return 'paused'
     for (; this.#nextIndex < changes.length; this.#nextIndex++) {
       // The first change of a batch needs no check of the time, because the change log already limits the number of
       // batches in a turn. That is not enough for a regular expression, which may be slow even for one key.
-      const needsTime = this.#nextIndex > 0 || this.#options.selected.hasRegex
+      const needsTime = this.#nextIndex > 0 || selected.hasRegex
       if (needsTime && !this.#budget.requestTime()) return 'paused'
       const change = changes[this.#nextIndex]!
-      const match = this.#match(change, this.#nextIndex)
+      const match = shared ? shared.matchOnce(selected, change, this.#nextIndex) : selected.match(change)
       if (match === undefined) continue
       if (!this.#budget.requestRoom(this.#uncompressedBytesOf(change))) return 'paused'
       this.#add(change, match)
@@ -66,19 +77,11 @@ export class BatchSelection {
    * Is the same object for all watches with the same result. If the result has all changes of the batch, without
    * previous values or names of selections, that is the batch itself. Otherwise it is the shared matches, if any.
    */
-  get contentId(): ChangeBatch | Matches | undefined {
+  get contentId(): object | undefined {
     const changes = this.#selectedChanges
     const hasAllChanges = changes.length === this.batch.changes.length
     const hasExtras = this.#options.previous || changes[0]?.selections !== undefined
     return hasAllChanges && !hasExtras ? this.batch : this.#sharedMatches
-  }
-
-  #match(change: LoggedChange, index: number): Match | undefined {
-    const matches = this.#sharedMatches
-    if (matches === undefined) return this.#options.selected.match(change)
-    // The first watch to reach a change adds its match for the others.
-    if (matches.length === index) matches.push(this.#options.selected.match(change))
-    return matches[index]
   }
 
   #add(change: LoggedChange, match: Match): void {
@@ -106,6 +109,16 @@ export class BatchSelection {
   }
 }
 
+/** Matches each change of one batch only once, however many equal watches ask. Each asks in order. */
+export class SharedMatches {
+  readonly #matches: (Match | undefined)[] = []
+
+  matchOnce(selected: Selected, change: LoggedChange, index: number): Match | undefined {
+    if (index === this.#matches.length) this.#matches.push(selected.match(change))
+    return this.#matches[index]
+  }
+}
+
 type Writable<T> = { -readonly [Name in keyof T]: T[Name] }
 
 /** Converts a change to the format that a watch delivers. `memory` counts the values. */
@@ -113,7 +126,7 @@ function watchedChangeOf(
   change: Change,
   clusterTime: number,
   { selections }: Match,
-  { previous: withPrevious, memory }: SelectedReadingOptions,
+  { previous: withPrevious, memory }: SelectionOptions,
 ): WatchedChange {
   const { type, key, revision, createRevision, version, expiresAt, actor, requestId, trace } = change
   const result: Writable<WatchedChange> =

@@ -12,7 +12,8 @@
  * subscriber's side is in selected-reading.ts.
  */
 import type { ChangeBatch, ChangeReading, Clock, Context, Revision } from '../../engine/plugin.ts'
-import type { Match, Selected } from './selection.ts'
+import { SharedMatches } from './batch-selection.ts'
+import type { Selected } from './selection.ts'
 import { SharedTimeSlice } from './shared-time-slice.ts'
 
 /**
@@ -21,16 +22,10 @@ import { SharedTimeSlice } from './shared-time-slice.ts'
  */
 const OFFERS_PER_CHECK = 256
 
-/**
- * The results of matching a batch: one item for each change that has been examined so far, in the order of the changes.
- * The item is undefined if the change is not selected.
- */
-export type Matches = (Match | undefined)[]
-
 /** A watch that gets its batches from the shared reader. */
 export interface Subscriber {
-  /** @param matches the same list for all subscribers. It begins empty, and whoever examines a change adds to it. */
-  offer(batch: ChangeBatch, matches: Matches): void
+  /** @param matches the same object for all subscribers. */
+  offer(batch: ChangeBatch, matches: SharedMatches): void
   /** The shared reader has failed. The subscriber must unsubscribe, and continue with a reader of its own. */
   readAlone(): void
 }
@@ -115,7 +110,7 @@ export class EqualWatches {
     while (this.#reading === reading) {
       const batch = this.#take(reading)
       if (batch === undefined) return this.#wait(reading)
-      const matches: Matches = []
+      const matches = new SharedMatches()
       this.#offeredThrough = batch.revision - 1
       for (const subscriber of this.#subscribers) subscriber.offer(batch, matches)
       this.#offeredThrough = undefined

@@ -8,64 +8,59 @@
  * its own reader and subscribes to the shared reader. If it is not waiting when the next batch is offered, it opens a
  * reader of its own again. So a slow watch never holds up the others.
  *
- * `BatchSelection` picks the changes from each batch. It may pause in the middle, if the `WatchBudget` is used up.
+ * `BatchSelection` picks the changes from each batch. It may pause in the middle, if the `WatchBudget` is used up. Such
+ * an unfinished batch always comes before the next one from the source, whichever source that is.
  *
  * The class is a `BufferedIterator`: besides `next`, it has `take`, which returns a ready result without a promise, and
  * `whenMore`, which calls back when `take` is worth trying again.
  */
-import type {
-  BufferedIterator,
-  ChangeBatch,
-  ChangeReading,
-  Clock,
-  ResultMemory,
-  Revision,
-} from '../../engine/plugin.ts'
-import { BatchSelection } from './batch-selection.ts'
-import type { EqualWatches, Matches, Subscriber } from './equal-selections.ts'
-import type { BatchSize } from './errors.ts'
+import type { BufferedIterator, ChangeBatch, ChangeReading, Clock, Revision } from '../../engine/plugin.ts'
+import { Waiter } from '../../engine/helpers/waiter.ts'
+import { BatchSelection, type SelectionOptions, type SharedMatches } from './batch-selection.ts'
+import type { EqualWatches, Subscriber } from './equal-selections.ts'
 import type { WatchBatch } from './methods.ts'
-import type { Selected } from './selection.ts'
 import { type Failure, WatchBudget } from './watch-budget.ts'
 
 type Result = IteratorResult<WatchBatch, undefined>
 
-export interface SelectedReadingOptions {
-  readonly selected: Selected
+export interface SelectedReadingOptions extends SelectionOptions {
   /** The group of equal watches to which this watch belongs. They have the same selection and the same `previous`. */
   readonly equals: EqualWatches
   readonly signal: AbortSignal
-  /** Whether each change also carries the value that the key had before. */
-  readonly previous: boolean
-  readonly maxBatchBytes: number
   readonly clock: Clock
-  readonly memory: ResultMemory
-  /** Creates the error for a batch whose selected values are too large. */
-  readonly tooLarge: (revision: Revision, size: BatchSize) => Error
 }
+
+/**
+ * Where the next batch comes from. A watch begins with a reader of its own.
+ *
+ * | From   | To     | When                                                                           |
+ * |--------|--------|--------------------------------------------------------------------------------|
+ * | own    | shared | `whenMore` finds that the watch has caught up, and has an equal watch          |
+ * | shared | own    | the watch is not waiting for an offer, uses `next`, or the shared reader fails |
+ * | any    | closed | `return`                                                                       |
+ */
+type Source =
+  | { readonly kind: 'own'; readonly reader: ChangeReading }
+  | { readonly kind: 'shared' | 'closed'; receivedThrough: Revision }
 
 export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber {
   readonly #options: SelectedReadingOptions
   readonly #budget: WatchBudget
-  /** Undefined while the watch uses the shared reader, or if opening a reader has failed. */
-  #ownReader: ChangeReading | undefined
-  /** Without a reader of its own, the watch needs only the batches after this revision. */
-  #receivedThrough: Revision
-  /** The callback of `whenMore`, while the watch waits for a batch from the shared reader. It is called once. */
-  #waiter: (() => void) | undefined
+  /** The consumer, while it waits for a batch from the shared reader. */
+  readonly #waiter = new Waiter()
+  #source: Source
   /** The batch that has been received but not fully matched. */
   #unfinished: BatchSelection | undefined
-  /** An error that occurred outside a read. The next read throws it. */
+  /** An error from opening a reader, or from waiting for memory. The next read throws it. */
   #failure: Failure | undefined
-  #isClosed = false
-  /** Identifies the content of the last result, so that the node encodes it only once for all watches with this id. */
+  /** Part of `BufferedIterator`: the node encodes the last result only once for all watches that have the same id. */
   contentId: object | undefined
 
   constructor(after: Revision, options: SelectedReadingOptions) {
+    const { equals, signal, clock, memory, selected } = options
     this.#options = options
-    this.#ownReader = options.equals.read(after, options.signal)
-    this.#receivedThrough = after
-    this.#budget = new WatchBudget(options, (failure) => (this.#failure = failure))
+    this.#source = { kind: 'own', reader: equals.read(after, signal) }
+    this.#budget = new WatchBudget(clock, memory, selected.hasRegex, (failure) => (this.#failure = failure))
   }
 
   [Symbol.asyncIterator](): this {
@@ -75,7 +70,7 @@ export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber
   /** All selected changes up to this revision have been returned. */
   get position(): Revision {
     if (this.#unfinished !== undefined) return this.#unfinished.batch.revision - 1
-    return this.#ownReader?.position ?? this.#sharedPosition
+    return this.#sourcePosition
   }
 
   take(): WatchBatch | undefined {
@@ -96,23 +91,21 @@ export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber
 
   whenMore(fn: () => void): (() => void) | undefined {
     this.#releaseLastResult()
-    if (this.#isClosed) return undefined
+    const source = this.#source
+    if (source.kind === 'closed') return undefined
     if (this.#unfinished !== undefined) return this.#budget.whenResumable(fn)
-    const ownReader = this.#ownReader
-    if (ownReader !== undefined) {
-      if (!this.#options.equals.subscribe(this, ownReader)) return ownReader.whenMore(fn)
-      this.#receivedThrough = ownReader.position
-      this.#ownReader = undefined
-      void ownReader.return?.()
+    if (source.kind === 'own') {
+      if (!this.#options.equals.subscribe(this, source.reader)) return source.reader.whenMore(fn)
+      this.#source = { kind: 'shared', receivedThrough: source.reader.position }
+      void source.reader.return?.()
     }
-    this.#waiter = fn
-    return this.#forgetWaiter
+    return this.#waiter.wait(fn)
   }
 
   /** Reads exactly one batch of the change log. If none of its changes is selected, the result has no changes. */
   async next(): Promise<Result> {
     this.#releaseLastResult()
-    if (this.#ownReader === undefined && !this.#isClosed) this.readAlone()
+    if (this.#source.kind === 'shared') this.readAlone()
     this.#throwIfFailed()
     if (this.#unfinished === undefined) {
       const nextOfLog = await this.#ownReader?.next()
@@ -132,11 +125,23 @@ export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber
   async return(): Promise<Result> {
     this.#unfinished = undefined
     this.#budget.release()
-    this.#receivedThrough = this.position
-    this.#isClosed = true
+    const ownReader = this.#ownReader
+    this.#source = { kind: 'closed', receivedThrough: this.#sourcePosition }
     this.#options.equals.unsubscribe(this)
-    await this.#ownReader?.return?.()
+    await ownReader?.return?.()
     return { done: true, value: undefined }
+  }
+
+  get #ownReader(): ChangeReading | undefined {
+    return this.#source.kind === 'own' ? this.#source.reader : undefined
+  }
+
+  /** The source has no further batch for this watch up to this revision. */
+  get #sourcePosition(): Revision {
+    const source = this.#source
+    if (source.kind === 'own') return source.reader.position
+    if (source.kind === 'closed' || this.#failure !== undefined) return source.receivedThrough
+    return Math.max(source.receivedThrough, this.#options.equals.position)
   }
 
   #finish(selection: BatchSelection): WatchBatch | undefined {
@@ -158,40 +163,28 @@ export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber
   // ---------------------------------------------------------------------------------------- the shared reader
 
   /** Receives a batch from the shared reader. A watch that is not waiting for it changes to a reader of its own. */
-  offer(batch: ChangeBatch, matches: Matches): void {
-    // The watch was ahead of the shared reader when it subscribed.
-    if (batch.revision <= this.#receivedThrough) return
-    if (this.#waiter === undefined) return this.readAlone()
-    this.#receivedThrough = batch.revision
+  offer(batch: ChangeBatch, matches: SharedMatches): void {
+    const source = this.#source
+    // The watch may have been ahead of the shared reader when it subscribed.
+    if (source.kind !== 'shared' || batch.revision <= source.receivedThrough) return
+    if (!this.#waiter.isWaiting) return this.readAlone()
+    source.receivedThrough = batch.revision
     this.#unfinished = new BatchSelection(batch, this.#options, this.#budget, matches)
-    this.#wake()
+    this.#waiter.wake()
   }
 
   /** Leaves the shared reader, and continues from the same position with a reader of its own. */
   readAlone(): void {
     const { equals, signal } = this.#options
-    this.#receivedThrough = this.#sharedPosition
+    const position = this.#sourcePosition
     try {
-      this.#ownReader = equals.fork(this.#receivedThrough, signal)
+      this.#source = { kind: 'own', reader: equals.fork(position, signal) }
     } catch (error) {
+      // The watch stays at this position, without a reader, until its next read throws the error.
+      this.#source = { kind: 'shared', receivedThrough: position }
       this.#failure = { error }
     }
     equals.unsubscribe(this)
-    this.#wake()
-  }
-
-  get #sharedPosition(): Revision {
-    if (this.#isClosed || this.#failure !== undefined) return this.#receivedThrough
-    return Math.max(this.#receivedThrough, this.#options.equals.position)
-  }
-
-  #wake(): void {
-    const waiter = this.#waiter
-    this.#waiter = undefined
-    waiter?.()
-  }
-
-  readonly #forgetWaiter = (): void => {
-    this.#waiter = undefined
+    this.#waiter.wake()
   }
 }

@@ -5,8 +5,7 @@
  * - There is no room. The values that all calls hold for their results must fit into the node's memory budget for
  *   reads.
  */
-import type { ResultMemory } from '../../engine/plugin.ts'
-import type { SelectedReadingOptions } from './selected-reading.ts'
+import type { Clock, ResultMemory } from '../../engine/plugin.ts'
 import { SharedTimeSlice } from './shared-time-slice.ts'
 
 /**
@@ -16,27 +15,35 @@ const CHANGES_PER_CHECK = 256
 
 export type Failure = { readonly error: unknown }
 
+/**
+ * The request for memory for the next change: none -> waiting -> granted -> none. It stays at `none` if there is room
+ * at once. `granted` lets the change that has waited go ahead without asking again. `ended` never rejects.
+ */
+type RoomRequest =
+  | { readonly state: 'none' | 'granted' }
+  | { readonly state: 'waiting'; readonly ended: Promise<void> }
+
 export class WatchBudget {
   readonly #slice: SharedTimeSlice
   readonly #memory: ResultMemory
   readonly #waitEnded: (failure?: Failure) => void
   readonly #changesPerCheck: number
   #changesUntilCheck: number
-  /** The room for the next change. The promise stands for a wait, and never rejects. */
-  #room: 'not-requested' | Promise<void> | 'granted' = 'not-requested'
+  #room: RoomRequest = { state: 'none' }
+  /** The memory that the values of the unfinished batch take, or else the values of the last result. */
   #heldBytes = 0
 
   /** @param waitEnded is called when a wait for room has ended, with the failure if there was one. */
-  constructor({ selected, clock, memory }: SelectedReadingOptions, waitEnded: (failure?: Failure) => void) {
+  constructor(clock: Clock, memory: ResultMemory, hasRegex: boolean, waitEnded: (failure?: Failure) => void) {
     this.#slice = SharedTimeSlice.of(clock)
     this.#memory = memory
     this.#waitEnded = waitEnded
-    this.#changesPerCheck = selected.hasRegex ? 1 : CHANGES_PER_CHECK
+    this.#changesPerCheck = hasRegex ? 1 : CHANGES_PER_CHECK
     this.#changesUntilCheck = this.#changesPerCheck
   }
 
   get isWaitingForRoom(): boolean {
-    return typeof this.#room !== 'string'
+    return this.#room.state === 'waiting'
   }
 
   /** Asks for the time to match one change. If that is refused, ask again after `whenResumable`. */
@@ -50,26 +57,29 @@ export class WatchBudget {
 
   /** Asks for room for the values of one change. If that is refused, ask again after `whenResumable`. */
   requestRoom(bytes: number): boolean {
-    const wait = this.#room === 'granted' ? undefined : this.#memory.wait(bytes)
-    this.#room = 'not-requested'
+    if (this.#room.state === 'granted') {
+      this.#room = { state: 'none' }
+      return true
+    }
+    const wait = this.#memory.wait(bytes)
     if (wait === undefined) return true
-    this.#room = wait.then(
-      () => this.#endWait(undefined),
-      (error: unknown) => this.#endWait({ error }),
+    const end = (failure?: Failure): void => {
+      this.#room = { state: 'granted' }
+      this.#waitEnded(failure)
+    }
+    const ended = wait.then(
+      () => end(),
+      (error: unknown) => end({ error }),
     )
+    this.#room = { state: 'waiting', ended }
     return false
-  }
-
-  #endWait(failure: Failure | undefined): void {
-    this.#room = 'granted'
-    this.#waitEnded(failure)
   }
 
   /** Calls `fn` when the wait for room ends, or else in the next turn. Returns a function that cancels this. */
   whenResumable(fn: () => void): () => void {
-    if (typeof this.#room === 'string') return this.#slice.whenRenewed(fn)
+    if (this.#room.state !== 'waiting') return this.#slice.whenRenewed(fn)
     let isWanted = true
-    void this.#room.then(() => isWanted && fn())
+    void this.#room.ended.then(() => isWanted && fn())
     return () => void (isWanted = false)
   }
 
