@@ -48,6 +48,11 @@ export class RequestCache {
     return dev === true || serverDistDir === undefined ? undefined : buildOf(serverDistDir)
   }
 
+  /** Whether `res.revalidate()` has sent this request, to have a page rendered again. */
+  get isOnDemand(): boolean {
+    return this.server['_requestHeaders']?.['x-prerender-revalidate'] === this.build!.revalidateSecret
+  }
+
   /**
    * The ticket with which the request stores its items. Without a ticket, nothing is stored. A request that has looked
    * nothing up uses the last ticket that this process had received when the request began.

@@ -83,7 +83,7 @@ export class SharedCache {
    * responds with 500. So page-cache.ts goes on serving such a shell, and asks only once for a new render. This set has
    * the keys for which it has asked, until a render succeeds. It cannot grow beyond the number of routes.
    */
-  readonly triedShells = new Set<string>()
+  readonly #triedShells = new Set<string>()
   readonly #connection: Connection
   /** The tickets that this process has received, in the order of their arrival. */
   readonly #tickets: { readonly arrivedAt: number; readonly ticket: string }[] = []
@@ -185,6 +185,17 @@ export class SharedCache {
       const all = [...tags, builtTag(build), builtTag(build, key)]
       return freshnessOf(store, this.#connection.name, all, { ticket: firstUse, wallMs: build.startedAt })
     })
+  }
+
+  /** Returns true only for the first caller that wants to render an expired shell, until `releaseShellRender`. */
+  claimShellRender(key: string): boolean {
+    if (this.#triedShells.has(key)) return false
+    this.#triedShells.add(key)
+    return true
+  }
+
+  releaseShellRender(key: string): void {
+    this.#triedShells.delete(key)
   }
 
   /**
