@@ -3,8 +3,8 @@ import '../../engine/helpers/supported-node.cts'
 import { invalidArgument } from '../../core/base/arguments.ts'
 import type { StoreSource } from './arguments.ts'
 import { type Callback, settle } from './session-callbacks.ts'
-import { isOfRequest } from './session-data.ts'
-import type { SessionLike, SessionRead } from './session-read.ts'
+import { type SessionLike, isOfRequest } from './session-data.ts'
+import type { SessionRead } from './session-origins.ts'
 import { type SessionStoreOptions, Sessions } from './sessions.ts'
 
 export type { SessionStoreOptions }
@@ -78,15 +78,16 @@ function cookieOptionsOf(session: SessionLike): CookieOptions | undefined {
  */
 export function sessionStore(db: StoreSource, options: SessionStoreOptions = {}): FastifySessionStore {
   const sessions = new Sessions(db, options)
+  const { origins } = sessions
   /** Set during the callback of `destroy`, where `regenerate()` before 11.2 saves its new session: a generator may repeat the id. */
   let replacedId: string | undefined
 
   async function set(id: string, session: SessionLike, generation?: string): Promise<undefined> {
     const cookieOptions = cookieOptionsOf(session)
-    if (cookieOptions?.[STORED_ID] === id && id !== replacedId) sessions.markStored(id, session)
-    sessions.markRead(session, cookieOptions?.[READ])
+    if (cookieOptions?.[STORED_ID] === id && id !== replacedId) origins.markStored(id, session)
+    origins.markRead(session, cookieOptions?.[READ])
     await sessions.setOrTouch(id, session, generation)
-    if (cookieOptions !== undefined && sessions.storedIdOf(session) === id) cookieOptions[STORED_ID] = id
+    if (cookieOptions !== undefined && origins.storedIdOf(session) === id) cookieOptions[STORED_ID] = id
   }
 
   const replacing =
@@ -103,7 +104,7 @@ export function sessionStore(db: StoreSource, options: SessionStoreOptions = {})
   return {
     get: <Session>(id: string, callback: Callback<Session>) =>
       settle(
-        sessions.get(id).then((data) => markCookie(id, data, data && sessions.readOf(data)) as Session),
+        sessions.get(id).then((data) => markCookie(id, data, data && origins.readOf(data)) as Session),
         callback,
       ),
     set: (id, session, callback) => settle(set(id, session), callback),
@@ -115,6 +116,6 @@ export function sessionStore(db: StoreSource, options: SessionStoreOptions = {})
         callback,
       ),
     destroy: (id, callback: Callback | undefined) =>
-      settle(sessions.destroy(id), callback && replacing(id, callback)),
+      settle(sessions.table.destroy(id), callback && replacing(id, callback)),
   }
 }

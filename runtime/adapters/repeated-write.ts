@@ -16,7 +16,7 @@ interface Written {
   readonly revision: Revision
 }
 
-interface PutRules {
+export interface PutRules {
   /** Makes the write as long as no earlier attempt can have taken effect. Default: a plain put. */
   readonly first?: (store: Store) => Promise<Written>
   /** Repeats the write if the key is absent. Default: a put, if nothing in the whole store has changed since the call. */

@@ -2,7 +2,29 @@
 import { isDeepStrictEqual } from 'node:util'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 import { systemPorts } from '../system/system-ports.ts'
-import type { SessionLike } from './session-read.ts'
+
+/** A session of either library, or its JSON form. */
+export interface SessionLike {
+  readonly cookie?: {
+    readonly maxAge?: unknown
+    readonly originalMaxAge?: number | null
+    /** `false`, like `null`, means that the cookie lasts until the browser closes. */
+    readonly expires?: Date | string | null | false
+  }
+  readonly save?: unknown
+}
+
+/** A session that is about to be written. */
+export interface Save {
+  readonly id: string
+  /** The result of `storedForm`. */
+  readonly data: SessionLike
+  /** The result of `ttlOf`, in seconds. */
+  readonly ttl: number
+}
+
+/** The whole lifetime of a cookie, in milliseconds. */
+export type MaxAge = number | 'until-browser-closes'
 
 /**
  * Copies a value as plain JSON data. The libraries' sessions and cookies are class instances, which the store refuses.
@@ -37,3 +59,18 @@ export function ttlOf({ cookie }: SessionLike, defaultTtl: number): number {
   else return defaultTtl
   return Number.isNaN(leftMs) ? defaultTtl : Math.min(leftMs / 1000, MAX_TTL_SECONDS)
 }
+
+export const maxAgeOf = ({ cookie }: SessionLike): MaxAge => cookie?.originalMaxAge ?? 'until-browser-closes'
+
+/** Lifetimes that differ by less count as equal. The libraries derive them from several readings of the clock. */
+export const DRIFT_MS = 500
+
+export function hasMaxAge(session: SessionLike, maxAge: MaxAge): boolean {
+  const actual = maxAgeOf(session)
+  if (actual === 'until-browser-closes' || maxAge === 'until-browser-closes') return actual === maxAge
+  return Math.abs(actual - maxAge) < DRIFT_MS
+}
+
+/** Whether two sessions in JSON form are equal apart from their cookies, also in the order of their fields. */
+export const hasSameData = (a: SessionLike, b: SessionLike): boolean =>
+  JSON.stringify({ ...a, cookie: undefined }) === JSON.stringify({ ...b, cookie: undefined })
