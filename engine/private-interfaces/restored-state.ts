@@ -11,3 +11,5 @@
  * `Symbol.for`, so that it is the same symbol if an application loads two copies of this package.
  */
 export const WAS_RESTORED = Symbol.for('concord.wasRestored')
+
+export const wasRestored = (space: object): boolean => Reflect.get(space, WAS_RESTORED) === true

@@ -36,6 +36,7 @@ import {
   valueKey,
 } from './records.ts'
 import { readTagHistory } from './tag-history.ts'
+import { SliceView } from './tag-invalidations.ts'
 import type { CacheList } from './types.ts'
 import { WIDE_VALUE, type WideValue, wideChangedAt, wideIdOf } from './wide-items.ts'
 
@@ -154,7 +155,7 @@ export class ItemReader {
   #readHistory(name: string, tags: readonly string[]): Read {
     const { state, ticket } = this.view()
     if (state === undefined || this.#budget.isOutdated) return { ticket }
-    return { ticket, value: readTagHistory(this.#ctx, state, name, tags) }
+    return { ticket, value: readTagHistory(new SliceView(this.#ctx, state), name, tags) }
   }
 
   async keys(call: Call, { name, prefix = '', after }: Input<'keys'>): Result<'keys'> {

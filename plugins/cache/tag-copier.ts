@@ -8,15 +8,20 @@
  * The copying uses plain writes, not new commands of the slice, so that a cluster with a history can be rolled back to
  * a release that lacks this feature. Several nodes may copy at once, so each write requires that its record is
  * unchanged.
+ *
+ * Three numbers say how far the copying has got. The slice's `serial` counts its invalidations, and tells which are new.
+ * The store's `revision` tells whether the slice has forgotten one too early. The `epoch` tells whether both still
+ * apply. For example, let the head have the serial 40 and the revision 100. A copy then takes the invalidations from 41
+ * on. If the slice has meanwhile forgotten those up to revision 120, the copy also raises each cache's floor to 120.
  */
 import { HISTORY_TAG, softSecondsIn } from '../../engine/helpers/cache-tags.ts'
 import { untraced } from '../../engine/helpers/untraced.ts'
 import { type Revision, type Value, sleep } from '../../engine/plugin.ts'
 import type { CacheContext } from './budget.ts'
-import { HEAD_KEY, type Head, floorOf } from './history-head.ts'
-import { STATE, STATE_KEY, type State } from './records.ts'
-import { type Bucket, EMPTY_BUCKET, ENTRY, type Entry, bucketKey, withEntries } from './tag-buckets.ts'
-import { type InvalidatedTag, TagInvalidations } from './tag-invalidations.ts'
+import { STATE_KEY, type State } from './records.ts'
+import { type Bucket, EMPTY_BUCKET, type Entry, bucketKey, packMoment, withEntries } from './tag-buckets.ts'
+import { HEAD_KEY, type Head, cacheFloorOf } from './tag-history.ts'
+import { type InvalidatedTag, SliceView } from './tag-invalidations.ts'
 
 /** The maximum number of caches with a history. If one more gets a history, the oldest history is dropped. */
 const MAX_CACHES = 64
@@ -81,48 +86,34 @@ export class TagCopier {
     if (state === undefined) return 'nothing-new'
     const head = local.get<Head>(HEAD_KEY)
     const headRevision = local.revision(HEAD_KEY)
-    const recorded = new TagInvalidations(this.#ctx)
-    const newTags = recorded.tagsAfter(this.#scannedThrough(state, head, headRevision))
-    if (newTags.length === 0 && areFloorsCurrent(head, state)) {
-      this.#emptyScan = { headRevision, serial: state[STATE.serial] }
+    const slice = new SliceView(this.#ctx, state)
+    const isSameEpoch = head?.epoch === slice.epoch
+    const emptyScan = this.#emptyScan?.headRevision === headRevision ? this.#emptyScan : undefined
+    // In a new epoch, the copying begins again.
+    const newTags = slice.tagsAfter(isSameEpoch ? (emptyScan ?? head).serial : 0)
+    const hasLostNothing = isSameEpoch && slice.forgottenThrough <= head.revision
+    if (newTags.length === 0 && hasLostNothing) {
+      this.#emptyScan = { headRevision, serial: slice.serial }
       return 'nothing-new'
     }
 
     const newCaches = newTags.filter(({ name, tag }) => tag === HISTORY_TAG && !head?.floors.has(name))
     // Earlier copies have skipped the invalidations of a new cache, so go through all that the slice still remembers.
-    const tags = newCaches.length > 0 ? recorded.tagsAfter(0) : newTags
-    const newNames = newCaches.map(({ name }) => name)
-    const nextHead = this.#nextHead(state, head, newNames)
+    const tags = newCaches.length > 0 ? slice.tagsAfter(0) : newTags
+    const nextHead = headAfterCopy(slice, head, newCaches)
     const entries = tags
       .filter((tag) => belongsInHistory(tag, nextHead))
-      .map(({ key }) => recorded.entryOf(key))
+      .flatMap(({ key }) => slice.entryAfter(key, 0) ?? [])
 
     if (!(await this.#addEntries(entries))) return 'conflict'
     return (await this.#replace(HEAD_KEY, headRevision, nextHead)) ? 'copied' : 'conflict'
-  }
-
-  /** Returns the serial number up to which there is nothing to copy. In a new epoch, the copying begins again. */
-  #scannedThrough(state: State, head: Head | undefined, headRevision: Revision): number {
-    if (head?.epoch !== state[STATE.epoch]) return 0
-    if (this.#emptyScan?.headRevision === headRevision) return this.#emptyScan.serial
-    return head.serial
-  }
-
-  #nextHead(state: State, head: Head | undefined, newNames: readonly string[]): Head {
-    const names = [...(head?.floors.keys() ?? []), ...newNames].slice(-MAX_CACHES)
-    return {
-      epoch: state[STATE.epoch],
-      serial: state[STATE.serial],
-      revision: this.#ctx.space.local.storeRevision(),
-      floors: new Map(names.map((name) => [name, floorOf(this.#ctx, state, head, name)])),
-    }
   }
 
   /** Writes entries into their buckets. Resolves with false if another node has changed one of those buckets first. */
   async #addEntries(added: readonly Entry[]): Promise<boolean> {
     const { local } = this.#ctx.space
     const { quotaBytes } = local.memory().store
-    const byBucket = Map.groupBy(added, (entry) => bucketKey(entry[ENTRY.hash]))
+    const byBucket = Map.groupBy(added, (entry) => bucketKey(entry.hash))
     const writes = [...byBucket].map(async ([key, entries]) => {
       const bucket = withEntries(local.get<Bucket>(key) ?? EMPTY_BUCKET, entries, quotaBytes)
       return bucket === undefined || this.#replace(key, local.revision(key), bucket)
@@ -138,9 +129,12 @@ export class TagCopier {
   }
 }
 
-/** Whether the epoch is the same, and the slice has forgotten only invalidations that were copied. */
-const areFloorsCurrent = (head: Head | undefined, state: State): boolean =>
-  head?.epoch === state[STATE.epoch] && state[STATE.tagFloor] <= head.revision
+/** Returns the head that says that all of `slice` is copied. Its floors cover what was lost since the old `head`. */
+function headAfterCopy(slice: SliceView, head: Head | undefined, newCaches: readonly InvalidatedTag[]): Head {
+  const names = [...(head?.floors.keys() ?? []), ...newCaches.map(({ name }) => name)].slice(-MAX_CACHES)
+  const floors = new Map(names.map((name) => [name, packMoment(cacheFloorOf(slice, head, name))]))
+  return { epoch: slice.epoch, serial: slice.serial, revision: slice.space.local.storeRevision(), floors }
+}
 
 /** Whether the cache has a history, and the tag is neither `HISTORY_TAG` nor the marker of a soft invalidation. */
 const belongsInHistory = ({ name, tag }: InvalidatedTag, head: Head): boolean =>

@@ -14,83 +14,87 @@
  * rises to 70. Each tag that hashes to this bucket, but is not found in it, now counts as invalidated at 70. That may
  * cause a needless reload, but does not hide an invalidation.
  *
- * The history is stored in the plugin's private keys. `history` has the `Head` (history-head.ts), and each `h/NUMBER`
- * has a `Bucket` of the table, which all caches share.
+ * Invariant: for a cache that keeps a history, each invalidation of a tag is in at least one of these places:
+ *
+ *   the slice            until the slice forgets it
+ *   the tag's bucket     from its copy until the bucket drops it
+ *   the bucket's floor   if the bucket has dropped it
+ *   the cache's floor    if it may have been lost before its copy (`cacheFloorOf`)
  */
 import { EVERY_TAG, type KnownInvalidations } from '../../engine/helpers/cache-tags.ts'
-import type { CacheContext } from './budget.ts'
-import { HEAD_KEY, type Head, floorOf, wallMsOf } from './history-head.ts'
-import { type Records, type State, invalidationKey } from './records.ts'
-import {
-  type Bucket,
-  EMPTY_BUCKET,
-  ENTRY,
-  type Entry,
-  type Moment,
-  NEVER,
-  bucketKey,
-  entriesIn,
-  hashOf,
-  later,
-} from './tag-buckets.ts'
-import { TagInvalidations } from './tag-invalidations.ts'
+import { wasRestored } from '../../engine/private-interfaces/restored-state.ts'
+import type { Revision } from '../../engine/plugin.ts'
+import { invalidationKey } from './records.ts'
+import type { Bucket, Entry, Moment, StoredMoment } from './tag-buckets.ts'
+import { EMPTY_BUCKET, NEVER, bucketKey, entriesIn, hashOf, later, unpackMoment } from './tag-buckets.ts'
+import type { SliceView } from './tag-invalidations.ts'
 
-interface TagLookup {
-  /** The tag's last invalidation, if one is known. */
-  readonly entry: Entry | undefined
-  /** Covers an entry of the tag that its bucket may have dropped. */
-  readonly floor: Moment
+export const HEAD_KEY = 'history'
+/**
+ * This key is present if a cache has asked for a history, but the slice did not apply that invalidation. It is then
+ * recorded nowhere, so a history that begins later must begin with a floor.
+ */
+export const MISSED_KEY = 'missed'
+
+/** The record under `HEAD_KEY`, which says how far the copying has got. It is a stored format. */
+export interface Head {
+  /** The slice's epoch at the last copy. If it has changed since, the history may have missed invalidations. */
+  readonly epoch: number
+  /** The slice's latest serial number at the last copy. The invalidations up to it have been copied. */
+  readonly serial: number
+  /** The store's revision at the last copy. */
+  readonly revision: Revision
+  /** The floor of each cache that keeps a history, by name. The oldest history comes first. */
+  readonly floors: ReadonlyMap<string, StoredMoment>
 }
 
 /**
  * Looks up when each of these tags was last invalidated. A tag with no known invalidation is left out of the result.
  * The result also has a floor, which covers the lost invalidations.
  *
- * @param state the slice's summary record, with its epoch and its latest serial number.
  * @param name the name of the cache.
  * @param tags the ids of the tags. An id is the tag itself, shortened if it is very long.
  */
-export function readTagHistory(
-  ctx: CacheContext,
-  state: State,
-  name: string,
-  tags: readonly string[],
-): KnownInvalidations {
-  const { local } = ctx.space
-  const nowMs = wallMsOf(ctx)
-  const cacheFloor = floorOf(ctx, state, local.get<Head>(HEAD_KEY), name)
-  const recorded = new TagInvalidations(ctx)
-  const everyTag = lookUp(local, recorded, invalidationKey(name, 'tag', EVERY_TAG))
-  const lookups = tags.map((tag) => lookUp(local, recorded, invalidationKey(name, 'tag', tag)))
-
+export function readTagHistory(slice: SliceView, name: string, tags: readonly string[]): KnownInvalidations {
+  const cacheFloor = cacheFloorOf(slice, slice.space.local.get<Head>(HEAD_KEY), name)
   // An invalidation of the reserved tag `EVERY_TAG` counts for all tags, just as a floor does.
-  const commonFloor = later(cacheFloor, everyTag.entry ?? everyTag.floor)
-  const floor = lookups.map((lookup) => lookup.floor).reduce(later, commonFloor)
-  const entries = lookups.map(({ entry }) => entry).filter((entry) => entry !== undefined)
-  return {
-    floor: { revision: floor[ENTRY.revision], wallMs: floor[ENTRY.wallMs], isSoft: false },
-    invalidations: entries.map((entry) => ({
-      revision: entry[ENTRY.revision],
-      wallMs: entry[ENTRY.wallMs],
-      isSoft: isSoftAt(entry, nowMs),
-    })),
-  }
+  const everyTag = lookUp(slice, name, EVERY_TAG)
+  const lookups = tags.map((tag) => lookUp(slice, name, tag))
+  const floor = lookups.filter((lookup) => !isEntry(lookup)).reduce(later, later(cacheFloor, everyTag))
+  const invalidations = lookups.filter(isEntry).map(({ revision, wallMs, softSeconds }) => {
+    const isSoft = softSeconds > 0 && slice.nowMs < wallMs + softSeconds * 1000
+    return { revision, wallMs, isSoft }
+  })
+  return { floor: { ...floor, isSoft: false }, invalidations }
 }
 
-/** @param key the key under which the slice records the tag's invalidation. */
-function lookUp(records: Records, recorded: TagInvalidations, key: string): TagLookup {
+/** Returns the tag's last invalidation if one is known, and otherwise the floor of the tag's bucket. */
+function lookUp(slice: SliceView, name: string, tag: string): Entry | Moment {
+  const key = invalidationKey(name, 'tag', tag)
   const tagHash = hashOf(key)
-  const bucket = records.get<Bucket>(bucketKey(tagHash)) ?? EMPTY_BUCKET
-  const [copiedEntry] = entriesIn(bucket, tagHash)
-  const copiedThrough = (copiedEntry ?? bucket.floor)[ENTRY.revision]
-  const awaitsCopy = recorded.revisionOf(key) > copiedThrough
-  if (awaitsCopy) return { entry: recorded.entryOf(key), floor: NEVER }
-  if (copiedEntry !== undefined) return { entry: copiedEntry, floor: NEVER }
-  return { entry: undefined, floor: bucket.floor }
+  const bucket = slice.space.local.get<Bucket>(bucketKey(tagHash)) ?? EMPTY_BUCKET
+  const copied = entriesIn(bucket, tagHash)[0] ?? unpackMoment(bucket.floor)
+  return slice.entryAfter(key, copied.revision) ?? copied
 }
 
-/** Whether the values that this invalidation has outdated may still be served as stale. */
-function isSoftAt(entry: Entry, nowMs: number): boolean {
-  const softMs = entry[ENTRY.softSeconds] * 1000
-  return softMs > 0 && nowMs < entry[ENTRY.wallMs] + softMs
+const isEntry = (lookup: Entry | Moment): lookup is Entry => 'hash' in lookup
+
+/** Returns the stored floor of a cache, raised if invalidations may have been lost since it was stored. */
+export function cacheFloorOf(slice: SliceView, head: Head | undefined, name: string): Moment {
+  const { space, epoch, forgottenThrough } = slice
+  const storedFloor = head?.floors.get(name)
+  const hasHistory = head !== undefined && storedFloor !== undefined
+  let floor = hasHistory ? unpackMoment(storedFloor) : NEVER
+
+  // Loss 1: what came before this epoch. A cache without a history may have had one before a backup was restored.
+  const hasLostPast = hasHistory
+    ? head.epoch !== epoch
+    : wasRestored(space) || space.local.revision(MISSED_KEY) > 0
+  if (hasLostPast) floor = later(floor, { revision: 0, wallMs: epoch })
+
+  // Loss 2: what the slice has forgotten before it was copied. Its time is unknown, so use the current time.
+  const copiedThrough = hasHistory ? head.revision : 0
+  if (forgottenThrough > copiedThrough)
+    floor = later(floor, { revision: forgottenThrough, wallMs: slice.nowMs })
+  return floor
 }
