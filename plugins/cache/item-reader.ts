@@ -7,13 +7,20 @@
  *
  * Each answer to `get` has a ticket, which names the store's current revision. After a miss, the caller loads the value
  * and passes the ticket to its set. That set is refused if the key was invalidated meanwhile.
+ *
+ * The cache is not always available. The first matching row says what `get` answers:
+ *
+ *   condition                                        cause                                  items   ticket
+ *   `budget.isActive` is false                       no command yet, or the slice retired   none    `NO_TICKET`
+ *   `View.state` is undefined                        an invalidation was missed             none    `NO_TICKET`
+ *   `budget.isOutdated`                              PostgreSQL has lost writes             none    current
+ *   otherwise                                                                               served  current
  */
 import { HISTORY_KEY } from '../../engine/helpers/cache-tags.ts'
 import { whenCurrent } from '../../engine/private-interfaces/when-current.ts'
-import type { Counter, Revision } from '../../engine/plugin.ts'
+import type { Counter, OperationCall, Revision } from '../../engine/plugin.ts'
 import type { Budget, CacheContext } from './budget.ts'
 import { restoreBuffers } from './buffers.ts'
-import type { Call, Input, Result } from './items.ts'
 import { MAX_CACHED_TAGS } from './limits.ts'
 import {
   ITEM,
@@ -35,12 +42,18 @@ import {
   refOf,
   valueKey,
 } from './records.ts'
+import type { Answer, Command } from './slice.ts'
 import { readTagHistory } from './tag-history.ts'
 import { SliceView } from './tag-invalidations.ts'
-import type { CacheList } from './types.ts'
-import { WIDE_VALUE, type WideValue, wideChangedAt, wideIdOf } from './wide-items.ts'
+import type { CacheList, CacheOperations } from './types.ts'
+import { type WideValue, wideIdOf } from './wide-items.ts'
 
+export type Call<Service = unknown> = OperationCall<Service, Command, Answer>
+export type Input<N extends keyof CacheOperations> = Parameters<CacheOperations[N]>[0]
+export type Result<N extends keyof CacheOperations> = ReturnType<CacheOperations[N]>
 type Read = Awaited<Result<'get'>>
+/** A large value may have to wait for memory once. The read then starts again, and serves what it finds. */
+type IfLarge = 'wait-for-memory' | 'serve'
 
 /** A page of `keys` ends after this many items, or once its keys and wide items exceed this total length. */
 const PAGE = { keys: 1000, length: 2 ** 18 } as const
@@ -57,8 +70,8 @@ interface Servable {
   readonly item: Item
   /** The key of the record that has its value. */
   readonly valueKey: string
-  /** The decoded tags and value of a wide item, which were read to check the tags. Absent for ordinary items. */
-  readonly wide?: WideValue
+  /** The value of a wide item, which was decoded to check its tags. Absent for ordinary items. */
+  readonly wide?: { readonly value: unknown }
 }
 
 /** The records that every read needs, decoded once for each revision of the store. */
@@ -84,13 +97,9 @@ export class ItemReader {
     this.#ctx = ctx
     this.#budget = budget
     this.#local = ctx.space.local
-    const labels = ['cache'] as const
-    this.#hits = ctx.metrics.counter({ name: 'hits', help: 'Reads at this node that found a value.', labels })
-    this.#misses = ctx.metrics.counter({
-      name: 'misses',
-      help: 'Reads at this node that found no value.',
-      labels,
-    })
+    const counter = (name: string, help: string) => ctx.metrics.counter({ name, help, labels: ['cache'] })
+    this.#hits = counter('hits', 'Reads at this node that found a value.')
+    this.#misses = counter('misses', 'Reads at this node that found no value.')
   }
 
   /**
@@ -103,26 +112,35 @@ export class ItemReader {
     return catchingUp.then(() => this.#read(call, input, 'wait-for-memory'))
   }
 
-  /** Reads at the current revision. A large value may have to wait for memory once, and the read then starts again. */
-  #read(call: Call, input: Input<'get'>, ifLarge: 'wait-for-memory' | 'serve'): Read | Promise<Read> {
+  /** Decides at the current revision which kind of answer the read gets. */
+  #read(call: Call, input: Input<'get'>, ifLarge: IfLarge): Read | Promise<Read> {
     const { name, key } = input
-    const id = idOf(key)
     const readTags = tagIds(input.tags)
     if (!this.#budget.isActive || readTags.length > MAX_CACHED_TAGS) return this.#bypass(name)
     if (key === HISTORY_KEY && readTags[0] === key) return this.#readHistory(name, readTags.slice(1))
+    return this.#readItem(call, input, readTags, ifLarge)
+  }
 
-    const smallValue = readTags.length === 0 ? this.#smallValue(name, id) : undefined
+  #readItem(
+    call: Call,
+    input: Input<'get'>,
+    tags: readonly string[],
+    ifLarge: IfLarge,
+  ): Read | Promise<Read> {
+    const { name, key } = input
+    const id = idOf(key)
+    const smallValue = tags.length === 0 ? this.#smallValue(name, id) : undefined
     if (smallValue !== undefined) return this.#hit(name, smallValue)
 
-    const match = this.find(name, key, readTags)
-    if (match === undefined) return this.#miss(name, id, readTags)
+    const match = this.find(name, key, tags)
+    if (match === undefined) return this.#miss(name, id, tags)
     const bytes = match.item[ITEM.bytes]
     const isLarge = bytes > SMALL_BYTES
     const memoryWait = isLarge && ifLarge === 'wait-for-memory' ? call.memory.wait(bytes) : undefined
     if (memoryWait !== undefined) return memoryWait.then(() => this.#read(call, input, 'serve'))
 
-    const value = match.wide === undefined ? this.#local.get(match.valueKey) : match.wide[WIDE_VALUE.value]
-    if (value === undefined) return this.#miss(name, id, readTags)
+    const value = match.wide === undefined ? this.#local.get(match.valueKey) : match.wide.value
+    if (value === undefined) return this.#miss(name, id, tags)
     restoreBuffers(value, match.item[ITEM.byteKinds])
     const hit = this.#hit(name, value)
     if (!isLarge) return hit
@@ -141,8 +159,7 @@ export class ItemReader {
     this.#misses.add(1, { cache: name })
     const { state, ticket } = this.view()
     if (state === undefined) return { ticket }
-    const floor = this.#floorOf(state, name, id)
-    return { ticket, changedAt: latestOf(this.#local, floor, invalidationsOf(name, id, readTags)) }
+    return { ticket, changedAt: this.#changedAt(state, name, id, readTags) }
   }
 
   /** Answers with a miss, without looking for the item. */
@@ -247,10 +264,11 @@ export class ItemReader {
     const { state } = this.view()
     const match = this.findById(name, wideIdOf(key), readTags)
     if (state === undefined || match?.item[ITEM.key] !== key) return undefined
-    const wide = this.#local.get<WideValue>(match.valueKey)
-    if (wide === undefined) return undefined
-    const changedAt = wideChangedAt(this.#local, this.#floorOf(state, name, idOf(key)), name, key, wide)
-    return changedAt > match.item[ITEM.loadedAt] ? undefined : { ...match, wide }
+    const stored = this.#local.get<WideValue>(match.valueKey)
+    if (stored === undefined) return undefined
+    const [wideTags, value] = stored
+    const changedAt = this.#changedAt(state, name, idOf(key), wideTags)
+    return changedAt > match.item[ITEM.loadedAt] ? undefined : { ...match, wide: { value } }
   }
 
   /**
@@ -266,12 +284,13 @@ export class ItemReader {
   }
 
   /**
-   * Returns a revision before which any load of the key is outdated. That is the later of two revisions: the one up to
-   * which invalidations have been forgotten, and the one at which the key's stored item was loaded or set. The stored
-   * item counts even if it has expired.
+   * Returns the revision before which any load of the key is outdated. That is the latest at which the key, one of the
+   * tags or the cache was invalidated, an invalidation was forgotten, or the key's stored item was loaded or set. The
+   * stored item counts even if it has expired.
    */
-  #floorOf(state: State, name: string, id: string): Revision {
-    return Math.max(state[STATE.floor], this.stored(name, id)?.[ITEM.loadedAt] ?? 0)
+  #changedAt(state: State, name: string, id: string, tags: readonly string[]): Revision {
+    const floor = Math.max(state[STATE.floor], this.stored(name, id)?.[ITEM.loadedAt] ?? 0)
+    return latestOf(this.#local, floor, invalidationsOf(name, id, tags))
   }
 
   /**

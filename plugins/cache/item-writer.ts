@@ -6,6 +6,9 @@
  * item has to make sure that the older of the two is not served. A "loaded" item is one whose set has a ticket, which
  * names the revision at which the load of its value began.
  *
+ * Invariant: once a set has ended, a read finds the newer of the two items or nothing. Other sets may be applied while
+ * a set waits for its command, so the loaded cases look again afterwards.
+ *
  *   ordinary           Nothing to do. The slice records the set, which makes any wide item invalid.
  *   ordinary, loaded   Gives way to a newer wide item, and deletes an older one.
  *   wide               Deletes the ordinary item.
@@ -13,13 +16,13 @@
  */
 import type { Budget } from './budget.ts'
 import { hasCode } from './error-kinds.ts'
-import type { ItemReader } from './item-reader.ts'
-import type { Call, Input } from './items.ts'
+import type { Call, Input, ItemReader } from './item-reader.ts'
 import { type UncachedReason, weightOf } from './limits.ts'
 import { ITEM, OUTDATED_KEY, STATE_KEY, idOf } from './records.ts'
 import { type Change, type Outcome, type SetChange, TICKET, type Ticket } from './slice.ts'
 import { wideIdOf } from './wide-items.ts'
 
+export type ItemKind = 'ordinary' | 'wide'
 export type SetResult = 'stored' | UncachedReason
 
 /**
@@ -46,18 +49,23 @@ export class ItemWriter {
     return this.#pendingWeight
   }
 
-  storeOrdinary(call: Call, key: string, change: SetChange): Promise<SetResult> {
-    if (change.ticket === null) return this.#proposeSet(call, change)
-    return this.#storeLoadedOrdinary(call, key, change, change.ticket)
+  /** Stores an item in one of the four ways that the table above lists. */
+  store(call: Call, key: string, change: SetChange, kind: ItemKind): Promise<SetResult> {
+    const { ticket } = change
+    if (kind === 'wide')
+      return ticket === null ? this.#storeWide(call, key, change) : this.#storeLoadedWide(call, key, change)
+    if (ticket === null) return this.#proposeSet(call, change)
+    return this.#storeLoadedOrdinary(call, key, change, ticket)
   }
 
   async #storeLoadedOrdinary(call: Call, key: string, change: SetChange, ticket: Ticket): Promise<SetResult> {
     const { name, id } = change
-    const wideId = wideIdOf(key)
-    if (this.#isStoredAfter(name, wideId, ticket)) return 'outdated'
+    const hasNewerWide = (): boolean =>
+      (this.#reader.stored(name, wideIdOf(key))?.[ITEM.loadedAt] ?? 0) > ticket[TICKET.revision]
+    if (hasNewerWide()) return 'outdated'
     const result = await this.#proposeSet(call, change)
     if (result !== 'stored') return result
-    if (this.#isStoredAfter(name, wideId, ticket)) {
+    if (hasNewerWide()) {
       // A newer wide item was stored during the write. Reads would prefer the older, ordinary item, so delete the key.
       if (this.#reader.stored(name, id) !== undefined) await this.delete(call, { name, key })
       return 'outdated'
@@ -68,14 +76,7 @@ export class ItemWriter {
     return 'stored'
   }
 
-  /** Whether the item with this id is newer than the ticket. */
-  #isStoredAfter(name: string, id: string, ticket: Ticket): boolean {
-    const item = this.#reader.stored(name, id)
-    return item !== undefined && item[ITEM.loadedAt] > ticket[TICKET.revision]
-  }
-
-  async storeWide(call: Call, key: string, change: SetChange): Promise<SetResult> {
-    if (change.ticket !== null) return this.#storeLoadedWide(call, key, change)
+  async #storeWide(call: Call, key: string, change: SetChange): Promise<SetResult> {
     const deletion = this.#deleteById(call, change.name, idOf(key))
     const [, result] = await Promise.all([deletion, this.#proposeSet(call, change)])
     return result
@@ -121,19 +122,14 @@ export class ItemWriter {
   async delete(call: Call, { name, key, writeId }: Input<'delete'>): Promise<boolean> {
     const hadWide = this.#reader.findWide(name, key) !== undefined
     const [deleted, deletedWide] = await Promise.all([
-      this.#deleteById(call, name, idOf(key), writeId),
+      this.#deleteById(call, name, idOf(key), writeId === undefined ? null : idOf(writeId)),
       this.#deleteWide(call, name, key),
     ])
     return deleted === true || (hadWide && deletedWide === true)
   }
 
-  #deleteById(call: Call, name: string, id: string, writeId?: string): Promise<Outcome> {
-    return this.change(call, {
-      op: 'delete',
-      name,
-      id,
-      writeId: writeId === undefined ? null : idOf(writeId),
-    })
+  #deleteById(call: Call, name: string, id: string, writeId: string | null = null): Promise<Outcome> {
+    return this.change(call, { op: 'delete', name, id, writeId })
   }
 
   /** Deletes the wide item of a key; returns undefined if this node has none. */

@@ -7,23 +7,13 @@
  * the key gets a newer item. All builds record invalidations and plain sets. A set with a ticket leaves no
  * record, so it deletes the wide item.
  */
-import type { Revision, Value } from '../../engine/plugin.ts'
-import { type Records, idOf, invalidationsOf, latestOf } from './records.ts'
+import type { Value } from '../../engine/plugin.ts'
+import { idOf } from './records.ts'
 
 export type WideValue = readonly [tags: readonly string[], value: Value]
-export const WIDE_VALUE = { tags: 0, value: 1 } as const
 
 /**
  * Returns the id of a key's wide item. No key of `db.cache` has this id, because in those keys U+FFFF is always followed by four
  * hex digits.
  */
 export const wideIdOf = (key: string): string => idOf(`${key}\uffff*`)
-
-/** The latest revision at which a wide item of the key became invalid. */
-export const wideChangedAt = (
-  records: Records,
-  floor: Revision,
-  name: string,
-  key: string,
-  stored: WideValue,
-): Revision => latestOf(records, floor, invalidationsOf(name, idOf(key), stored[WIDE_VALUE.tags]))

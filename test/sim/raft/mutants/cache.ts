@@ -65,5 +65,11 @@ export const cacheMutants: readonly Mutant[] = [
       pattern: /a failed clear is applied after the outage, without/,
     },
   },
-  mutant('K08', 'ignores the tags of a wide item', 'wide-items.ts', 'stored[WIDE_VALUE.tags]', '[]'),
+  mutant(
+    'K08',
+    'ignores the tags of a wide item',
+    'item-reader.ts',
+    'idOf(key), wideTags)',
+    'idOf(key), [])',
+  ),
 ]
