@@ -5,9 +5,28 @@
  * replace those functions. Nor can they be statements of their own, which a connection pooler might send to another
  * server. So they are SQL expressions that wrap the call's first argument, the store's id or name. The server evaluates
  * them just before the call.
+ *
+ * | situation                       | `withCallGuards`                  | `withWriteGuards`            |
+ * | ------------------------------- | --------------------------------- | ---------------------------- |
+ * | normal                          | limits lock waits, and passes on  | the same                     |
+ * | the schema was renamed          | passes null, which names no store | the same                     |
+ * | the server is read-only         | as on a writable server           | raises the server's error    |
  */
 import type { Database } from './connection/database.ts'
 import { body } from './quoting.ts'
+
+/**
+ * Passes `argument` on, and limits the call's waits for locks. Passes null instead if the functions would use another
+ * schema's tables. No store has null as its id or name.
+ */
+export const withCallGuards = (db: Database, argument: string): string => `case
+  when ${hasOwnFunctions(db.schema)} and ${setLockTimeout(db)}
+    then ${argument} end`
+
+/** Like `withCallGuards`, but fails on a read-only server, even if the procedure would find nothing to write. */
+export const withWriteGuards = (db: Database, argument: string): string => `case
+  when ${IS_READ_ONLY} then case when ${raiseReadOnlyError(db)} then ${argument} end
+  else ${withCallGuards(db, argument)} end`
 
 /** An SQL condition: the server is read-only. It may then be a former primary, whose log is out of date. */
 export const IS_READ_ONLY = `pg_catalog.current_setting('transaction_read_only') = 'on'`
@@ -31,16 +50,3 @@ const setLockTimeout = (db: Database): string =>
 /** An SQL condition that tries a write, only so that a read-only server raises its usual error. */
 const raiseReadOnlyError = (db: Database): string =>
   `pg_catalog.nextval(${body(`${db.schema}.inbox_order`)}) is null`
-
-/**
- * Passes `argument` on, and limits the call's waits for locks. Passes null instead if the functions would use another
- * schema's tables. No store has null as its id or name.
- */
-export const checkedArgument = (db: Database, argument: string): string => `case
-  when ${hasOwnFunctions(db.schema)} and ${setLockTimeout(db)}
-    then ${argument} end`
-
-/** Like `checkedArgument`, but fails on a read-only server, even if the procedure would find nothing to write. */
-export const writableArgument = (db: Database, argument: string): string => `case
-  when ${IS_READ_ONLY} then case when ${raiseReadOnlyError(db)} then ${argument} end
-  else ${checkedArgument(db, argument)} end`

@@ -6,15 +6,25 @@
  * into the table `inbox` before it waits. The first of these sessions to get the lock also appends the later entries
  * of the inbox, so that they share one commit (a "group commit"). The other sessions then find their entries in the log.
  *
- * The parameter `s` is the quoted name of the schema.
+ * For example, A holds the lock and commits entry 7, while B and then C arrive:
+ *
+ * | step                  | inbox | log                       |
+ * | --------------------- | ----- | ------------------------- |
+ * | B and C wait          | B, C  | 7 A                       |
+ * | B gets the lock       | empty | 7 A, 8 B, 9 C             |
+ * | C gets the lock       | empty | the same; C finds entry 9 |
+ *
+ * `s` is the quoted name of the schema.
  */
-import { BY_INDEX, COMMIT_IF_STRICTER, DURABLE, awaitStandbys, epochIsCurrent, plpgsql } from './log-sql.ts'
+import { BY_INDEX, DURABLE, USE_READ_COMMITTED, awaitStandbys, epochIsCurrent, plpgsql } from './log-sql.ts'
 import { OWN_SEARCH_PATH } from './quoting.ts'
 
 /**
  * Appends an entry, and then returns what `read_log` would, with the entry's index in `placed`. The status is `busy` if
  * the lock was not free in time. It is a procedure so that it can commit before it responds. The lock is therefore
  * never held while the server waits for a client.
+ *
+ * It uses up to three transactions: step 1 (only if it must wait), step 2, and step 3 (only after a group commit).
  */
 export const append = (s: string): string => `
   procedure ${s}.append(
@@ -25,15 +35,17 @@ export const append = (s: string): string => `
     queued int8;
     result record;
   begin
-    ${COMMIT_IF_STRICTER}
+    ${USE_READ_COMMITTED}
     // 1. Take the lock. If it is not free, commit the entry to the inbox, where others can see it, and then wait.
     if not pg_try_advisory_xact_lock(p_store) then
+      // This commit need not wait for the disk, because nobody is told of it.
       perform set_config('synchronous_commit', 'off', true);
       insert into ${s}.inbox (store, after_idx, after_origin, origin, data)
         values (p_store, p_after, p_after_origin, p_origin, p_data) returning seq into queued;
       commit;
-      ${COMMIT_IF_STRICTER}
+      ${USE_READ_COMMITTED}
       if not ${s}.wait_for_lock(p_store) then
+        // Give up, and leave the inbox. Do not wait for the row if a group commit is just taking it.
         delete from ${s}.inbox where store = p_store
           and seq = (select seq from ${s}.inbox where store = p_store and seq = queued for update skip locked);
         status := 'busy';
@@ -66,16 +78,13 @@ export const append = (s: string): string => `
   end`};`
 
 /**
- * The part of `append` that runs under the lock. `p_seq` is the entry's row in `inbox`, or null if it has not waited.
- * Each outcome sets these outputs, and leaves the others null:
+ * The part of `append` that runs under the lock. It puts the entry into the log, unless it is there already. `p_seq` is
+ * the entry's row in `inbox`, or null if it has not waited.
  *
- * | outcome                                            | outputs                                           |
- * | -------------------------------------------------- | ------------------------------------------------- |
- * | the epoch is over, or the position is unknown      | none                                              |
- * | the entry was resent, and is in the log already    | `placed` (its index), `was_grouped` false         |
- * | another session has committed it from `inbox`      | `placed`, `was_grouped` true                      |
- * | it is inserted                                     | `placed`, `cluster_now`                           |
- * | it is inserted, and `append` can skip the read     | `placed`, `cluster_now`, `entries`                |
+ * Each output answers one question of `append`:
+ * - `placed`: at which index is the entry? Null if it was refused. `read_log` then tells the caller why.
+ * - `was_grouped`: has another session committed it? If true, `append` must wait for the standbys.
+ * - `entries`: can `append` skip `read_log`? If not null, this and `cluster_now` are the response.
  */
 export const placeEntry = (s: string): string => `
   function ${s}.place_entry(
@@ -93,9 +102,9 @@ export const placeEntry = (s: string): string => `
       delete from ${s}.inbox where store = p_store and seq = p_seq;
       was_taken := not found;
     end if;
-    // 2. Find the head. There is none if the epoch is over.
+    // 2. Find the head. Refuse the entry if the epoch is over.
     select idx, epoch, origin, cluster_ms, wall_ms into head
-      from ${s}.log where store = p_store and ${epochIsCurrent(s)} order by idx desc limit 1;
+      from ${s}.log where store = p_store and ${epochIsCurrent(s, 'p_store')} order by idx desc limit 1;
     if not found then return; end if;
 
     // 3. If the caller is not at the head, search the log for its position (is_known), and for its entry.
@@ -103,12 +112,15 @@ export const placeEntry = (s: string): string => `
       select bool_or(idx = p_after and origin = p_after_origin), min(idx) filter (where origin = p_origin)
         into is_known, placed from ${s}.log where store = p_store and idx >= p_after;
       if placed is not null then
+        // The entry is there already, from an earlier attempt or from a group commit.
         -- The first attempt may not have waited for the standby. Under the lock, so that attempts do not pile up.
         if p_is_resent then ${awaitStandbys(s)} end if;
         was_grouped := not p_is_resent;
         return;
       end if;
       if is_known is not true then
+        // Refuse the entry. But if a group commit has taken it, it may have been appended and deleted since, so the
+        // outcome is unknown.
         if was_taken then raise 'the log was compacted while the entry waited for the lock'; end if;
         return;
       end if;
@@ -121,18 +133,29 @@ export const placeEntry = (s: string): string => `
     insert into ${s}.log values (p_store, placed, head.epoch, cluster_now, wall, p_origin, p_data);
     if p_seq is not null then
       -- Group commit. Earlier rows belong to sessions that are ahead in the lock's queue, or are dead rows.
-      // Take only entries whose writer's position is in the log, and whose origin is not.
-      with taken as (delete from ${s}.inbox where store = p_store and seq > p_seq returning *)
-      insert into ${s}.log
-        select p_store, placed + row_number() over (order by seq), head.epoch, cluster_now, wall, origin, data
-        from (select distinct on (origin) * from taken order by origin, seq) t
-        where (select bool_or(l.idx = t.after_idx and l.origin = t.after_origin) and not bool_or(l.origin = t.origin)
-          from ${s}.log l where l.store = p_store and l.idx >= t.after_idx);
+      ${appendLaterInboxRows(s)}
     elsif head.idx = p_after and not p_is_resent then
       // The new entry is all that the caller lacks, and the caller has its data.
       entries := json_build_array(json_build_array(placed, head.epoch, cluster_now, wall, p_origin, null));
     end if;
   end`};`
+
+/**
+ * The group commit of `place_entry`, whose variables it uses. It empties the inbox after the row `p_seq`, and appends
+ * those entries after the index `placed`, in their order of arrival. An entry that was resent may be in the inbox twice,
+ * so `distinct on` keeps its first row. If an entry is left out, its own session deals with it when it gets the lock.
+ */
+const appendLaterInboxRows = (s: string): string =>
+  `with taken as (delete from ${s}.inbox where store = p_store and seq > p_seq returning *)
+      insert into ${s}.log
+        select p_store, placed + row_number() over (order by seq), head.epoch, cluster_now, wall, origin, data
+        from (select distinct on (origin) * from taken order by origin, seq) t
+        where ${mayBeAppended(s, 't')};`
+
+/** An SQL condition on a row of the inbox: the log of `p_store` has its writer's position, and lacks its origin. */
+const mayBeAppended = (s: string, row: string): string =>
+  `(select bool_or(l.idx = ${row}.after_idx and l.origin = ${row}.after_origin) and not bool_or(l.origin = ${row}.origin)
+          from ${s}.log l where l.store = p_store and l.idx >= ${row}.after_idx)`
 
 /**
  * Takes the store's lock, or returns false after 3 s. While a synchronous standby is unreachable, the lock's holder

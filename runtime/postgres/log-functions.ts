@@ -17,10 +17,17 @@
  * - A "standby" is a replica of the server. A durable commit waits until the synchronous standbys have it. If that wait
  *   is canceled, PostgreSQL makes the commit visible anyway, although a failover could still lose it.
  *
- * In the functions of this file, the parameter `s` is the quoted name of the schema.
+ * The functions keep these invariants for each store:
+ * 1. Only the holder of the lock inserts entries after entry 0, so the indexes have no gaps.
+ * 2. No origin is appended twice: it is first searched for after its writer's position.
+ * 3. Epochs and cluster times never decrease from one entry to the next.
+ * 4. An entry is inserted only if its writer's position is in the log.
+ *
+ * Existing databases keep the text with which they were created, so a change of the SQL is a change of the format. Only
+ * the notes that begin with `//` are free to change. `s` is the quoted name of the schema, and `p_` marks a parameter.
  */
 import { append, placeEntry, waitForLock } from './log-append.ts'
-import { BY_INDEX, COMMIT_IF_STRICTER, DURABLE, epochIsCurrent, markEpoch, plpgsql } from './log-sql.ts'
+import { BY_INDEX, DURABLE, USE_READ_COMMITTED, epochIsCurrent, markEpoch, plpgsql, sql } from './log-sql.ts'
 import { OWN_SEARCH_PATH, body } from './quoting.ts'
 
 /** Limits on the entries in one response. The first entry is returned even if it alone exceeds `READ_BYTES`. */
@@ -36,13 +43,16 @@ export const logFunctions = (s: string, create: 'create' | 'create or replace'):
     .map((part) => `${create} ${part(s)}`)
     .join('\n')
 
-const tables = (s: string): string => `
+const tables = (s: string): string => sql`
+  // The server's clock, in ms since 1970.
   create function ${s}.now_ms() returns int8 language sql
     as 'select floor(date_part(''epoch'', clock_timestamp()) * 1000)::int8';
 
+  // One row for each store. Its id is also the key of its lock.
   create table ${s}.stores (
     id int8 primary key, name text not null unique, cluster_id text not null, created_ms int8 not null);
 
+  // The entries. The storage options keep data uncompressed, and within the row if it fits a page.
   create table ${s}.log (
     store int8, idx int8, epoch int8 not null, cluster_ms int8 not null, wall_ms int8 not null,
     origin text not null, data bytea not null,
@@ -50,16 +60,20 @@ const tables = (s: string): string => `
   ) with (toast_tuple_target = 8160);
   alter table ${s}.log alter data set storage external;
 
+  // The index of each epoch's first entry.
   create table ${s}.epochs (store int8, epoch int8, idx int8 not null, primary key (store, epoch));
 
+  // Shows whether the server has been interrupted since the last epoch began. See epochIsCurrent.
   create unlogged table ${s}.current_epoch (
     store int8 primary key, writer xid not null, server_start timestamptz not null);
 
   -- Logged. That of an identity column would be unlogged, which some releases cannot read after a promotion.
   create sequence ${s}.inbox_order;
 
+  // Its value means nothing. See awaitStandbys.
   create sequence ${s}.standby_wait;
 
+  // Entries whose sessions wait for the lock, in the order of seq, each with its writer's position.
   create unlogged table ${s}.inbox (
     store int8, seq int8 default nextval(${body(`${s}.inbox_order`)}),
     after_idx int8 not null, after_origin text not null, origin text not null, data bytea not null,
@@ -75,13 +89,15 @@ const openStore = (s: string): string => `
     created int8 := ${s}.now_ms();
     random_id text := gen_random_uuid();
   begin
-    ${COMMIT_IF_STRICTER} ${DURABLE}
+    ${USE_READ_COMMITTED} ${DURABLE}
+    // The id is the first 52 bits of a hash of random_id, so it fits a JavaScript number.
     insert into ${s}.stores values (('x' || encode(sha256(convert_to(random_id, 'UTF8')), 'hex'))::bit(52)::int8, p_name, random_id, created)
       on conflict (name) do nothing returning id into p_store;
     if found then
+      // The store is new. Write entry 0, which begins epoch 0.
       insert into ${s}.log values (p_store, 0, 0, 0, created, '', '');
       insert into ${s}.epochs values (p_store, 0, 0);
-      ${markEpoch(s)}
+      ${markEpoch(s, 'p_store')}
     else
       -- Sessions that were terminated while they waited for the lock have left these.
       select id into p_store from ${s}.stores where name = p_name;
@@ -101,16 +117,19 @@ const beginEpoch = (s: string): string => `
     wall int8;
     next_epoch int8;
   begin
-    ${COMMIT_IF_STRICTER} ${DURABLE}
+    ${USE_READ_COMMITTED} ${DURABLE}
+    // 1. Take the lock. Another process may have begun the epoch meanwhile.
     is_done := ${s}.wait_for_lock(p_store);
-    if not is_done or ${epochIsCurrent(s)} then return; end if;
+    if not is_done or ${epochIsCurrent(s, 'p_store')} then return; end if;
+    // 2. Choose the epoch's number.
     select idx, epoch, cluster_ms, wall_ms into strict head from ${s}.log where store = p_store order by idx desc limit 1;
     wall := ${s}.now_ms();
     select greatest(head.epoch + 1, (wall - created_ms) / 1000) into strict next_epoch from ${s}.stores where id = p_store;
+    // 3. Append the epoch's first entry, and record the epoch.
     insert into ${s}.log values (
       p_store, head.idx + 1, next_epoch, head.cluster_ms + greatest(0, wall - head.wall_ms), wall, gen_random_uuid(), '');
     insert into ${s}.epochs values (p_store, next_epoch, head.idx + 1);
-    ${markEpoch(s)}
+    ${markEpoch(s, 'p_store')}
     commit;
   end`};`
 
@@ -136,7 +155,7 @@ const readLog = (s: string): string => `
       raise 'the server is a standby, expected the primary' using errcode = 'read_only_sql_transaction';
     end if;
     // Find the head. A caller that is already there needs no entries.
-    select idx, origin, cluster_ms, wall_ms, ${epochIsCurrent(s)} as is_current into head
+    select idx, origin, cluster_ms, wall_ms, ${epochIsCurrent(s, 'p_store')} as is_current into head
       from ${s}.log where store = p_store order by idx desc limit 1;
     if not found then status := 'forked'; return; end if;
     if not head.is_current then status := 'interrupted'; return; end if;
@@ -145,7 +164,8 @@ const readLog = (s: string): string => `
     cluster_now := head.cluster_ms + greatest(0, ${s}.now_ms() - head.wall_ms);
     if head.idx = p_after and head.origin = p_after_origin then return; end if;
 
-    // Collect the next entries, provided that the caller's position is in the log.
+    // Collect the next entries, provided that the caller's position is in the log. bytes_before is the size of the
+    // entries before this one in the response. With entries of 3 MiB it is 0, 3 and 6 MiB, so two are returned.
     select json_agg(
         json_build_array(idx, epoch, cluster_ms, wall_ms, origin,
           case when origin is distinct from p_omit then encode(data, 'base64') end)

@@ -12,7 +12,7 @@
  * never sees that reply.
  */
 import { ConcordError } from '../../core/errors.ts'
-import { IS_READ_ONLY, checkedArgument, writableArgument } from './call-guards.ts'
+import { IS_READ_ONLY, withCallGuards, withWriteGuards } from './call-guards.ts'
 import type { Database, QueryOptions } from './connection/database.ts'
 import { READ_BYTES, READ_ROWS } from './log-functions.ts'
 import type { StoreRow } from './schema.ts'
@@ -148,8 +148,8 @@ export class LogTable {
     this.#channel = `concord_${store.id}`
     // These SQL expressions pass the store's id to a stored function. They pass null instead if the schema was renamed,
     // because the function would then use the wrong tables. `writableId` also fails on a read-only server.
-    const id = checkedArgument(db, '$1::int8')
-    const writableId = writableArgument(db, '$1::int8')
+    const id = withCallGuards(db, '$1::int8')
+    const writableId = withWriteGuards(db, '$1::int8')
     this.#beginEpoch = `call ${db.schema}.begin_epoch(${writableId}, null)`
     this.#read = `select *, ${IS_READ_ONLY} as is_read_only from ${db.schema}.read_log(${id}, $2, $3, $4, null)`
     this.#readWithoutEpoch = readWithoutEpoch(db.schema, id)

@@ -15,7 +15,7 @@
  */
 import { ConcordError } from '../../core/errors.ts'
 import type { CommittedEntry, Machine } from '../../core/machine/index.ts'
-import { checkedArgument } from './call-guards.ts'
+import { withCallGuards } from './call-guards.ts'
 import type { Database } from './connection/database.ts'
 import { REVISIONS_PER_EPOCH } from './entries.ts'
 import { DURABLE } from './log-sql.ts'
@@ -162,7 +162,7 @@ export class SeenHistory {
     const db = this.#db
     return db.query<Epoch>(
       `select epoch, idx as index from ${db.schema}.epochs join ${db.schema}.stores on id = store
-      where store = ${checkedArgument(db, '$1::int8')} order by epoch`,
+      where store = ${withCallGuards(db, '$1::int8')} order by epoch`,
       [this.#store],
       { background: true },
     )
@@ -181,7 +181,7 @@ export class SeenHistory {
     const { schema: s } = db
     const block = `
       declare
-        p_store int8 := ${checkedArgument(db, `${this.#store}::int8`)};
+        p_store int8 := ${withCallGuards(db, `${this.#store}::int8`)};
         head record;
         wall int8;
       begin

@@ -14,7 +14,7 @@
  * docs/internals/postgres-format.md describes the tables.
  */
 import { ConcordError } from '../../core/errors.ts'
-import { hasOwnFunctions, writableArgument } from './call-guards.ts'
+import { hasOwnFunctions, withWriteGuards } from './call-guards.ts'
 import type { Database } from './connection/database.ts'
 import { DURABLE } from './log-sql.ts'
 import { logFunctions, logTables } from './log-functions.ts'
@@ -67,7 +67,7 @@ export async function openStore(db: Database, name: string): Promise<StoreRow> {
 /** Creates the store if it is missing. */
 async function registerStore(db: Database, name: string): Promise<void> {
   const call = (): Promise<unknown> =>
-    db.query(`call ${db.schema}.open_store(${writableArgument(db, '$1::text')})`, [name])
+    db.query(`call ${db.schema}.open_store(${withWriteGuards(db, '$1::text')})`, [name])
   try {
     await call()
   } catch (error) {
