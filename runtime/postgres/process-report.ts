@@ -34,8 +34,10 @@ export interface Report {
 export const digest = (text: string): string => hash('sha256', text, 'base64url').slice(0, 22)
 
 /**
- * Writes the fields in a fixed order, with `memory` as the last field of `state`. The server relies on that order,
- * because it summarizes reports by cutting their text at these names (process-summary.ts).
+ * The only writer of reports. The order of the fields is part of the format, because the server summarizes a report by
+ * cutting its text (process-summary.ts). A report that cannot be summarized is not lost: it is then read in full.
+ *
+ * `{"place":…,"support":…,"state":{…,"memory":{…}},"hashes":…,"announced":…}`
  */
 export function encodeReport({ place, support, state, hashes, announced }: Report): string {
   const { memory, ...otherState } = state

@@ -12,8 +12,17 @@
  * For example, a process starts, and finds the row of a process that crashed a minute ago. Its first heartbeat gives
  * notice. If the server has been running all that time, any heartbeat at least 2.5 s later removes the row.
  *
+ * | state of a row  | event                                               | next state      |
+ * | --------------- | --------------------------------------------------- | --------------- |
+ * | live            | 12 s pass without its heartbeat                     | silent          |
+ * | silent          | another process sends a heartbeat                   | under notice    |
+ * | under notice    | the same, once it is overdue and the notice is over | removed         |
+ * | silent for 20 s | a heartbeat from a series that has lasted 20 s      | removed         |
+ * | any but removed | its owner sends a heartbeat                         | live            |
+ *
  * All times come from the server's clock. The parameter `s` is the quoted name of the schema.
  */
+import { epochIsCurrent, sql } from './log-sql.ts'
 import { SUMMARY } from './process-summary.ts'
 
 export const HEARTBEAT_MS = 5000
@@ -24,21 +33,20 @@ export const REMOVE_MS = 20_000
 /** The least time from a notice until the removal. It gives a living process time to send a heartbeat. */
 export const NOTICE_MS = 2500
 
-// The parameters of the statements. `$2` belongs to `SUMMARY`: it is the digest of the previous summary.
+/** Every statement has the store's id as its first parameter. */
 const STORE = '$1::int8'
-const OWN_ID = '$3::text'
-const OWN_REPORT = '$4::text'
-const IS_AFTER_OUTAGE = '$5::bool'
+
+// The column `since_ms` holds one of two times. A notice ends a series, so a row never needs both.
+/** When the owner's unbroken series of heartbeats began. Never later than `seen_ms`. */
+const SERIES_START = 'since_ms'
+/** When the row's notice runs out. Always later than `seen_ms`. */
+const NOTICE_END = 'since_ms'
 
 /** Lets a commit return without waiting for the disk or a replica. If a heartbeat is lost, the next one replaces it. */
 const ASYNCHRONOUS = `set_config('synchronous_commit', 'off', true)`
 
 /**
- * The SQL that creates the table. It has three times:
- * - `started_ms` is when the row was inserted.
- * - `seen_ms` is the time of the last heartbeat.
- * - `since_ms` is when the process's unbroken series of heartbeats began. A notice ends that series, and stores its
- *   deadline here, which is always later than `seen_ms`. Read the column as `has_notice` and `notice_left_ms` (below).
+ * The SQL that creates the table. `started_ms` is when the row was inserted, and `seen_ms` is its last heartbeat.
  *
  * No index covers a column that a heartbeat changes, and `fillfactor` leaves free space in each page. So the server can
  * reuse the space of old versions of a row without a vacuum.
@@ -57,23 +65,58 @@ export const processTables = (s: string): string => `
 /** All rows with their whole reports, the oldest process first. */
 export const readStatement = (s: string): string => `
   with server as materialized (${serverOf(s)})
-  select id, liveness, silent_ms as age_ms, seen_ms, report from ${processesWithLiveness(s)}
+  select id, liveness, silent_ms as age_ms, seen_ms, report from ${processesWithLiveness(s, 'server')}
   where store = ${STORE} order by started_ms, id`
 
-/** A summary of all rows (process-summary.ts). */
+/** A summary of all rows. `$2` is the digest of the previous summary (process-summary.ts). */
 export const listStatement = (s: string): string => `
   with server as materialized (${serverOf(s)}),
-    listed as (select id, started_ms, liveness, report from ${processesWithLiveness(s)} where store = ${STORE}),
+    listed as (select id, started_ms, liveness, report from ${processesWithLiveness(s, 'server')} where store = ${STORE}),
     ${SUMMARY}`
 
-/** A heartbeat. It returns a summary of the rows that it has not removed, as they were before the statement. */
-export const heartbeatStatement = (s: string): string => `
+/** The parameters of a heartbeat, after the two of `listStatement`. */
+const [OWN_ID, OWN_REPORT, IS_AFTER_OUTAGE] = ['$3::text', '$4::text', '$5::bool']
+
+/** A heartbeat. Each step uses only steps above it. All see the table as it was before the statement. */
+export const heartbeatStatement = (s: string): string => sql`
   with server as materialized (${serverOf(s)}),
-    own_row as (${writeOwnRow(s)}),
-    verdicts as materialized (${judgeSilentRows(s)}),
-    removed as (${removeDeadRows(s)}),
-    notified as (${giveNotices(s)}),
-    listed as (${listRemainingRows(s)}),
+
+    // 1. Store the report. After a silence, begin a new series of heartbeats, which also withdraws a notice.
+    own_row as (
+      insert into ${s}.processes as p (store, id, started_ms, ${SERIES_START}, seen_ms, report)
+      select ${STORE}, ${OWN_ID}, ms, ms, ms, ${OWN_REPORT} from server, ${ASYNCHRONOUS}
+      on conflict (store, id) do update set seen_ms = excluded.seen_ms, report = excluded.report, ${SERIES_START} =
+        case when excluded.seen_ms - p.seen_ms between 0 and ${SILENT_MS} then p.${SERIES_START} else excluded.seen_ms end
+      returning seen_ms - ${SERIES_START} as series_ms),
+
+    // 2. Lock the other processes' rows that have no recent heartbeat, and decide about each.
+    verdicts as materialized (
+      select id, case
+          // Our own heartbeats have got through all this time, so the row's owner could have sent one, too.
+          when own_row.series_ms > ${REMOVE_MS} and abs(silent_ms) > ${REMOVE_MS} then 'remove'
+          // The row's last heartbeat lies in the future, because the clock was set back.
+          when silent_ms < 0 then 'keep'
+          // A silent row gets its first notice. After an outage, it gets a new one.
+          when not has_notice or ${IS_AFTER_OUTAGE} then 'notify'
+          when liveness = 'overdue' and notice_left_ms <= 0 then 'remove'
+          else 'keep' end as verdict
+      from own_row, ${processesWithLiveness(s, 'server')}
+      where store = ${STORE} and id <> ${OWN_ID} and abs(silent_ms) > ${SILENT_MS}
+      for update of p skip locked),
+
+    // 3. Carry out the verdicts. After an outage the notice is longer, because the others may still be reconnecting.
+    removed as (
+      delete from ${s}.processes
+      where store = ${STORE} and id in (select id from verdicts where verdict = 'remove') returning id),
+    notified as (
+      update ${s}.processes
+      set ${NOTICE_END} = server.ms + case when ${IS_AFTER_OUTAGE} then ${REMOVE_MS} else ${NOTICE_MS} end from server
+      where store = ${STORE} and id in (select id from verdicts where verdict = 'notify')),
+
+    // 4. Return a summary of the rows. Allow for the writes above: this process is live, and removed rows are gone.
+    listed as (
+      select id, started_ms, case when id = ${OWN_ID} then 'live' else liveness end as liveness, report
+      from ${processesWithLiveness(s, 'server')} where store = ${STORE} and id not in (select id from removed)),
     ${SUMMARY}`
 
 /** Deletes the rows with the ids `$2`, except those with a later heartbeat than the matching time in `$3`. */
@@ -88,8 +131,7 @@ export const removeStatement = (s: string): string => `delete from ${s}.processe
  * than `REMOVE_MS`, so that every living process has had time to send it a heartbeat.
  *
  * The store's log is divided into "epochs": a new one begins after the server has restarted, failed over, or been
- * restored from a dump. The query first checks that none of these has happened since the last epoch began. That is the
- * condition on `current_epoch`, which `epochIsCurrent` in log-sql.ts explains.
+ * restored from a dump. The query first checks that none of these has happened since the last epoch began.
  *
  * It then checks that this epoch is older than `REMOVE_MS`. The table `epochs` holds no time. But the epoch began no
  * later than either of these times, so the query uses the earlier one:
@@ -98,68 +140,26 @@ export const removeStatement = (s: string): string => `delete from ${s}.processe
  */
 const serverOf = (s: string): string => `
   select ms, exists (
-    select from ${s}.stores s, ${s}.current_epoch c,
+    select from ${s}.stores s,
       (select epoch, idx from ${s}.epochs where store = ${STORE} order by epoch desc limit 1) e
-    where s.id = ${STORE} and c.store = ${STORE} and c.writer = c.xmin and c.server_start = pg_postmaster_start_time()
+    where s.id = ${STORE} and ${epochIsCurrent(s, STORE)}
       and ms - ${REMOVE_MS} > least(s.created_ms + 1000 * e.epoch,
         (select wall_ms from ${s}.log l where l.store = ${STORE} and l.idx >= e.idx order by l.idx limit 1))) as is_settled
   from ${s}.now_ms() ms`
 
 /**
- * A `from` list: the table as `p`, joined with `server`, and with four more columns. `silent_ms` is negative if the
- * server's clock was set back. `notice_left_ms` is negative in a silent row whose notice has run out, or that has none.
+ * A `from` list: the table as `p`, joined with the result of `serverOf` under the name `server`. It adds the columns:
+ * - `silent_ms`: the time since the last heartbeat. Negative if the server's clock was set back.
+ * - `has_notice`, and `notice_left_ms`, which is negative in a silent row whose notice has run out, or that has none.
+ * - `liveness`: `live`, `silent` or `overdue`.
  */
-const processesWithLiveness = (s: string): string => `
-  ${s}.processes p, server,
+const processesWithLiveness = (s: string, server: string): string => `
+  ${s}.processes p, ${server},
   lateral (select
-    server.ms - p.seen_ms as silent_ms,
-    p.since_ms > p.seen_ms as has_notice,
-    p.since_ms - server.ms as notice_left_ms) times,
+    ${server}.ms - p.seen_ms as silent_ms,
+    p.${NOTICE_END} > p.seen_ms as has_notice,
+    p.${NOTICE_END} - ${server}.ms as notice_left_ms) times,
   lateral (select case
     when silent_ms <= ${SILENT_MS} then 'live'
-    when silent_ms > ${REMOVE_MS} and server.is_settled and notice_left_ms <= ${NOTICE_MS} then 'overdue'
+    when silent_ms > ${REMOVE_MS} and ${server}.is_settled and notice_left_ms <= ${NOTICE_MS} then 'overdue'
     else 'silent' end as liveness) judged`
-
-// -------------------------------------------------------------------------- the steps of a heartbeat
-
-/** Stores the report. After a silence, it begins a new series of heartbeats, which also withdraws a notice. */
-const writeOwnRow = (s: string): string => `
-  insert into ${s}.processes as p (store, id, started_ms, since_ms, seen_ms, report)
-  select ${STORE}, ${OWN_ID}, ms, ms, ms, ${OWN_REPORT} from server, ${ASYNCHRONOUS}
-  on conflict (store, id) do update set seen_ms = excluded.seen_ms, report = excluded.report, since_ms =
-    case when excluded.seen_ms - p.seen_ms between 0 and ${SILENT_MS} then p.since_ms else excluded.seen_ms end
-  returning seen_ms - since_ms as series_ms`
-
-/**
- * Locks the other processes' rows that have no recent heartbeat, and decides about each. Silence counts only while the
- * database is known to have been within reach. The cases are, in order:
- * 1. This process's own heartbeats have got through for `REMOVE_MS`, so the row's owner could have sent one, too.
- * 2. The row's last heartbeat lies in the future, because the clock was set back. Only case 1 removes such a row.
- * 3. A silent row gets its first notice. After an outage, it gets a new one.
- * 4. The notice of an overdue row has run out.
- */
-const judgeSilentRows = (s: string): string => `
-  select id, case
-      when own_row.series_ms > ${REMOVE_MS} and abs(silent_ms) > ${REMOVE_MS} then 'remove'
-      when silent_ms < 0 then 'keep'
-      when not has_notice or ${IS_AFTER_OUTAGE} then 'notify'
-      when liveness = 'overdue' and notice_left_ms <= 0 then 'remove'
-      else 'keep' end as verdict
-  from own_row, ${processesWithLiveness(s)}
-  where store = ${STORE} and id <> ${OWN_ID} and abs(silent_ms) > ${SILENT_MS}
-  for update of p skip locked`
-
-const removeDeadRows = (s: string): string => `
-  delete from ${s}.processes
-  where store = ${STORE} and id in (select id from verdicts where verdict = 'remove') returning id`
-
-/** After an outage the notice is longer, because the other processes may still be reconnecting. */
-const giveNotices = (s: string): string => `
-  update ${s}.processes
-  set since_ms = server.ms + case when ${IS_AFTER_OUTAGE} then ${REMOVE_MS} else ${NOTICE_MS} end from server
-  where store = ${STORE} and id in (select id from verdicts where verdict = 'notify')`
-
-/** The statement cannot see its own writes, so this allows for them: this process is live, and removed rows are gone. */
-const listRemainingRows = (s: string): string => `
-  select id, started_ms, case when id = ${OWN_ID} then 'live' else liveness end as liveness, report
-  from ${processesWithLiveness(s)} where store = ${STORE} and id not in (select id from removed)`

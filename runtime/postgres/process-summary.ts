@@ -66,6 +66,8 @@ interface Roster {
   readonly configs: Groups
 }
 
+const EMPTY_ROSTER: Roster = { processes: [], configs: [] }
+
 export interface SummaryRow {
   readonly digest: string
   /** Null if the roster has not changed, that is, if the caller has sent the same digest. */
@@ -102,18 +104,16 @@ export const SUMMARY = `parts as materialized (
 
 /** Decodes summaries. Keeps the last roster, because the server does not send it again until it changes. */
 export class Summaries {
-  digest = ''
-  #roster: Roster = { processes: [], configs: [] }
+  #last = { digest: '', roster: EMPTY_ROSTER }
 
-  /**
-   * Returns the processes of a summary, oldest first. Pass the summaries in the order in which they were requested,
-   * because a summary without a roster refers to the previous one.
-   */
-  expand({ digest, roster, hashes }: SummaryRow): ListedProcess[] {
-    this.digest = digest
-    this.#roster = roster ?? this.#roster
-    const [configAt, hashesAt] = [byPosition(this.#roster.configs), byPosition(hashes)]
-    return this.#roster.processes.map(([id, liveness, place], at) => ({
+  /** Returns the processes, oldest first. `query` runs a statement that ends in `SUMMARY`, with this digest as `$2`. */
+  async fetch(query: (digest: string) => Promise<SummaryRow[]>): Promise<ListedProcess[]> {
+    const previous = this.#last
+    const summary = (await query(previous.digest))[0]!
+    const roster = summary.roster ?? previous.roster
+    this.#last = { digest: summary.digest, roster }
+    const [configAt, hashesAt] = [byPosition(roster.configs), byPosition(summary.hashes)]
+    return roster.processes.map(([id, liveness, place], at) => ({
       id,
       liveness,
       brief: parseBrief(`${place},"support":${configAt(at)},"hashes":${hashesAt(at)}`),

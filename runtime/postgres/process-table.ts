@@ -9,11 +9,8 @@
 import type { Database } from './connection/database.ts'
 import { type Report, decodeReport, encodeReport } from './process-report.ts'
 import { heartbeatStatement, listStatement, readStatement, removeStatement } from './process-sql.ts'
-import { type ListedProcess, type Liveness, Summaries, type SummaryRow } from './process-summary.ts'
+import { type ListedProcess, type Liveness, Summaries } from './process-summary.ts'
 import type { StoreRow } from './schema.ts'
-
-/** These statements do not keep the process alive. */
-const BACKGROUND = { background: true }
 
 export interface ProcessRow extends ListedProcess {
   /** Time since its last heartbeat. */
@@ -44,17 +41,14 @@ export class ProcessTable {
 
   /** All rows with their whole reports, the oldest process first. */
   async read(): Promise<ProcessRow[]> {
-    const statement = readStatement(this.#database.schema)
-    const rows = await this.#database.query<StoredRow>(statement, [this.#store], BACKGROUND)
+    const rows = await this.#query<StoredRow>(readStatement(this.#database.schema))
     return rows.map(decodeRow)
   }
 
-  /**
-   * Returns all processes with the short form of their reports, oldest first. Must not overlap with another call of
-   * `list` or `beat`, because the server leaves out what has not changed since the previous call.
-   */
+  /** Returns all processes with the short form of their reports, oldest first. */
   list(): Promise<ListedProcess[]> {
-    return this.#querySummary(listStatement(this.#database.schema), [])
+    const statement = listStatement(this.#database.schema)
+    return this.#summaries.fetch((digest) => this.#query(statement, digest))
   }
 
   /**
@@ -63,30 +57,25 @@ export class ProcessTable {
    */
   beat(id: string, report: Report, { isAfterOutage }: { isAfterOutage: boolean }): Promise<ListedProcess[]> {
     const statement = heartbeatStatement(this.#database.schema)
-    return this.#querySummary(statement, [id, encodeReport(report), isAfterOutage])
+    return this.#summaries.fetch((digest) =>
+      this.#query(statement, digest, id, encodeReport(report), isAfterOutage),
+    )
   }
 
   /** Deletes rows, except those with a later heartbeat than `seenMs`: their processes are alive after all. */
   async remove(rows: readonly Pick<ProcessRow, 'id' | 'seenMs'>[]): Promise<void> {
-    const values = [this.#store, rows.map(({ id }) => id), rows.map(({ seenMs }) => seenMs)]
-    await this.#database.query(removeStatement(this.#database.schema), values, BACKGROUND)
+    const ids = rows.map(({ id }) => id)
+    const seenTimes = rows.map(({ seenMs }) => seenMs)
+    await this.#query(removeStatement(this.#database.schema), ids, seenTimes)
   }
 
-  async #querySummary(statement: string, furtherValues: readonly unknown[]): Promise<ListedProcess[]> {
-    const values = [this.#store, this.#summaries.digest, ...furtherValues]
-    const [row] = await this.#database.query<SummaryRow>(statement, values, BACKGROUND)
-    return this.#summaries.expand(row!)
+  /** Runs a statement with the store's id as `$1`, and `values` from `$2` on. It does not keep the process alive. */
+  #query<Row>(statement: string, ...values: unknown[]): Promise<Row[]> {
+    return this.#database.query<Row>(statement, [this.#store, ...values], { background: true })
   }
 }
 
-function decodeRow(row: StoredRow): ProcessRow {
-  const { report, brief } = decodeReport(row.report) ?? {}
-  return {
-    id: row.id,
-    liveness: row.liveness,
-    ageMs: Math.max(0, row.age_ms),
-    seenMs: row.seen_ms,
-    report,
-    brief,
-  }
+function decodeRow({ id, liveness, age_ms: ageMs, seen_ms: seenMs, report: text }: StoredRow): ProcessRow {
+  const { report, brief } = decodeReport(text) ?? {}
+  return { id, liveness, ageMs: Math.max(0, ageMs), seenMs, report, brief }
 }
