@@ -192,7 +192,7 @@ export class PostgresNode extends Node implements StartableLog {
   }
 
   get #expiryLagMs(): number {
-    return this.processes.isFirst ? 0 : this.#expiryDelayMs
+    return this.processes.roster.isFirst ? 0 : this.#expiryDelayMs
   }
 
   // -------------------------------------------------------------------------------------- the loop
@@ -271,7 +271,7 @@ export class PostgresNode extends Node implements StartableLog {
    */
   serverChanged(): void {
     this.#checkSettingsAtMs = -Infinity
-    this.processes.reconnected()
+    this.processes.schedule.reconnected()
   }
 
   /** Reports the database as the leader while it answers and the log from the start is applied, and otherwise none. */
@@ -279,7 +279,7 @@ export class PostgresNode extends Node implements StartableLog {
     const id = this.availability.isAvailable && this.applier.hasAppliedOwnLog ? LEADER : null
     if (id === this.leader.id) return
     this.leader.id = id
-    if (id === null) this.processes.disconnected()
+    if (id === null) this.processes.schedule.disconnected()
     if (id !== null && this.leader.changes++ > 0) this.serverChanged()
     this.events.leadership({ role: 'follower', term: TERM, leader: id, established: false })
   }
@@ -373,7 +373,7 @@ export class PostgresNode extends Node implements StartableLog {
 
   /** Whether this process should do the work that only one process needs to do. That falls to the oldest live one. */
   get leads(): boolean {
-    return this.#isCurrent && this.processes.isFirst
+    return this.#isCurrent && this.processes.roster.isFirst
   }
 
   status(): LogStatus {
@@ -390,7 +390,7 @@ export class PostgresNode extends Node implements StartableLog {
       stalls: this.ticker.stalls,
       sliceFailures: Object.fromEntries(this.sliceFailures.counts),
       memory: this.memory.measureStatus(),
-      members: this.processes.members,
+      members: this.processes.roster.members,
     }
   }
 

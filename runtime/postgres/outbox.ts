@@ -158,7 +158,7 @@ export class Outbox {
   /** Sends the waiting hint, if any, without regard to the gap. */
   sendHint(): void {
     if (this.#unhintedIndex === undefined) return
-    const gapMs = Math.max(HINT_GAP.leastMs, HINT_GAP.perProcessMs * this.#node.processes.members.length)
+    const gapMs = Math.max(HINT_GAP.leastMs, HINT_GAP.perProcessMs * this.#node.processes.roster.members.length)
     this.#hintNotBeforeMs = this.#node.nowMs() + gapMs
     void this.#table.announce(this.#unhintedIndex)
     this.#unhintedIndex = undefined

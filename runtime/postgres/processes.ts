@@ -14,12 +14,15 @@
  * that it lacks is announced. Both write before they read, so at least one of them sees the other. The safety of the
  * data does not depend on any of this, because an unsupported entry stops a process whether or not it was listed.
  *
+ * process-roster.ts reads the table, and heartbeat-schedule.ts says when a heartbeat is due.
+ *
  * A process is "live" until its last heartbeat is 12 s old, and "silent" after that. After 20 s it can become
  * "overdue", which means that its row is about to be removed. process-sql.ts has the exact rules.
  */
 import type { Member, MemberState, MemberStatus } from '../../core/api/status.ts'
 import { keepAliveDuring, within } from '../../engine/helpers/deadline.ts'
 import { retry } from '../../engine/helpers/retry.ts'
+import { succeeds } from '../../engine/helpers/succeeds.ts'
 import { type Clock, sleep } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
 import { type Settings, activeSlice, checkSettings, isUnused, stateHash } from '../../core/machine/index.ts'
@@ -36,9 +39,8 @@ import type { NodeStart, NodeState } from '../../engine/node/node-state.ts'
 import type { CallDeadline } from '../../engine/node/replicated-log.ts'
 import type { Database } from './connection/database.ts'
 import { HeartbeatSchedule, SOON_MS } from './heartbeat-schedule.ts'
-import { hasEnded, placeOfThisProcess } from './process-place.ts'
 import { type Place, type Report, digest } from './process-report.ts'
-import { type Roster, nameOf, rosterOf } from './process-roster.ts'
+import { type Need, type Phase, ProcessRoster, hasRow, nameOf } from './process-roster.ts'
 import type { ListedProcess } from './process-summary.ts'
 import { HEARTBEAT_MS, NOTICE_MS, REMOVE_MS, SILENT_MS } from './process-sql.ts'
 import { type ProcessRow, ProcessTable } from './process-table.ts'
@@ -56,22 +58,16 @@ const ANSWER_MS = 1000
 const ANNOUNCED_MS = 5000
 /** The pause between two readings of the table, while a process waits for a change in it. */
 const POLL_MS = 100
-/** A starting process at once removes the rows whose last heartbeat is older than this. */
-const ABANDONED_MS = 600_000
-
-/**
- * What a reading of the table must include. Every reading renews the `roster`. `heartbeat` also writes this process's
- * row. `reports` also fetches the whole reports, whose total size grows with the number of processes.
- */
-type Need = 'roster' | 'heartbeat' | 'reports'
 
 export class Processes implements OtherMembers {
+  readonly roster: ProcessRoster
+  readonly schedule: HeartbeatSchedule
   readonly queries: MemberQueries
   /** Is told of applied entries. Records the state's hash, and ends announcements of what is now in the state. */
   readonly divergence: NodeState['divergence'] = {
     applied: (index, _table, replay, isRequested) => {
       this.#hashes.applied(index, stateHash(this.#node.machine), isRequested === true)
-      if (isRequested && !replay) this.#schedule.hurryFor(COMPARE_MS)
+      if (isRequested && !replay) this.schedule.hurryFor(COMPARE_MS)
       if (this.#announced.size > 0) this.#withdraw((question) => !this.#couldStopOthers(question))
     },
   }
@@ -79,47 +75,27 @@ export class Processes implements OtherMembers {
   readonly #node: NodeState
   readonly #clock: Clock
   readonly #table: ProcessTable
-  readonly #place: Place
   readonly #hashes: StateHashes
-  readonly #schedule: HeartbeatSchedule
   /** The questions that this process announces, each with the monotonic time at which its announcement ends. */
   readonly #announced = new Map<SupportQuestion, number>()
-  #phase: 'new' | 'joining' | 'joined' | 'left' = 'new'
-  #roster: Roster
-  /** The other processes' rows, from the last reading that fetched whole reports. */
-  #reports = { rows: [] as readonly ProcessRow[], readAtMs: 0 }
-  /** Readings run one at a time. This is the one that has not begun yet, with what its callers have asked for. */
-  #queuedReading: { readonly needs: Set<Need>; readonly done: Promise<void> } | undefined
-  #allReadingsEnded: Promise<unknown> = Promise.resolve()
-  /** Set while this process tries in vain to reach the database. */
-  #disconnectedAtMs: number | undefined
-  /** The database is back after an outage longer than `HEARTBEAT_MS`, and no heartbeat has succeeded since. */
-  #hasSeenOutage = false
-  #lastHeartbeatMs: number | undefined
+  #phase: Phase = 'new'
+  /** An upkeep (a regular heartbeat and what follows it) is running. */
   #isInUpkeep = false
 
   constructor(node: NodeState, start: NodeStart, database: Database, store: StoreRow) {
     this.#node = node
     this.#clock = node.ports.clock
     this.#table = new ProcessTable(database, store)
-    this.#place = placeOfThisProcess(this.#clock)
     this.#hashes = new StateHashes(node.id, [start.machine.appliedIndex, stateHash(start.machine)])
     this.queries = new MemberQueries(node, this, start)
-    this.#schedule = new HeartbeatSchedule(this.#clock)
-    this.#roster = { ...rosterOf([], node.id, this.#place), isFirst: false }
-  }
-
-  /** The store's processes, including this one, as of the last reading of the table. */
-  get members(): readonly Member[] {
-    return this.#roster.members
-  }
-
-  /**
-   * Whether this is the oldest live process. It is only a hint: for some seconds, it may be true in two processes, or
-   * in none.
-   */
-  get isFirst(): boolean {
-    return this.#roster.isFirst
+    this.schedule = new HeartbeatSchedule(this.#clock)
+    const ownProcess = {
+      id: node.id,
+      phase: () => this.#phase,
+      report: this.#report.bind(this),
+      onRead: this.#learnFrom.bind(this),
+    }
+    this.roster = new ProcessRoster(ownProcess, this.#clock, this.#table, this.schedule)
   }
 
   // ------------------------------------------------------------------------------------ life cycle
@@ -135,72 +111,56 @@ export class Processes implements OtherMembers {
 
   async #join(deadline: CallDeadline): Promise<void> {
     this.#phase = 'joining'
+    // Write first, and then read: the counterpart of `#announce`.
     await this.#refreshBy(deadline, 'heartbeat')
-    // This process's row is now written. Wait while another process announces something that this one does not support.
-    // The strong read then catches up with the log, so this process stops here if such an entry was written.
-    for (;;) {
-      await this.#refreshBy(deadline, 'reports')
-      const mustWait = this.#reports.rows.some((row) => this.#announcesUnsupported(row))
-      await this.#node.readPoint('strong', 0, deadline)
-      if (!mustWait) break
-      await sleep(this.#clock, POLL_MS, { keepAlive: true })
-    }
+    await this.#awaitUnsupportedAnnouncements(deadline)
     await this.#agree(deadline)
     if (this.#phase === 'joining') this.#phase = 'joined'
     // Plugins add their URLs to the report next, so send the following heartbeats soon.
-    this.#schedule.beginInterval()
-    this.#schedule.hurryFor(2 * SOON_MS)
+    this.schedule.beginInterval()
+    this.schedule.hurryFor(2 * SOON_MS)
+  }
+
+  /**
+   * Waits while another process announces something that this one does not support. The strong read catches up with
+   * the log, so this process stops here if such an entry was written.
+   */
+  async #awaitUnsupportedAnnouncements(deadline: CallDeadline): Promise<void> {
+    for (;;) {
+      await this.#refreshBy(deadline, 'reports')
+      const mustWait = this.roster.reports.rows.some((row) => this.#announcesUnsupported(row))
+      await this.#node.readPoint('strong', 0, deadline)
+      if (!mustWait) return
+      await sleep(this.#clock, POLL_MS, { keepAlive: true })
+    }
   }
 
   /** Starts an upkeep if one is due. Called at the ticks of the node's regular timer, while the database answers. */
   tick(): void {
     if (this.#phase !== 'joined' || this.#isInUpkeep) return
-    this.#schedule.noteCompaction(this.#node.ports.changeLog?.compaction.erasedThrough ?? 0)
-    if (this.#schedule.isDue) void this.#runUpkeep()
+    this.schedule.noteCompaction(this.#node.ports.changeLog?.compaction.erasedThrough ?? 0)
+    if (this.schedule.isDue) void this.#runUpkeep()
   }
 
-  /** Sends a heartbeat, and then tries again to put the config into effect. */
+  /**
+   * Sends a heartbeat, and then tries again to put the config into effect. A failed heartbeat is repeated soon. If only
+   * the config fails, the next upkeep tries again.
+   */
   async #runUpkeep(): Promise<void> {
     this.#isInUpkeep = true
-    this.#schedule.beginInterval()
-    try {
-      await this.#refresh('heartbeat')
-      // If this fails, the next upkeep tries again.
-      await this.#agree({ deadlineMs: this.#node.nowMs() + HEARTBEAT_MS }).catch(() => undefined)
-    } catch {
-      // The heartbeat has failed, so repeat it soon.
-      this.#schedule.hurryFor(0)
-    }
+    this.schedule.beginInterval()
+    const isSent = await succeeds(this.roster.refresh('heartbeat'))
+    if (isSent) await succeeds(this.#agree({ deadlineMs: this.#node.nowMs() + HEARTBEAT_MS }))
+    else this.schedule.hurryFor(0)
     this.#isInUpkeep = false
-  }
-
-  disconnected(): void {
-    this.#disconnectedAtMs = this.#node.nowMs()
-  }
-
-  /** Makes a heartbeat due at once after an outage or a failover, because the server may have lost the last one. */
-  reconnected(): void {
-    this.#hasSeenOutage = this.#isAfterOutage
-    this.#disconnectedAtMs = undefined
-    this.#schedule.makeDue()
   }
 
   /** Removes this process's row. Never rejects: if the row stays, another process removes it later. */
   async leave(): Promise<void> {
-    const hasRow = this.#phase === 'joining' || this.#phase === 'joined'
+    const hadRow = hasRow(this.#phase)
     this.#phase = 'left'
     const ownRow = { id: this.#node.id, seenMs: Infinity }
-    if (hasRow) await this.#waitBriefly(this.#table.remove([ownRow]), { deadlineMs: Infinity })
-  }
-
-  /**
-   * Whether the database was out of reach for longer than the interval of heartbeats. The other processes may then have
-   * missed their heartbeats, too, so the next heartbeat gives them more time before they are removed. Only failed
-   * attempts count. A mere gap in this process's heartbeats may mean that the process itself was frozen.
-   */
-  get #isAfterOutage(): boolean {
-    if (this.#hasSeenOutage) return true
-    return this.#disconnectedAtMs !== undefined && this.#node.nowMs() - this.#disconnectedAtMs > HEARTBEAT_MS
+    if (hadRow) await this.#waitBriefly(this.#table.remove([ownRow]), { deadlineMs: Infinity })
   }
 
   /** Writes the settings and slices that this process's config asks for to the log, unless another process objects. */
@@ -216,20 +176,20 @@ export class Processes implements OtherMembers {
   // ------------------------------------------------------------------------------------- questions
 
   async readMembers(deadline: CallDeadline): Promise<Member[]> {
-    await this.#waitBriefly(this.#refresh('roster'), deadline)
-    return [...this.members]
+    await this.#waitBriefly(this.roster.refresh('members'), deadline)
+    return [...this.roster.members]
   }
 
   async statuses(ownState: MemberState, deadline: CallDeadline): Promise<MemberStatus[]> {
-    await this.#waitBriefly(this.#refresh('reports'), deadline)
-    const { rows, readAtMs } = this.#reports
+    await this.#waitBriefly(this.roster.refresh('reports'), deadline)
+    const { rows, readAtMs } = this.roster.reports
     const sinceReadMs = this.#node.nowMs() - readAtMs
     const states = new Map([[this.#node.id, ownState]])
     for (const { id, report, ageMs } of rows) {
       if (report === undefined || ageMs + sinceReadMs > SILENT_MS) continue
       states.set(id, { ...report.state, wallMs: Math.round(report.state.wallMs + ageMs + sinceReadMs) })
     }
-    return this.members.map((member) => {
+    return this.roster.members.map((member) => {
       const state = states.get(member.id) ?? null
       // Measure the lag against the end of the log that the process knew at its heartbeat. Entries that were written
       // since then would make every process seem to lag.
@@ -247,24 +207,31 @@ export class Processes implements OtherMembers {
       // This asks whether the others can start without a slice that was retired (removed from the state). They can,
       // because all processes share the snapshot that drops the slice. The heartbeat publishes the retirement, which
       // keeps new processes from configuring the slice again.
-      await this.#waitBriefly(this.#refresh('heartbeat'), deadline)
+      await this.#waitBriefly(this.roster.refresh('heartbeat'), deadline)
       return []
     }
-    await this.#refreshBy(deadline, 'roster')
+    await this.#refreshBy(deadline, 'members')
     await this.#awaitRemovals(question, deadline)
     const objections = this.#objectionsTo(question)
     if (objections.length > 0 && question.kind === 'sliceSettings')
       this.#withdraw((announcement) => announcement.kind === 'slice' && announcement.name === question.name)
     if (objections.length > 0 || !this.#couldStopOthers(question)) return objections
-    // Announce, and then read again. That reading sees every process that has added its row so far. A process that adds
-    // its row later finds the announcement, and waits for the outcome.
+    return this.#announce(question, deadline)
+  }
+
+  /**
+   * Announces the question, and returns the objections of processes that have started meanwhile. It takes two
+   * statements, because a heartbeat sees the table only as it was before its own write. The second one sees every
+   * process that has added its row so far. A process that adds its row later finds the announcement, and waits.
+   */
+  async #announce(question: SupportQuestion, deadline: CallDeadline): Promise<Objection[]> {
     this.#announced.set(question, this.#node.nowMs() + ANNOUNCED_MS)
-    this.#schedule.hurryFor(ANNOUNCED_MS)
+    this.schedule.hurryFor(ANNOUNCED_MS)
     await this.#refreshBy(deadline, 'heartbeat')
-    await this.#refreshBy(deadline, 'roster')
-    const late = this.#objectionsTo(question)
-    if (late.length > 0) this.#announced.delete(question)
-    return late
+    await this.#refreshBy(deadline, 'members')
+    const objections = this.#objectionsTo(question)
+    if (objections.length > 0) this.#announced.delete(question)
+    return objections
   }
 
   /**
@@ -276,17 +243,17 @@ export class Processes implements OtherMembers {
   async #awaitRemovals(question: SupportQuestion, deadline: CallDeadline): Promise<void> {
     const endMs = Math.min(this.#node.nowMs() + NOTICE_MS + 2 * SOON_MS, deadline.deadlineMs - ANSWER_MS / 2)
     const isWorthWaiting = (): boolean => {
-      const awaited = this.#roster.others.filter(({ liveness }) => liveness === 'overdue')
+      const awaited = this.roster.others.filter(({ liveness }) => liveness === 'overdue')
       const count = this.#objectionsTo(question, awaited).length
       return count > 0 && count === this.#objectionsTo(question).length
     }
     while (isWorthWaiting() && this.#node.nowMs() < endMs) {
       await sleep(this.#clock, POLL_MS, { signal: deadline.signal, keepAlive: true })
-      await this.#refreshBy(deadline, 'roster')
+      await this.#refreshBy(deadline, 'members')
     }
   }
 
-  #objectionsTo(question: SupportQuestion, processes = this.#roster.others): Objection[] {
+  #objectionsTo(question: SupportQuestion, processes = this.roster.others): Objection[] {
     const digestedQuestion =
       question.kind === 'sliceSettings' ? { ...question, settings: digest(question.settings) } : question
     return processes.flatMap(({ id, liveness, brief }) => {
@@ -336,7 +303,7 @@ export class Processes implements OtherMembers {
   /** Names a process in an objection: by its configured `node.id`, or by its full id if several share that name. */
   #labelOf(id: string): string {
     const name = nameOf(id)
-    return this.members.some((member) => member.name === name && member.id !== id) ? id : name
+    return this.roster.members.some((member) => member.name === name && member.id !== id) ? id : name
   }
 
   // ------------------------------------------------------------------------------------- the table
@@ -358,7 +325,7 @@ export class Processes implements OtherMembers {
    */
   async #refreshBy(deadline: CallDeadline, need: Need): Promise<void> {
     const late = (): Error => new Error('the database has not answered in time')
-    const attempt = (): Promise<void> => within(this.#clock, deadline, this.#refresh(need), late)
+    const attempt = (): Promise<void> => within(this.#clock, deadline, this.roster.refresh(need), late)
     const mayRetry = (): boolean => this.#node.refusal === undefined && deadline.signal?.aborted !== true
     try {
       await retry(this.#clock, deadline, attempt, mayRetry)
@@ -368,57 +335,9 @@ export class Processes implements OtherMembers {
     }
   }
 
-  /** Resolves after a reading of the table that began after this call. Concurrent calls share one. */
-  #refresh(need: Need): Promise<void> {
-    if (this.#queuedReading === undefined) {
-      const needs = new Set<Need>()
-      const done = this.#allReadingsEnded.then(() => this.#read(needs))
-      this.#queuedReading = { needs, done }
-      this.#allReadingsEnded = done.catch(() => undefined)
-    }
-    this.#queuedReading.needs.add(need)
-    return this.#queuedReading.done
-  }
+  // -------------------------------------------------------------------- what the roster calls
 
-  /** Does the queued reading. It includes a heartbeat if one was asked for, or if the last one is `SOON_MS` old. */
-  async #read(needs: ReadonlySet<Need>): Promise<void> {
-    this.#queuedReading = undefined
-    const nowMs = this.#node.nowMs()
-    const hasRow = this.#phase === 'joining' || this.#phase === 'joined'
-    const isRowFresh = this.#lastHeartbeatMs !== undefined && nowMs - this.#lastHeartbeatMs < SOON_MS
-    const sendsHeartbeat = hasRow && (needs.has('heartbeat') || !isRowFresh)
-    if (needs.has('reports')) {
-      if (sendsHeartbeat) await this.#beat(nowMs)
-      return this.#readRows()
-    }
-    const listed = await (sendsHeartbeat ? this.#beat(nowMs) : this.#table.list())
-    // The summary is not enough if a report in it is unreadable, or if a row must be removed.
-    const others = listed.filter(({ id }) => id !== this.#node.id)
-    if (others.some((entry) => entry.brief === undefined || this.#hasEnded(entry))) return this.#readRows()
-    this.#update(listed)
-  }
-
-  async #beat(nowMs: number): Promise<ListedProcess[]> {
-    const isAfterOutage = this.#isAfterOutage
-    this.#lastHeartbeatMs = nowMs
-    const listed = await this.#table.beat(this.#node.id, this.#report(nowMs), { isAfterOutage })
-    if (isAfterOutage) this.#hasSeenOutage = false
-    return listed
-  }
-
-  /** Fetches the whole rows, and removes the rows of ended processes. While joining, it also removes very old rows. */
-  async #readRows(): Promise<void> {
-    const { id } = this.#node
-    const all = await this.#table.read()
-    const isAbandoned = ({ ageMs }: ProcessRow): boolean => this.#phase === 'joining' && ageMs > ABANDONED_MS
-    const ended = all.filter((row) => row.id !== id && (isAbandoned(row) || this.#hasEnded(row)))
-    const rows = all.filter((row) => !ended.includes(row))
-    this.#reports = { rows: rows.filter((row) => row.id !== id), readAtMs: this.#node.nowMs() }
-    this.#update(rows)
-    if (ended.length > 0) await this.#table.remove(ended)
-  }
-
-  #report(nowMs: number): Report {
+  #report(place: Place, nowMs: number): Report {
     this.#withdraw((_, untilMs) => untilMs <= nowMs)
     const { support, state } = this.queries
     const slices = support.slices.map((slice) => ({
@@ -428,45 +347,31 @@ export class Processes implements OtherMembers {
     const distinct = new Map(
       [...this.#announced.keys()].map((question) => [JSON.stringify(question), question]),
     )
-    return {
-      place: this.#place,
-      support: { ...support, slices },
-      state,
-      hashes: this.#hashes.reported,
-      announced: [...distinct.values()],
-    }
+    const announced = [...distinct.values()]
+    return { place, support: { ...support, slices }, state, hashes: this.#hashes.reported, announced }
   }
 
-  /**
-   * Whether a listed process ran on this machine and no longer runs. Its row can then be removed at once, so a
-   * restarted process need not wait until its predecessor's row times out.
-   */
-  #hasEnded({ brief }: ListedProcess): boolean {
-    return brief !== undefined && hasEnded(brief.place, this.#place, this.#clock)
-  }
-
-  #update(listed: readonly ListedProcess[]): void {
-    this.#roster = rosterOf(listed, this.#node.id, this.#place)
-    this.#node.memory.setOthers(
-      this.#roster.others.flatMap(({ id, brief }) =>
-        brief?.memory === undefined ? [] : { name: nameOf(id), limits: brief.memory },
-      ),
+  /** Passes the other processes' memory limits on to the node, and checks their state hashes. */
+  #learnFrom(others: readonly ListedProcess[]): void {
+    const memoryLimits = others.flatMap(({ id, brief }) =>
+      brief?.memory === undefined ? [] : { name: nameOf(id), limits: brief.memory },
     )
-    this.#compareHashes()
+    this.#node.memory.setOthers(memoryLimits)
+    this.#compareHashes(others)
   }
 
   /**
    * Compares this process's state hashes with the hashes of the live processes. If a majority agrees on another hash,
    * `compare` throws, and this process stops. While it is unclear whose state is right, it takes no snapshot.
    */
-  #compareHashes(): void {
+  #compareHashes(others: readonly ListedProcess[]): void {
     const node = this.#node
     if (node.refusal !== undefined) return
-    const others = this.#roster.others.flatMap(({ id, liveness, brief }) =>
+    const reported = others.flatMap(({ id, liveness, brief }) =>
       brief === undefined || liveness !== 'live' ? [] : { id, hashes: brief.hashes },
     )
     try {
-      const { isInDoubt, found: difference } = this.#hashes.compare(others)
+      const { isInDoubt, found: difference } = this.#hashes.compare(reported)
       node.snapshots.inDoubt = isInDoubt
       if (difference !== undefined) node.events.differing(difference)
     } catch (error) {

@@ -127,7 +127,7 @@ export class Rounds {
    * Its growth ends at the polling interval, so that an idle process does not seem to have lost contact.
    */
   get #reconnectGapMs(): number {
-    const sharedMs = RECONNECT.perProcessMs * this.#node.processes.members.length
+    const sharedMs = RECONNECT.perProcessMs * this.#node.processes.roster.members.length
     return Math.max(RECONNECT.leastMs, Math.min(sharedMs, this.#polling.listeningMs))
   }
 
