@@ -25,9 +25,9 @@ export class NewestSnapshot {
   }
 
   /** The process's state starts from this snapshot, and so does its count of the log. */
-  noteLoaded({ index, revision }: SnapshotPoint): void {
-    this.point = { index, revision }
-    this.#countedFrom = index
+  noteLoaded(snapshot: SnapshotPoint): void {
+    this.noteSeen(snapshot)
+    this.#countedFrom = snapshot.index
   }
 
   /** The table shows this snapshot. After a failover, it may be older than the one known so far. */
