@@ -151,14 +151,11 @@ export class Outbox {
     return this.#unhintedIndex === undefined ? Infinity : this.#hintNotBeforeMs
   }
 
-  sendHintIfDue(nowMs: number): void {
-    if (nowMs >= this.#hintNotBeforeMs) this.sendHint()
-  }
-
   /** Sends the waiting hint, if any, without regard to the gap. */
   sendHint(): void {
     if (this.#unhintedIndex === undefined) return
-    const gapMs = Math.max(HINT_GAP.leastMs, HINT_GAP.perProcessMs * this.#node.processes.roster.members.length)
+    const { members } = this.#node.processes.roster
+    const gapMs = Math.max(HINT_GAP.leastMs, HINT_GAP.perProcessMs * members.length)
     this.#hintNotBeforeMs = this.#node.nowMs() + gapMs
     void this.#table.announce(this.#unhintedIndex)
     this.#unhintedIndex = undefined

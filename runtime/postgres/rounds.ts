@@ -8,12 +8,17 @@
  * outbox.ts holds the entry that is being sent, and afterwards sends the other processes a "hint", which makes them
  * start a round. Hints can get lost, so idle processes also poll.
  *
- * Three kinds of answer need special care:
- * - `compacted`: the entries that this process lacks have been deleted. The process loads a snapshot instead.
- * - `forked`: the database has lost entries that this process has received, as in a failover. The node stops.
- * - The server is read-only. Its disk may be full, or it may be a former primary whose log is out of date. Only a new
- *   connection shows whether the URL still leads to that server. So its answer counts only if the round began by
- *   opening a new connection.
+ * | outcome of a round       | its reads | what follows                                                    |
+ * | ------------------------ | --------- | --------------------------------------------------------------- |
+ * | `ok`                     | confirmed | the entries go to the applier                                   |
+ * | `compacted`              | put back  | the missing entries are deleted, so a snapshot is loaded        |
+ * | `forked`                 | put back  | the database has lost entries, as in a failover: the node stops |
+ * | untrusted (`isTrusted`)  | put back  | a round over a new connection                                   |
+ * | a temporary error        | put back  | another round, after a growing pause                            |
+ *
+ * Invariants:
+ * - Only the running round changes `position`, `headIndex` and `isReadOnly`, and `position.index <= headIndex`.
+ * - An entry is sent only while `position` is at `headIndex`, so a process that lags catches up before it writes.
  */
 import { Backoff } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -75,15 +80,19 @@ export class Rounds {
    */
   #lastTime: { readonly clusterTime: number; readonly arrivedAtMs: number } | undefined
 
-  // When the next round is due.
+  // Reasons for the next round (`#isReadDue`). Sending a round resets all three.
   #isRequested = true
   /** The highest index that a hint has named since the last round was sent. */
   #hintedIndex = 0
+  /** The polling interval counts from here. */
   #sentAtMs = -Infinity
+
+  // Pauses that delay the next round, whatever its reason.
   /** Reads and appends back off separately, because a database that refuses appends may still serve reads. */
   readonly #reads = { backoff: new Backoff(RETRY.firstMs, RETRY.maxMs), notBeforeMs: -Infinity }
   readonly #appends = { backoff: new Backoff(RETRY.firstMs, RETRY.maxMs), notBeforeMs: -Infinity }
-  #reconnectAtMs = -Infinity
+  /** Applies only while `isReadOnly`. */
+  #reconnectNotBeforeMs = -Infinity
 
   constructor(node: PostgresNode, table: LogTable, seen: SeenHistory, position: Position, polling: Polling) {
     this.#node = node
@@ -98,6 +107,164 @@ export class Rounds {
       if (index > this.position.index) node.schedule('event')
     })
   }
+
+  /** Makes the next round due now. */
+  request(): void {
+    this.#isRequested = true
+    this.#node.schedule()
+  }
+
+  /** Called in every turn: starts a round if there is a reason for one, and none is running. */
+  advance(nowMs: number): void {
+    if (nowMs >= this.outbox.hintDueMs) this.outbox.sendHint()
+    if (this.#isRunning || nowMs < this.#reads.notBeforeMs) return
+    if (this.isReadOnly && nowMs < this.#reconnectNotBeforeMs) return
+    const { applier } = this.#node
+    // Entries that cannot be applied yet stay in the database.
+    if (applier.isBacklogFull || (this.#isBehind && applier.isBusy)) return
+    const entry = this.#mayAppend(nowMs) ? this.outbox.nextAttempt(nowMs) : undefined
+    if (entry === undefined && !this.#isReadDue(nowMs)) return
+    this.#isRunning = true
+    this.#run(entry, nowMs).then(
+      () => {
+        this.#isRunning = false
+        this.#node.schedule('event')
+      },
+      (error: Error) => this.#node.fail(error),
+    )
+  }
+
+  /**
+   * Commands are taken for sending only while the database answers. As long as a command has not been taken, its caller
+   * can be told for certain that it was `not-applied`.
+   */
+  #mayAppend(nowMs: number): boolean {
+    const { database, availability } = this.#node
+    if (!database.isConnected || availability.hasFailed || this.#isBehind) return false
+    return nowMs >= this.#appends.notBeforeMs
+  }
+
+  #isReadDue(nowMs: number): boolean {
+    const { reader, database } = this.#node
+    if (this.#isRequested || this.#isBehind || reader.needsBarrier) return true
+    if (this.#hintedIndex > this.position.index) return true
+    if (!database.isConnected && this.outbox.hasWrites) return true
+    const { pollMs, listeningMs } = this.#polling
+    return nowMs - this.#sentAtMs >= (database.isListening || this.isReadOnly ? listeningMs : pollMs)
+  }
+
+  /** Runs one round, which appends `entry` if there is one. Rejects only with an error that must stop the node. */
+  async #run(entry: NewEntry | undefined, sentAtMs: number): Promise<void> {
+    const { reader, availability } = this.#node
+    const readKind = this.isReadOnly ? 'reconnect' : 'read'
+    const kind = entry === undefined ? readKind : 'append'
+    const reads = reader.takeUnconfirmed()
+    this.#sentAtMs = sentAtMs
+    this.#isRequested = false
+    this.#hintedIndex = 0
+    if (kind === 'reconnect') this.#reconnectNotBeforeMs = sentAtMs + this.#reconnectGapMs
+    availability.asked(sentAtMs)
+    let round: Round
+    try {
+      round = await this.#send(kind, entry)
+    } catch (error) {
+      reader.putBack(reads)
+      return this.#retryOrThrow(error, kind)
+    }
+    if (this.#node.isStopped) return
+    this.isReadOnly = round.isReadOnly
+    if (!isTrusted(round, kind)) {
+      reader.putBack(reads)
+      return kind === 'reconnect' ? this.#retryOrThrow(outdatedError(this.position), kind) : this.request()
+    }
+    availability.answered(kind === 'append')
+    if (round.placedAt !== undefined && round.status !== 'forked') this.outbox.markDurable()
+    if (round.status === 'ok') return this.#accept(round, kind, reads, sentAtMs)
+    reader.putBack(reads)
+    return round.status === 'forked' ? this.#stopAfterLoss() : this.#loadSnapshot()
+  }
+
+  #send(kind: RoundKind, entry: NewEntry | undefined): Promise<Round> {
+    if (entry !== undefined) return this.#table.append(this.position, entry, IN_BACKGROUND)
+    return this.#table.read(this.position, kind === 'reconnect' ? RECONNECTING : IN_BACKGROUND)
+  }
+
+  /** Handles the answer `ok`: passes its entries on, and tells the round's `reads` which index they must wait for. */
+  #accept(round: OkRound, kind: RoundKind, reads: readonly number[], sentAtMs: number): void {
+    const node = this.#node
+    const { headIndex, clusterTime } = round
+    this.#needsSnapshot = false
+    if (node.machine.isFreed) throw lostSnapshotError(node.machine)
+    this.#reads.backoff.reset()
+    if (kind === 'append') this.#appends.backoff.reset()
+    // Rows that are held back do not count as missing. Otherwise `#isBehind` would block the resend that frees them.
+    const rows = this.outbox.receivable(round.rows)
+    const holdsRowsBack = rows.length < round.rows.length
+    this.headIndex = holdsRowsBack ? this.position.index + rows.length : headIndex
+    this.#lastTime = { clusterTime, arrivedAtMs: node.nowMs() }
+    for (const row of rows) if (!node.isStopped) this.#receive(row)
+    if (this.position.index === headIndex) this.#currentAtMs = sentAtMs
+    node.reader.confirm(reads, { index: headIndex, clusterTime })
+    node.maybeExpire()
+  }
+
+  #receive(row: LogRow): void {
+    const { index, origin, epoch } = row
+    const entry = entryOf(row, this.position)
+    if (epoch !== this.position.epoch) this.#node.serverChanged()
+    this.position = { index, origin, epoch }
+    this.#seen.received(this.position)
+    this.outbox.settle(row)
+    this.#seen.applied(this.#node.machine)
+    this.#node.applier.add(entry, this.#currentAtMs)
+  }
+
+  /** Handles a failure of the database. Throws the error, unless another attempt may succeed. */
+  #retryOrThrow(error: unknown, kind: RoundKind): void {
+    if (this.#node.isStopped) return
+    if (!isTransient(error)) throw error
+    if (kind === 'append') this.outbox.markFailed(error)
+    const attempts = kind === 'append' ? this.#appends : this.#reads
+    attempts.notBeforeMs = this.#node.nowMs() + attempts.backoff.next()
+    this.#isRequested = true
+    this.#node.availability.failed(error, kind === 'append')
+  }
+
+  /**
+   * Handles the answer `forked`. Makes sure that the lost revisions are not used again, and then throws the error that
+   * stops the node. If the database fails before that, the next round gets the same answer and tries again.
+   */
+  async #stopAfterLoss(): Promise<void> {
+    this.#seen.applied(this.#node.machine)
+    const loss = await this.#seen
+      .settleLoss(this.position)
+      .catch((error: unknown) => this.#retryOrThrow(error, 'read'))
+    if (loss !== undefined) throw loss
+  }
+
+  /** Handles the answer `compacted`: the newest snapshot replaces this process's state. */
+  async #loadSnapshot(): Promise<void> {
+    const node = this.#node
+    this.#needsSnapshot = true
+    this.outbox.giveUp()
+    this.#isRequested = true
+    const makeRoom = (loadedUse: MemoryUse): void => {
+      if (!node.machine.isFreed && !fitsBeside(node, loadedUse)) node.applier.freeData()
+    }
+    const loaded = await node.snapshotLoader
+      .load(this.position, makeRoom)
+      .catch((error: unknown) => this.#retryOrThrow(error, 'read'))
+    // The load has failed, or has reached another server after a failover. The next round shows what to do.
+    if (loaded === undefined || node.isStopped) return
+    this.#needsSnapshot = false
+    this.position = loaded.position
+    this.#seen.received(this.position)
+    this.headIndex = Math.max(this.headIndex, loaded.position.index)
+    node.applier.install(loaded)
+    node.reader.advance()
+  }
+
+  // ------------------------------------------------------------------------------------ time and lag
 
   /**
    * The cluster time of the last successful round. No later entry has an earlier time, unless the server's clock is set
@@ -146,165 +313,15 @@ export class Rounds {
       lag.measure('log', { done: index, due }, 'writes from the database')
     }
   }
-
-  /** Makes the next round due now. */
-  request(): void {
-    this.#isRequested = true
-    this.#node.schedule()
-  }
-
-  /** Called in every turn: starts a round if there is a reason for one, and none is running. */
-  advance(nowMs: number): void {
-    this.outbox.sendHintIfDue(nowMs)
-    if (this.#isRunning || nowMs < this.#reads.notBeforeMs) return
-    if (this.isReadOnly && nowMs < this.#reconnectAtMs) return
-    const { applier } = this.#node
-    // Entries that cannot be applied yet stay in the database.
-    if (applier.isBacklogFull || (this.#isBehind && applier.isBusy)) return
-    const entry = this.#mayAppend(nowMs) ? this.outbox.nextAttempt(nowMs) : undefined
-    if (entry === undefined && !this.#isReadDue(nowMs)) return
-    this.#isRunning = true
-    this.#run(entry, nowMs).then(
-      () => {
-        this.#isRunning = false
-        this.#node.schedule('event')
-      },
-      (error: Error) => this.#node.fail(error),
-    )
-  }
-
-  /**
-   * Commands are taken for sending only while the database answers. As long as a command has not been taken, its caller
-   * can be told for certain that it was `not-applied`.
-   */
-  #mayAppend(nowMs: number): boolean {
-    const { database, availability } = this.#node
-    if (!database.isConnected || availability.hasFailed || this.#isBehind) return false
-    return nowMs >= this.#appends.notBeforeMs
-  }
-
-  #isReadDue(nowMs: number): boolean {
-    const { reader, database } = this.#node
-    if (this.#isRequested || this.#isBehind || reader.needsBarrier) return true
-    if (this.#hintedIndex > this.position.index) return true
-    if (!database.isConnected && this.outbox.hasWrites) return true
-    const { pollMs, listeningMs } = this.#polling
-    return nowMs - this.#sentAtMs >= (database.isListening || this.isReadOnly ? listeningMs : pollMs)
-  }
-
-  /** Runs one round, which appends `entry` if there is one. Rejects only with an error that must stop the node. */
-  async #run(entry: NewEntry | undefined, sentAtMs: number): Promise<void> {
-    const { reader, availability } = this.#node
-    const readKind = this.isReadOnly ? 'reconnect' : 'read'
-    const kind = entry === undefined ? readKind : 'append'
-    const reads = reader.takeUnconfirmed()
-    this.#sentAtMs = sentAtMs
-    this.#isRequested = false
-    this.#hintedIndex = 0
-    if (kind === 'reconnect') this.#reconnectAtMs = sentAtMs + this.#reconnectGapMs
-    availability.asked(sentAtMs)
-    let round: Round
-    try {
-      round = await this.#send(kind, entry)
-    } catch (error) {
-      reader.putBack(reads)
-      return this.#retryOrThrow(error, kind)
-    }
-    if (this.#node.isStopped) return
-    this.isReadOnly = round.isReadOnly
-    // A read-only server is trusted only over a new connection, and only if it has this process's last entry.
-    const isTrusted = !round.isReadOnly || (kind === 'reconnect' && round.status !== 'forked')
-    if (isTrusted) availability.answered(kind === 'append')
-    if (isTrusted && round.status === 'ok') return this.#accept(round, kind, reads, sentAtMs)
-
-    reader.putBack(reads)
-    if (!isTrusted && kind !== 'reconnect') return this.request()
-    if (!isTrusted) return this.#retryOrThrow(outdatedError(this.position), kind)
-    if (round.status === 'forked') return this.#stopAfterLoss()
-    return this.#loadSnapshot(round)
-  }
-
-  #send(kind: RoundKind, entry: NewEntry | undefined): Promise<Round> {
-    if (entry !== undefined) return this.#table.append(this.position, entry, IN_BACKGROUND)
-    return this.#table.read(this.position, kind === 'reconnect' ? RECONNECTING : IN_BACKGROUND)
-  }
-
-  /** Handles the answer `ok`: passes its entries on, and tells the round's `reads` which index they must wait for. */
-  #accept(round: OkRound, kind: RoundKind, reads: readonly number[], sentAtMs: number): void {
-    const node = this.#node
-    const { headIndex, clusterTime } = round
-    if (round.placedAt !== undefined) this.outbox.markDurable()
-    this.#needsSnapshot = false
-    if (node.machine.isFreed) throw lostSnapshotError(node.machine)
-    this.#reads.backoff.reset()
-    if (kind === 'append') this.#appends.backoff.reset()
-    const rows = this.outbox.receivable(round.rows)
-    const holdsRowsBack = rows.length < round.rows.length
-    this.headIndex = holdsRowsBack ? this.position.index + rows.length : headIndex
-    this.#lastTime = { clusterTime, arrivedAtMs: node.nowMs() }
-    for (const row of rows) if (!node.isStopped) this.#receive(row)
-    if (this.position.index === headIndex) this.#currentAtMs = sentAtMs
-    node.reader.confirm(reads, { index: headIndex, clusterTime })
-    node.maybeExpire()
-  }
-
-  #receive(row: LogRow): void {
-    const { index, origin, epoch } = row
-    const entry = entryOf(row, this.position)
-    if (epoch !== this.position.epoch) this.#node.serverChanged()
-    this.position = { index, origin, epoch }
-    this.#seen.received(this.position)
-    this.outbox.settle(row)
-    this.#seen.applied(this.#node.machine)
-    this.#node.applier.add(entry, this.#currentAtMs)
-  }
-
-  /** Handles a failure of the database. Throws the error, unless another attempt may succeed. */
-  #retryOrThrow(error: unknown, kind: RoundKind): void {
-    if (this.#node.isStopped) return
-    if (!isTransient(error)) throw error
-    if (kind === 'append') this.outbox.markFailed(error)
-    const attempts = kind === 'append' ? this.#appends : this.#reads
-    attempts.notBeforeMs = this.#node.nowMs() + attempts.backoff.next()
-    this.#isRequested = true
-    this.#node.availability.failed(error, kind === 'append')
-  }
-
-  /**
-   * Handles the answer `forked`. Makes sure that the lost revisions are not used again, and then throws the error that
-   * stops the node. If the database fails before that, the next round gets the same answer and tries again.
-   */
-  async #stopAfterLoss(): Promise<void> {
-    this.#seen.applied(this.#node.machine)
-    const loss = await this.#seen
-      .settleLoss(this.position)
-      .catch((error: unknown) => this.#retryOrThrow(error, 'read'))
-    if (loss !== undefined) throw loss
-  }
-
-  /** Handles the answer `compacted`: the newest snapshot replaces this process's state. */
-  async #loadSnapshot(round: Round): Promise<void> {
-    const node = this.#node
-    if (round.placedAt !== undefined) this.outbox.markDurable()
-    this.#needsSnapshot = true
-    this.outbox.giveUp()
-    this.#isRequested = true
-    const makeRoom = (loadedUse: MemoryUse): void => {
-      if (!node.machine.isFreed && !fitsBeside(node, loadedUse)) node.applier.freeData()
-    }
-    const loaded = await node.snapshotLoader
-      .load(this.position, makeRoom)
-      .catch((error: unknown) => this.#retryOrThrow(error, 'read'))
-    // The load has failed, or has reached another server after a failover. The next round shows what to do.
-    if (loaded === undefined || node.isStopped) return
-    this.#needsSnapshot = false
-    this.position = loaded.position
-    this.#seen.received(this.position)
-    this.headIndex = Math.max(this.headIndex, loaded.position.index)
-    node.applier.install(loaded)
-    node.reader.advance()
-  }
 }
+
+/**
+ * Whether an answer counts. A read-only server may have a full disk, or may be a former primary whose log is out of
+ * date. Only a new connection shows whether the URL still leads to that server. So its answer counts only over a new
+ * connection, and only if the server has this process's last entry.
+ */
+const isTrusted = ({ isReadOnly, status }: Round, kind: RoundKind): boolean =>
+  !isReadOnly || (kind === 'reconnect' && status !== 'forked')
 
 /**
  * The error for a read-only server that lacks this process's last entry. The node does not treat that as `forked`,
