@@ -41,6 +41,7 @@ export { OPTIONS, type OffPlugins }
 
 const MAX_TIMEOUT_MS = 2 ** 31 - 1
 const MAX_REQUEST_ID_LENGTH = 128
+const CONSISTENCIES: ReadonlySet<unknown> = new Set(['leader', 'strong', 'eventual'])
 
 /** The defaults of a store that was not created by `with`. Its calls need not merge their options. */
 export const NO_DEFAULTS: StoreDefaults = Object.freeze({})
@@ -75,12 +76,15 @@ export interface Call {
   /** Who uses the store. */
   readonly caller: Caller
   readonly origin?: CallOrigin | undefined
-  /** Tells a retry from a different call with the same request id, where comparing the encoded commands would not. */
-  readonly fingerprint?: string | undefined
   /** The options of the caller, merged over the store's defaults. */
   readonly options: CopiedOptions
   /** Collects what events such as `call.finished` report about the call. Optional if they have no listener. */
   readonly record?: CallRecord | undefined
+
+  // `checkCall` leaves the remaining fields out. The code that runs a call adds them to a copy, where they apply.
+
+  /** Tells a retry from a different call with the same request id, where comparing the encoded commands would not. */
+  readonly fingerprint?: string | undefined
   /** The call will change nothing. The `authorize` hooks are told so in `CallRequest`. */
   readonly isDryRun?: boolean | undefined
   /** Set if a call that reads before it commits may have to wait for earlier calls while it runs. */
@@ -238,17 +242,16 @@ export function checkInnerCall(
   allowed: ReadonlySet<string>,
   collection: unknown,
 ): CopiedOptions {
-  if (options === undefined) return {}
-  const isCallback = typeof collection === 'object' && Symbol.iterator in Object(collection)
-  if (isCallback) return {}
+  if (options === undefined || isCollection(collection)) return {}
   const copiedOptions = copyOf(options, allowed)
   for (const name of Object.keys(copiedOptions))
     if (!allowed.has(name) && copiedOptions[name] !== undefined) throw unknownOption(name, allowed)
-  const { timeoutMs = 1, consistency = 'leader', minRevision = 0, signal } = copiedOptions
-  checkTypes({ timeoutMs, consistency, minRevision, signal })
-  throwIfAborted({ signal })
+  checkTypes(copiedOptions)
+  throwIfAborted({ signal: copiedOptions.signal })
   return copiedOptions
 }
+
+const isCollection = (arg: unknown): boolean => typeof arg === 'object' && Symbol.iterator in Object(arg)
 
 /** Checks what follows the key of a synchronous read, as in `local.get`. A number is the position of a callback. */
 export function checkLocalRead(options: unknown, collection: unknown): void {
@@ -258,19 +261,23 @@ export function checkLocalRead(options: unknown, collection: unknown): void {
     throw invalidOption('consistency', consistency, '"eventual" in a local read')
 }
 
+/** Checks those built-in options that are present. */
 function checkTypes(options: Readonly<Record<string, unknown>>): void {
   const { timeoutMs, consistency, minRevision, requestId, signal } = options
-  if (!(typeof timeoutMs === 'number' && timeoutMs >= 1 && timeoutMs <= MAX_TIMEOUT_MS)) {
+  if (timeoutMs !== undefined && !isTimeout(timeoutMs)) {
     const expected = withHint(`a number from 1 to ${MAX_TIMEOUT_MS}`, numberHint(timeoutMs, 'milliseconds'))
     throw invalidOption('timeoutMs', timeoutMs, expected)
   }
-  if (consistency !== 'leader' && consistency !== 'strong' && consistency !== 'eventual')
+  if (consistency !== undefined && !CONSISTENCIES.has(consistency))
     throw invalidOption('consistency', consistency, '"leader", "strong" or "eventual"')
-  if (!isRevision(minRevision)) throw invalidOption('minRevision', minRevision, 'a revision')
+  if (minRevision !== undefined && !isRevision(minRevision))
+    throw invalidOption('minRevision', minRevision, 'a revision')
   if (requestId !== undefined && !isRequestId(requestId))
     throw invalidOption('requestId', requestId, `a string of 1 to ${MAX_REQUEST_ID_LENGTH} characters`)
   if (signal !== undefined && !isSignal(signal)) throw invalidOption('signal', signal, 'an AbortSignal')
 }
+
+const isTimeout = (ms: unknown): boolean => typeof ms === 'number' && ms >= 1 && ms <= MAX_TIMEOUT_MS
 
 /** Checks the fields, not the class, because jsdom has its own `AbortSignal`. */
 function isSignal(input: unknown): boolean {

@@ -3,7 +3,12 @@
  * node's process and in a client.
  *
  * Plugins hold a store only by its public interface, and the store may be wrapped. So two internal requests also travel
- * as the argument of `with`, which every store passes on to here. `checkDefaults` tells them from new defaults.
+ * as the argument of `with`, which every store passes on to here:
+ *
+ *   argument                       sent by         result
+ *   { [REPORT_LIMITS]: callback }  `limitsOf`      the same defaults; the callback gets the timeout and the signal
+ *   { guard: NO_GUARD }            write/guard.ts  the defaults without their guards
+ *   anything else                  the user        the argument, checked and merged over the defaults
  */
 import type { StoreDefaults } from '../api/store.ts'
 import { type LimitsRequest, REPORT_LIMITS } from '../private-interfaces/call-limits.ts'
