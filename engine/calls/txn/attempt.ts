@@ -4,6 +4,13 @@
  *
  * All reads of a run must show the store at one moment, the run's snapshot (read-set.ts). If a call needs a key that
  * may have had another value at that moment, the run is interrupted, and optimistic.ts runs the function again.
+ *
+ * Two things can go wrong with a run. Neither is ever undone:
+ * - It is stale (`ReadSet`) once a key that it has read has changed. It goes on, but cannot commit any write.
+ * - It is interrupted (`CallQueue`) once it needs a key outside its snapshot. Its result is discarded.
+ *
+ * In an interrupted run, calls reject with `RERUN` instead of reading further keys. The exception is an increment that
+ * is still queued when the function has returned: it completes, because nobody may be there to handle its rejection.
  */
 import type { IncrementOptions, Key, Transaction, TxnOperation, Value } from '../../../core/api/types.ts'
 import { checkFields, nameKeyIn } from '../../../core/base/arguments.ts'

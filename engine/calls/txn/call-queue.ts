@@ -21,9 +21,13 @@ export const RERUN = new Error(
 )
 
 /**
- * - `running`: the function is running. Only in this stage are new calls accepted.
- * - `returned`: the function has returned. Calls that it did not await may still be executing.
- * - `failed`: the function has thrown, or the transaction has timed out or was aborted.
+ *   stage       meaning                                              next
+ *   running     the function runs, and may make new calls            returned (`finish`), failed (`fail`)
+ *   returned    calls that it did not await may still be executing   committing (`beginCommit`), failed
+ *   committing  all calls have ended, and every failure was handled  none
+ *   failed      the function threw, timed out or was aborted         none
+ *
+ * An interruption is no stage, because it can happen both before and after the function returns.
  */
 type Stage = 'running' | 'returned' | 'committing' | 'failed'
 

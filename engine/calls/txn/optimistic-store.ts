@@ -9,7 +9,7 @@ import type { KeyLocks, LockOwner } from './key-locks.ts'
 import type { ComparedRead, KeyRevision } from './read-set.ts'
 
 /** The store, as one call uses it. The implementation already knows the call's deadline, signal and token. */
-export interface OptimisticStore {
+export interface OptimisticStore extends Partial<RemoteNode> {
   /**
    * Waits for the caller's earlier writes to these keys. Never await it inside `owner.during`: an earlier call may need
    * one of the owner's locks, so the owner must be able to lose them.
@@ -21,10 +21,6 @@ export interface OptimisticStore {
    * @param owner stands for the transaction as a holder of locks. A client uses it to have its node lock the keys, too.
    */
   read(keys: readonly Key[], earlier: readonly KeyRevision[], owner: LockOwner): Promise<ComparedRead>
-  /** The most earlier keys that `read` accepts, if there is a limit. */
-  readonly maxCompared?: number
-  /** In a client: a number that changes with each new connection to a node. */
-  connection?(): number
   commit(request: TxnRequest, owner: LockOwner): Promise<TxnResult>
   /** Waits for the result of the transaction function. Rejects if the call is aborted or times out first. */
   within<R>(work: PromiseLike<R>): Promise<R>
@@ -42,8 +38,16 @@ export interface OptimisticStore {
   obstacle(error: ConcordError): Promise<unknown>
   /** The locks of all transactions that may conflict here. */
   readonly locks: KeyLocks
-  /** Called when the call has ended, so that a client can tell its node to forget the transaction. */
-  ended?(): void
+}
+
+/** What only a client has, because its node is at the other end of a connection. */
+interface RemoteNode {
+  /** The most earlier keys that `read` accepts. */
+  readonly maxCompared: number
+  /** A number that changes with each new connection to a node. */
+  connection(): number
+  /** Called when the call has ended, so that the client can tell its node to forget the transaction. */
+  ended(): void
 }
 
 /** A commit that begins with less time left would probably end with an unknown outcome. */

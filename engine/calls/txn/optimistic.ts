@@ -11,8 +11,14 @@
  *
  * To avoid many reruns, calls of one store that change the same keys also wait for each other's locks (key-locks.ts).
  * The locks only save work. It is the comparison of revisions that keeps transactions correct. Only a run shows which
- * keys a function changes, so the first run takes its locks just before the commit. If it has to wait for a lock there,
- * the function runs again.
+ * keys a function changes, so locks are taken at these points, and all are released when the call ends:
+ *
+ *   when                 which keys                                            after a wait for a lock
+ *   first run, a read    none
+ *   first run, commit    all that it read, exclusively if it also writes them  the function runs again
+ *   before a later run   the same, for the run before                          the run begins
+ *   later run, a read    the new keys                                          the read goes on
+ *   later run, commit    as in the first run, if it writes a shared key        the function runs again
  */
 import type { ConditionalResult, Entry, Key, Transaction, TxnOperation } from '../../../core/api/types.ts'
 import { discardPromise } from '../../../core/base/guards.ts'
