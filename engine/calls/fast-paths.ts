@@ -2,7 +2,17 @@
  * Shortcuts for the most frequent calls: `put`, `get` and `getEntry`. They behave like general-path.ts, but save its
  * extra promises and objects. For the same reason, the functions here take no objects of arguments.
  *
- * Each shortcut first asks whether the call needs something that only the general path does, and then hands it over.
+ * For each step, a shortcut either calls the same function as the general path, or hands the whole call over to
+ * `runCall` when the step has work to do:
+ *
+ *   step                                `fastPut`          `fastRead`
+ *   run inside a tracing span           hands over         hands over
+ *   report the start                    `startReport`      `startReport`
+ *   check the options                   `checkReported`    `checkReported`
+ *   wait for earlier calls              hands over         reads do not wait
+ *   serve an operation of a plugin      hands over         hands over if its keys are checked
+ *   reject with an error                `rejectCall`       `rejectCall`
+ *   let plugins delay the result        `holdAnswer`       reads are not delayed
  */
 import type { Key, PutOptions, PutResult, ReadOptions, Value } from '../../core/api/types.ts'
 import { checkKey } from '../../core/codec/index.ts'
@@ -14,7 +24,7 @@ import { wantsEntries } from './entry-reads.ts'
 import { holdAnswer, rejectCall, runCall } from './general-path.ts'
 import { get, put } from './key-operations.ts'
 import type { Backend, StoreOperation } from './operation.ts'
-import { ABSENT, NO_SLOT, entryAt, readAccess, slotFor, slotNow } from './read.ts'
+import { ABSENT, type Lookup, entryAt, lookUpNow, readAccess } from './read.ts'
 import { memoryIn } from './read-memory.ts'
 import { noteRevision } from './scan/view-revision.ts'
 import type { StoreContext } from './store-context.ts'
@@ -70,58 +80,42 @@ export function fastRead(
     // A plain read has no options to check or report. It gets a `Call` only if it cannot be answered at once.
     const isPlain = options === undefined && report === undefined
     const call = isPlain ? undefined : store.checkReported(operation, options, report)
-    const slot = readySlot(store, checkKey(key), call)
-    if (slot === undefined || !isAdmittedNow(store, operation, key, call)) {
+    const slot = lookUpAndAdmit(store, operation.name, checkKey(key), call)
+    if (slot === 'not ready') {
       const waitingCall = call ?? store.check(undefined, operation.options)
       const reading = operation.run(backend, waitingCall, key, undefined)
       return observe(reading as Promise<unknown>, report)
     }
-    const answer = slot === NO_SLOT ? undefined : answerAt(backend, operation, slot, call)
+    const answer = slot === 'absent' ? undefined : answerAt(backend, operation, slot, call)
     if (call !== undefined) noteRevision(call.options, backend.log.machine.revision)
     report?.done(answer)
     report?.flush()
-    return slot === NO_SLOT ? ABSENT : Promise.resolve(answer)
+    return slot === 'absent' ? ABSENT : Promise.resolve(answer)
   } catch (error) {
     return rejectCall(error, key, report)
   }
 }
 
 /**
- * Returns the key's position in this node's data, or `NO_SLOT` for an absent key. Returns undefined if a `read` hook
- * applies to the key, or if the read may have to wait or be refused.
+ * Like `lookUpNow`, but also `not ready` if a `read` hook applies, or if the read may be refused. This node's
+ * permissions may be out of date, so a refusal is always left to the operation's `run`.
  */
-function readySlot(store: StoreContext, key: Key, call: Call | undefined): number | undefined {
-  const { backend } = store
-  if (backend.admission.values.hasReadHookFor(key) || store.parts.refusal() !== undefined) return undefined
-  if (call === undefined)
-    return store.defaults.signal === undefined ? slotNow(backend, key, store.consistency) : undefined
-  if (call.signal?.aborted === true || call.minRevision !== 0) return undefined
-  return slotFor(backend, key, call)
-}
-
-/**
- * Authorizes a read by this node's state. That state may be out of date, so false only means that `run` must decide.
- */
-function isAdmittedNow(
-  store: StoreContext,
-  { name }: StoreOperation,
-  key: Key,
-  call: Call | undefined,
-): boolean {
-  const { admission } = store.backend
-  return admission.hasNoReadTaps || admission.admitsNow(name, readAccess(key), call ?? store.plainCall)
+function lookUpAndAdmit(store: StoreContext, operation: string, key: Key, call: Call | undefined): Lookup {
+  const { log, admission } = store.backend
+  if (admission.values.hasReadHookFor(key) || store.parts.refusal() !== undefined) return 'not ready'
+  const mayBeAborted =
+    call === undefined ? store.defaults.signal !== undefined : call.signal?.aborted === true
+  if (mayBeAborted || (call !== undefined && call.minRevision !== 0)) return 'not ready'
+  const slot = lookUpNow(log, key, (call ?? store).consistency, memoryIn(call?.options))
+  if (slot === 'not ready' || admission.hasNoReadTaps) return slot
+  return admission.admitsNow(operation, readAccess(key), call ?? store.plainCall) ? slot : 'not ready'
 }
 
 /** Builds the result of a read from the key's slot: the value for a plain `get`, and otherwise the whole entry. */
-function answerAt(
-  backend: Backend,
-  operation: StoreOperation,
-  slot: number,
-  call: Call | undefined,
-): unknown {
+function answerAt({ log }: Backend, operation: StoreOperation, slot: number, call?: Call): unknown {
   const isValue = operation === get && (call === undefined || !wantsEntries(call.options))
   const memory = memoryIn(call?.options)
-  if (!isValue) return entryAt(backend, slot, memory)
-  const { users } = backend.log.machine
+  if (!isValue) return entryAt(log, slot, memory)
+  const { users } = log.machine
   return memory === undefined ? openAt(users, slot) : memory.keepStored(recordAt(users, slot).value)
 }

@@ -119,6 +119,12 @@ export class ReadMemory implements ResponseMemory, Holder {
     if (isCounted && this.#state === 'open') this.#budget.count(this, this.bytes)
   }
 
+  /** Counts these bytes until the returned function is called, or the memory is closed. */
+  holdUntilReleased(bytes: number): () => void {
+    this.hold(bytes)
+    return () => this.hold(-bytes)
+  }
+
   /**
    * Counts the values that a write will return, such as those of a `get` in a transaction. A write cannot wait for
    * room, because later writes would overtake it. So it is refused instead if the budget is far exceeded.

@@ -51,7 +51,11 @@ export async function admitRange(
 /**
  * Yields the entries in key order. The options `prefix`, `after` and `keysOnly` come from `call`.
  *
- * If the read ends early, the owner of the call's `ReadMemory` releases what is still counted, by closing it.
+ * The call's `ReadMemory`, if it has one, counts two things:
+ * - the stored values of the present step, until the step's last entry has been used;
+ * - the present entry, until the caller asks for the next one.
+ *
+ * If the read ends early, the owner of the `ReadMemory` releases both, by closing it.
  *
  * @param viewRevision receives the revision of the view.
  */
@@ -83,8 +87,7 @@ export async function* readEntries(
     for (let size: number = ENTRIES_STEP.first; ; size = Math.min(size * 2, ENTRIES_STEP.most)) {
       const records = reader.nextStep(size)
       if (records === undefined) return undefined
-      const stepBytes = memory === undefined ? 0 : bytesOfValues(records)
-      memory?.hold(stepBytes)
+      const releaseStep = memory?.holdUntilReleased(bytesOfValues(records))
       for (const record of records) {
         const bytes = memory === undefined || keysOnly ? 0 : uncompressedBytes(record.value)
         if (memory?.hasRoom(bytes) === false)
@@ -93,7 +96,7 @@ export async function* readEntries(
         if (request.visible?.(record.key) === false) continue
         lastVisibleKey = record.key
         if (!isRecordDue(record, clusterTime)) {
-          // `entryOf` counts the value in the memory, where it stays while the caller uses the entry.
+          // `entryOf` adds the value to the memory. A `read` hook may change its size, so that is measured.
           const bytesBefore = memory?.bytes ?? 0
           const entry = keysOnly
             ? toEntry(record, clusterTime, null)
@@ -104,7 +107,7 @@ export async function* readEntries(
         }
         if (slice.isOver) await pause()
       }
-      memory?.hold(-stepBytes)
+      releaseStep?.()
       if (size === ENTRIES_STEP.most) await pause()
     }
   } catch (error) {

@@ -10,8 +10,8 @@
  *    result, or a single value, is built synchronously. A large one is read in steps (read-steps.ts).
  *
  * The "machine" is the state machine that holds the data, and `users` is its table of the application's keys. A "slot"
- * is a key's position in that table. A call may have a `ReadMemory`, which counts its result
- * against the node's memory budget for reads. Such a call may also have to wait for room in that budget.
+ * is a key's position in that table, and is valid only until the next `await`. A call may have a `ReadMemory`, which
+ * counts its result against the node's memory budget for reads. Such a call may also have to wait for room there.
  */
 import type { Access, CallRequest } from '../../core/api/hook-events.ts'
 import type { Consistency, Entry, Key } from '../../core/api/types.ts'
@@ -37,6 +37,8 @@ import { toEntry } from './results.ts'
 import { noteRevision } from './scan/view-revision.ts'
 import type { ComparedRead, KeyRevision } from './txn/read-set.ts'
 
+type Log = Backend['log']
+
 /** The slot that the machine's `find` returns for an absent key. */
 export const NO_SLOT = -1
 
@@ -48,61 +50,7 @@ export const readAccess = (key: Key): Access => ({ permission: 'read', key })
 /** Converts a record that exists to the result of a read, at the cluster time of the read. */
 type Convert<R> = (backend: Backend, record: RecordView, clusterTime: number, request: CallRequest) => R
 
-/**
- * Returns a record's value as the caller gets it, after the `read` hooks. If the call has a `ReadMemory`, the value is
- * counted there, and may be returned encoded.
- */
-export function resultValue(
-  admission: Admission,
-  record: Pick<RecordView, 'key' | 'revision' | 'value'>,
-  request: CallRequest,
-): unknown {
-  const memory = memoryIn(request)
-  if (memory === undefined) return admission.values.runReadHooks(record, request)
-  if (!admission.values.hasReadHookFor(record.key)) return memory.keepStored(record.value)
-  return memory.keep(admission.values.runReadHooks(record, request), uncompressedBytes(record.value))
-}
-
-export const valueOf: Convert<unknown> = ({ admission }, record, _, request) =>
-  resultValue(admission, record, request)
-
-export const entryOf: Convert<Entry> = ({ admission }, record, clusterTime, request) =>
-  toEntry(record, clusterTime, resultValue(admission, record, request))
-
-/** Converts a record in the result of a write to an entry. Its remaining TTL counts from the machine's cluster time. */
-export const appliedEntry = (backend: Backend, record: RecordView, request: CallRequest): Entry =>
-  entryOf(backend, record, backend.log.machine.clusterTime, request)
-
-/**
- * The slot of a key, if a read of this consistency can complete without waiting: `NO_SLOT` if the key is absent.
- * Undefined when the read has to wait, or the key is due.
- */
-export function slotNow({ log }: Backend, key: Key, consistency: Consistency): number | undefined {
-  if (!log.canReadNow(consistency)) return undefined
-  const { users } = log.machine
-  const slot = find(users, key)
-  if (slot === NO_SLOT || expiresAt(users, slot) === 0) return slot
-  return dueAt(users, slot, log.clusterTimeNow()) ? undefined : slot
-}
-
-/** Returns the entry in a slot that `slotNow` has just found. It runs no `read` hooks, so none may apply to the key. */
-export function entryAt({ log }: Backend, slot: number, memory?: ReadMemory): Entry {
-  const record = recordAt(log.machine.users, slot)
-  const value = memory === undefined ? openStored(record.value) : memory.keepStored(record.value)
-  return toEntry(record, timeForTtl(log, record), value)
-}
-
-/** The cluster time from which the remaining TTL of a record counts. Without a TTL, this saves reading the clock. */
-const timeForTtl = (log: Backend['log'], record: RecordView): number =>
-  record.expiresAt === 0 ? 0 : log.clusterTimeNow()
-
-/** Like `slotNow`, and also undefined when the read has to wait for room in the read budget. */
-export function slotFor(backend: Backend, key: Key, call: Call): number | undefined {
-  const slot = slotNow(backend, key, call.consistency)
-  const memory = memoryIn(call.options)
-  if (memory === undefined || slot === undefined || slot === NO_SLOT) return slot
-  return memory.hasRoom(openedBytesAt(backend.log.machine.users, slot)) ? slot : undefined
-}
+// -------------------------------------------------------------------------------------- the three reads
 
 /**
  * Reads one key, without waiting if possible. Unlike `readMany`, it may throw synchronously if the call is invalid or
@@ -121,10 +69,11 @@ export function readOne<R>(
     !(admitted instanceof Promise) &&
     call.minRevision <= log.machine.revision &&
     call.signal?.aborted !== true
-  const slot = isReady ? slotFor(backend, key, call) : undefined
-  if (!isReady || slot === undefined) return readAdmitted(backend, admitted, [key], call, convert).then(first)
+  const slot = isReady ? lookUpNow(log, key, call.consistency, memoryIn(call.options)) : 'not ready'
+  if (!isReady || slot === 'not ready')
+    return readAdmitted(backend, admitted, [key], call, convert).then(first)
   noteRevision(call.options, log.machine.revision)
-  if (slot === NO_SLOT) return ABSENT
+  if (slot === 'absent') return ABSENT
   const record = recordAt(log.machine.users, slot)
   return Promise.resolve(convert(backend, record, timeForTtl(log, record), admitted.request))
 }
@@ -162,79 +111,29 @@ export async function readAndCompare(
   call: Call,
 ): Promise<ComparedRead> {
   const allKeys = compared.map(({ key }) => key).concat(keys)
-  let revision = 0
-  let changed: Key | undefined
-  const compare = (clusterTime: number): void => {
-    const { users } = backend.log.machine
-    revision = backend.log.machine.revision
-    changed = compared.find((earlierRead) => {
-      const slot = liveSlot(users, earlierRead.key, clusterTime)
-      return earlierRead.revision !== (slot === NO_SLOT ? 0 : revisionAt(users, slot))
-    })?.key
-  }
   const admitting = admitRead(backend, operation, allKeys.map(readAccess), call)
-  const entries = await readAdmitted(backend, admitting, keys, call, entryOf, { allKeys, compare })
-  return { entries, revision, changed }
+  return await whenReady(backend, admitting, { keys, allKeys, call }, (read) => {
+    const { users, revision } = backend.log.machine
+    const { clusterTime } = read
+    const changed = compared.find((old) => old.revision !== liveRevision(users, old.key, clusterTime))?.key
+    const entries = readValues(backend, read, entryOf)
+    if (Array.isArray(entries)) return { entries, revision, changed }
+    return entries.then((largeResult) => ({ entries: largeResult, revision, changed }))
+  })
+}
+
+// -------------------------------------------------------------------------------------- their steps
+
+/** A read that has passed the steps 1 to 3. */
+interface ReadyRead {
+  readonly keys: readonly Key[]
+  readonly call: Call
+  readonly admitted: Admitted
+  readonly clusterTime: number
 }
 
 /**
- * Performs the steps 2 to 4 of a read (see the top of this file), once `admitting` has resolved.
- *
- * @param comparison is given by `readAndCompare`. Its `allKeys` are expired if they are due, and its `compare` is
- *   called on the same state from which the values are read.
- */
-async function readAdmitted<R>(
-  backend: Backend,
-  admitting: Admitted | Promise<Admitted>,
-  keys: readonly Key[],
-  call: Call,
-  convert: Convert<R>,
-  comparison?: { readonly allKeys: readonly Key[]; compare(clusterTime: number): void },
-): Promise<(R | undefined)[]> {
-  const { log, admission } = backend
-  const admitted = await admitting
-  const { clusterTime } = await readPointOf(log, call)
-  const memory = memoryIn(call.options)
-  let bytes = 0
-  // Repeat after each wait for room, because the values may have been replaced by larger ones, or by due ones. Nothing
-  // may be awaited between the last round and the reading of the values, so this loop cannot be an async function.
-  for (;;) {
-    if (call.consistency !== 'eventual')
-      await expireKeys(backend, comparison?.allKeys ?? keys, clusterTime, call)
-    if (memory === undefined) break
-    const grantedBytes = bytes
-    bytes = answerBytes(log.machine.users, keys)
-    if (bytes <= grantedBytes) break
-    const room = memory.wait(bytes, call)
-    if (room === undefined) break
-    await room
-  }
-  const { users, revision } = log.machine
-  const isLarge = needsSteps(users, keys)
-  noteRevision(call.options, revision)
-  comparison?.compare(clusterTime)
-  let permitted = admission.recheck(admitted)
-  if (!isLarge) {
-    return keys.map((key) => {
-      const record = liveRecord(log.machine.users, key, clusterTime)
-      return record === undefined ? undefined : convert(backend, record, clusterTime, permitted.request)
-    })
-  }
-
-  // The caller's permissions may be revoked between two steps.
-  const recheck = (): void => {
-    permitted = admission.recheck(admitted)
-  }
-  const answer = (record: RecordView): R | undefined =>
-    isRecordDue(record, clusterTime) ? undefined : convert(backend, record, clusterTime, permitted.request)
-  // Count the whole result in advance. Otherwise other reads, which run between the steps, would take the same room.
-  const reservedBytes = memory?.weigh(bytes) ?? 0
-  memory?.hold(reservedBytes)
-  return readInSteps(backend, keys, call, recheck, answer).finally(() => memory?.hold(-reservedBytes))
-}
-
-/**
- * Authorizes a read. Throws, or rejects with, the error that refuses it. If this node's state refuses a linearizable
+ * Step 1. Throws, or rejects with, the error that refuses the read. If this node's state refuses a linearizable
  * read, the check is repeated on an up-to-date state. An `eventual` read is normally judged by this node's state alone.
  */
 export function admitRead(
@@ -246,13 +145,133 @@ export function admitRead(
   return admission.admitOrRefresh(log, operation, access, call, call.consistency === 'eventual')
 }
 
-/** Undefined if the key is absent or due. */
-export function liveRecord(users: Keyspace, key: Key, clusterTime: number): RecordView | undefined {
-  const slot = liveSlot(users, key, clusterTime)
-  return slot === NO_SLOT ? undefined : recordAt(users, slot)
+/** The steps 2 to 4 of a read that compares nothing. */
+function readAdmitted<R>(
+  backend: Backend,
+  admitting: Admitted | Promise<Admitted>,
+  keys: readonly Key[],
+  call: Call,
+  convert: Convert<R>,
+): Promise<(R | undefined)[]> {
+  const request = { keys, allKeys: keys, call }
+  return whenReady(backend, admitting, request, (read) => readValues(backend, read, convert))
 }
 
-function liveSlot(users: Keyspace, key: Key, clusterTime: number): number {
-  const slot = find(users, key)
-  return slot === NO_SLOT || dueAt(users, slot, clusterTime) ? NO_SLOT : slot
+/**
+ * The steps 2 and 3. Waits until the values of `keys` fit into the memory budget, and none of `allKeys` (these and the
+ * compared keys) needs to be expired. Any write could end that state. So the read goes on in `onReady`, which is called
+ * synchronously, and not after a further `await`.
+ */
+async function whenReady<T>(
+  backend: Backend,
+  admitting: Admitted | Promise<Admitted>,
+  { keys, allKeys, call }: { keys: readonly Key[]; allKeys: readonly Key[]; call: Call },
+  onReady: (read: ReadyRead) => T | Promise<T>,
+): Promise<T> {
+  const admitted = await admitting
+  const { clusterTime } = await readPointOf(backend.log, call)
+  const memory = memoryIn(call.options)
+  let grantedBytes = 0
+  // Repeat after each wait for room, because the values may have been replaced by larger ones, or by due ones.
+  for (;;) {
+    if (call.consistency !== 'eventual') await expireKeys(backend, allKeys, clusterTime, call)
+    const bytes = memory === undefined ? 0 : answerBytes(backend.log.machine.users, keys)
+    const room = bytes > grantedBytes ? memory?.wait(bytes, call) : undefined
+    if (room === undefined) return onReady({ keys, call, admitted, clusterTime })
+    await room
+    grantedBytes = bytes
+  }
 }
+
+/** Step 4. Takes the values from the present state. Returns a promise only for a result that is read in steps. */
+function readValues<R>(
+  backend: Backend,
+  { keys, call, admitted, clusterTime }: ReadyRead,
+  convert: Convert<R>,
+): (R | undefined)[] | Promise<(R | undefined)[]> {
+  const { log, admission } = backend
+  const { users, revision } = log.machine
+  const isLarge = needsSteps(users, keys)
+  noteRevision(call.options, revision)
+  let { request } = admission.recheck(admitted)
+  const answer = (record: RecordView | undefined): R | undefined =>
+    record === undefined || isRecordDue(record, clusterTime)
+      ? undefined
+      : convert(backend, record, clusterTime, request)
+  if (!isLarge) return keys.map((key) => answer(liveRecord(log.machine.users, key, clusterTime)))
+
+  // The caller's permissions may be revoked between two steps.
+  const recheck = (): void => {
+    request = admission.recheck(admitted).request
+  }
+  // Count the whole result in advance. Otherwise other reads, which run between the steps, would take the same room.
+  const memory = memoryIn(call.options)
+  const release = memory?.holdUntilReleased(memory.weigh(answerBytes(users, keys)))
+  return readInSteps(backend, keys, call, recheck, answer).finally(release)
+}
+
+// -------------------------------------------------------------------------------------- looking a key up
+
+/** The key's slot, or why there is none. `not ready` sends the read through all its steps. No case allocates. */
+export type Lookup = number | 'absent' | 'not ready'
+
+/** Looks a key up if the steps 2 and 3 have nothing to do: the log is ready, there is room, the key is not due. */
+export function lookUpNow(log: Log, key: Key, consistency: Consistency, memory?: ReadMemory): Lookup {
+  if (!log.canReadNow(consistency)) return 'not ready'
+  const { users } = log.machine
+  const slot = find(users, key)
+  if (slot === NO_SLOT) return 'absent'
+  // Only a key with a TTL is worth reading the clock for.
+  if (expiresAt(users, slot) !== 0 && dueAt(users, slot, log.clusterTimeNow())) return 'not ready'
+  return memory === undefined || memory.hasRoom(openedBytesAt(users, slot)) ? slot : 'not ready'
+}
+
+/** Undefined if the key is absent or due. */
+export function liveRecord(users: Keyspace, key: Key, clusterTime: number): RecordView | undefined {
+  const slot = find(users, key)
+  return slot === NO_SLOT || dueAt(users, slot, clusterTime) ? undefined : recordAt(users, slot)
+}
+
+/** 0 if the key is absent or due. */
+function liveRevision(users: Keyspace, key: Key, clusterTime: number): number {
+  const slot = find(users, key)
+  return slot === NO_SLOT || dueAt(users, slot, clusterTime) ? 0 : revisionAt(users, slot)
+}
+
+// -------------------------------------------------------------------------------------- from records to results
+
+/**
+ * Returns a record's value as the caller gets it, after the `read` hooks. If the call has a `ReadMemory`, the value is
+ * counted there, and may be returned encoded.
+ */
+export function resultValue(
+  admission: Admission,
+  record: Pick<RecordView, 'key' | 'revision' | 'value'>,
+  request: CallRequest,
+): unknown {
+  const memory = memoryIn(request)
+  if (memory === undefined) return admission.values.runReadHooks(record, request)
+  if (!admission.values.hasReadHookFor(record.key)) return memory.keepStored(record.value)
+  return memory.keep(admission.values.runReadHooks(record, request), uncompressedBytes(record.value))
+}
+
+export const valueOf: Convert<unknown> = ({ admission }, record, _, request) =>
+  resultValue(admission, record, request)
+
+export const entryOf: Convert<Entry> = ({ admission }, record, clusterTime, request) =>
+  toEntry(record, clusterTime, resultValue(admission, record, request))
+
+/** Converts a record in the result of a write to an entry. Its remaining TTL counts from the machine's cluster time. */
+export const appliedEntry = (backend: Backend, record: RecordView, request: CallRequest): Entry =>
+  entryOf(backend, record, backend.log.machine.clusterTime, request)
+
+/** Returns the entry in a slot that `lookUpNow` has just found. It runs no `read` hooks, so none may apply. */
+export function entryAt(log: Log, slot: number, memory?: ReadMemory): Entry {
+  const record = recordAt(log.machine.users, slot)
+  const value = memory === undefined ? openStored(record.value) : memory.keepStored(record.value)
+  return toEntry(record, timeForTtl(log, record), value)
+}
+
+/** The cluster time from which the remaining TTL of a record counts. Without a TTL, this saves reading the clock. */
+const timeForTtl = (log: Log, record: RecordView): number =>
+  record.expiresAt === 0 ? 0 : log.clusterTimeNow()
