@@ -2,8 +2,7 @@
  * Runs a call of the store from its declaration (key-operations.ts, cluster-operations.ts). It reports the start of the
  * call to event listeners and tracing, checks the options, runs the call in its caller's order, and reports the end.
  *
- * fast-paths.ts has shortcuts for `put`, `get` and `getEntry`. A step that is added here must be added there too, or
- * must make those calls come here.
+ * fast-paths.ts has shortcuts for `put`, `get` and `getEntry`. Its table says how they deal with each of these steps.
  */
 import type { EntriesOptions, Entry, Key } from '../../core/api/types.ts'
 import { nameKeyIn } from '../../core/base/arguments.ts'

@@ -12,11 +12,8 @@ export const CALLER_KEY = Symbol.for('concord.callerKey')
 
 // Of a store on a node in this thread.
 export const KEY_LOCKS = Symbol.for('concord.keyLocks')
-export const AUTHORIZE_CALL = Symbol.for('concord.authorizeCall')
+export const CONTEXT = Symbol.for('concord.storeContext')
 export const READ_HOOKS = Symbol.for('concord.readHooks')
-export const FOR_ANOTHER_CALLER = Symbol.for('concord.forAnotherCaller')
-export const WITH_ORIGIN = Symbol.for('concord.withOrigin')
-export const BEGIN_OTHER = Symbol.for('concord.beginOther')
 
 // A field of an operation's input: how long the call has waited in its client.
 export const WAITED_MS = Symbol.for('concord.waitedMs')

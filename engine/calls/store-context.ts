@@ -1,10 +1,14 @@
 /**
- * What one store (one `Kv` object) knows: its node, its default options, and the order of its caller's writes. It also
- * has the first steps of every call, which all paths share: to begin the tracing span, to report the start, and to
- * check the options.
+ * What one store (one `Kv` object) knows: its node, its default options, and the order of its caller's writes. A
+ * context never changes. Its methods derive further contexts, and perform the first steps that all calls share: begin
+ * the tracing span, report the start, and check the options.
  *
  * When an operation of a plugin runs (a function that the plugin adds to `db`), it gets a "scoped" store. The calls
  * that it makes through that store are its "steps".
+ *
+ * Invariants:
+ * - A context has an `order`, a `scope`, or neither, but never both.
+ * - Contexts with the same `order` share `unapplied`, so a transaction sees the earlier writes of its caller.
  */
 import type { Caller } from '../../core/api/hook-events.ts'
 import type { Consistency } from '../../core/api/types.ts'
@@ -14,6 +18,7 @@ import type { StoreDefaults } from '../api/store.ts'
 import { type CallEvents, callRecord } from './call-events.ts'
 import {
   type Call,
+  type CallOrigin,
   type CallRules,
   NO_DEFAULTS,
   type ReportedStart,
@@ -26,6 +31,7 @@ import type { Steps } from './order/steps.ts'
 import { UnappliedWrites } from './order/unapplied-writes.ts'
 import type { MethodCalls, PluginCalls } from './plugin-calls.ts'
 import { type CalledOn, ReportedCall } from './reported-call.ts'
+import { checkDefaults } from './store-defaults.ts'
 import type { UnfinishedCalls } from './unfinished-calls.ts'
 import { BufferRules } from './write/buffer-rules.ts'
 import type { HoldAnswer } from './write/held-answers.ts'
@@ -87,6 +93,7 @@ export class StoreContext implements CalledOn {
   readonly scope: Scope | undefined
   readonly defaults: StoreDefaults
   readonly backend: Backend
+  /** The caller's writes that have been started, but are not applied yet. */
   readonly unapplied: UnappliedWrites
   readonly events: CallEvents
   readonly caller: Caller
@@ -117,6 +124,46 @@ export class StoreContext implements CalledOn {
       record: undefined,
     }
   }
+
+  // ------------------------------------------------------------------------------------ derived contexts
+
+  /** The same caller, with further default options. Throws if they are invalid. */
+  withDefaults(added: StoreDefaults): StoreContext {
+    // Frozen, because plugins may cache what they derive from it.
+    const defaults = Object.freeze(checkDefaults(this.parts.rules, this.defaults, added))
+    return this.#derive({ defaults, order: this.order, scope: this.scope, unapplied: this.unapplied })
+  }
+
+  /**
+   * Another caller, such as a new client, whose writes do not wait for the calls of this store. It gets an order of its
+   * own if `isOrdered` and this store has one.
+   */
+  forAnotherCaller(isOrdered: boolean): StoreContext {
+    const order = isOrdered ? this.order?.another() : undefined
+    return this.#derive({ order, backend: { ...this.backend, lane: order } })
+  }
+
+  /** The store of one plugin. Hooks are told that its calls come from `origin`. */
+  withOrigin(origin: CallOrigin): StoreContext {
+    const rules = { ...this.parts.rules, origin }
+    return this.#derive({ parts: { ...this.parts, rules }, order: this.order })
+  }
+
+  /** A scoped store. With `mayOvertake`, its writes get a lane of their own, and so pass writes that are held up. */
+  forOperation(scope: Scope, defaults: StoreDefaults, mayOvertake: boolean): StoreContext {
+    return this.#derive({
+      scope,
+      defaults,
+      backend: mayOvertake ? { ...this.backend, lane: {} } : this.backend,
+    })
+  }
+
+  /** The node and the defaults are inherited. What belongs to a caller (`order`, `scope`, `unapplied`) is not. */
+  #derive(changes: Partial<StoreSettings>): StoreContext {
+    return new StoreContext({ parts: this.parts, defaults: this.defaults, backend: this.backend, ...changes })
+  }
+
+  // ------------------------------------------------------------------------------------ the first steps of a call
 
   /** Returns undefined unless the call is traced. */
   startSpan(operation: string): FollowedCall | undefined {

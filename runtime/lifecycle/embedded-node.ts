@@ -32,7 +32,7 @@ import type { Closed } from '../../core/api/status.ts'
 import type { EndpointNode } from '../server/methods.ts'
 import type { Endpoint } from '../server/socket-server.ts'
 import type { Sessions } from '../server/sessions.ts'
-import { CONTROL, FOR_ANOTHER_CALLER } from '../../engine/calls/internal.ts'
+import { CONTROL, CONTEXT } from '../../engine/calls/internal.ts'
 
 /** The events of `db.on`. */
 export interface ConcordEvents extends Omit<NodeEvents, 'started'> {
@@ -279,7 +279,7 @@ export class OpenNode extends Kv implements Concord {
     const shutdown = this.#shutdown
     return {
       ...stores,
-      asApplication: this[FOR_ANOTHER_CALLER](false),
+      asApplication: new Kv(this[CONTEXT].forAnotherCaller(false)),
       orderWarnings: calls.orderWarnings,
       rules,
       telemetry,

@@ -28,12 +28,13 @@ import type { StartableLog, ReplicatedLog } from '../../engine/node/replicated-l
 import type { EndpointPort, NodeOfPlugins } from '../../engine/plugin.ts'
 import type { Clock, Entropy } from '../../engine/ports.ts'
 import { type CallRules, OPTIONS, checkCall } from '../../engine/calls/call-options.ts'
-import type { Kv } from '../../engine/calls/kv.ts'
+import { Kv } from '../../engine/calls/kv.ts'
 import { type WithContact, contactPauseMs } from '../config/storage.ts'
 import type { Sessions } from '../server/sessions.ts'
 import type { ReadBudget } from '../../engine/calls/read-budget.ts'
 import { ReadMemory } from '../../engine/calls/read-memory.ts'
-import { AUTHORIZE_CALL, BEGIN_OTHER, CONTROL, KEY_LOCKS, WITH_ORIGIN } from '../../engine/calls/internal.ts'
+import { CONTEXT, CONTROL, KEY_LOCKS } from '../../engine/calls/internal.ts'
+import { authorizeAction, beginAction } from '../../engine/calls/other-actions.ts'
 import type { OpenNode } from './embedded-node.ts'
 import { membershipPortOf } from './managed/membership-port.ts'
 import type { NodeStorage } from './node-storage.ts'
@@ -122,7 +123,9 @@ export function hostPortsOf(
     clock,
     store: (origin) => {
       let store: Kv | undefined
-      return new PluginStore((): Kv => (store ??= running()[CONTROL].forPlugins[WITH_ORIGIN](origin)))
+      return new PluginStore(
+        (): Kv => (store ??= new Kv(running()[CONTROL].forPlugins[CONTEXT].withOrigin(origin))),
+      )
     },
     applicationStore: new PluginStore((): Kv => running()[CONTROL].asApplication),
     space: stateOf,
@@ -130,11 +133,8 @@ export function hostPortsOf(
     // Checks a token's permissions in the same way as for a call from a client.
     authorize: async (operation, access, token) => {
       const options = hasTokens() ? { token: token ?? '' } : {}
-      const { request, whileAuthorized } = await running()[CONTROL].forClients[AUTHORIZE_CALL](
-        operation,
-        access,
-        options,
-      )
+      const clients = running()[CONTROL].forClients[CONTEXT]
+      const { request, whileAuthorized } = await authorizeAction(clients, operation, access, options)
       return { actor: request.actor, whileAuthorized }
     },
     // Starts tracing, and emits the events, for a call that does not go through the store, such as a request to a
@@ -146,7 +146,8 @@ export function hostPortsOf(
         client: node?.[CONTROL].forClients,
         plugin: node?.[CONTROL].forPlugins,
       }
-      return stores[by]?.[BEGIN_OTHER](called)
+      const store = stores[by]
+      return store === undefined ? undefined : beginAction(store[CONTEXT], called)
     },
     contactMs: (options) => {
       const contactMs =
@@ -192,8 +193,10 @@ export function hostPortsOf(
         hooks: () => opening.host().hooks,
         nextId: () => entropy.id(),
         clusterId: () => late.storage?.identity.clusterId || undefined,
-        admit: async (operation, token) =>
-          running()[CONTROL].forClients[AUTHORIZE_CALL](operation, ADMIN, hasTokens() ? { token } : {}, true),
+        admit: async (operation, token) => {
+          const clients = running()[CONTROL].forClients[CONTEXT]
+          return authorizeAction(clients, operation, ADMIN, hasTokens() ? { token } : {}, 'step')
+        },
       }),
     indexes: (plugin) => pluginIndexes(plugin, logOfPlugins, () => opening.host().hooks),
     sliceSettings: (plugin) => activeSlice(log().machine, plugin)?.settings?.value,

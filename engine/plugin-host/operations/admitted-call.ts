@@ -175,7 +175,7 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
    * refused. Returns undefined if there is nothing to wait for.
    */
   finishCheck(): Promise<void> | undefined {
-    return this.#deferredCheck?.finish(this.#checked.store.log, this.#consistency, this.call)
+    return this.#deferredCheck?.finish(this.#checked.store.backend.log, this.#consistency, this.call)
   }
 
   /**

@@ -44,7 +44,7 @@ export function authorize(
   turn?: OperationTurn,
 ): Admitted | Promise<Admitted> {
   const { name, operation } = registration
-  const { log, admission } = store
+  const { log, admission } = store.backend
   // This node's data may not yet show that a token was revoked.
   // - With `isStoreOnly`, that is harmless. The operation changes nothing except through the store, which can still
   //   refuse each write when it is applied.
@@ -148,7 +148,7 @@ export class CallPermissions {
    */
   admitWrite(): Admitted | Promise<Admitted> | undefined {
     const { name, operation } = this.#operation
-    const { admission, log } = this.#store
+    const { admission, log } = this.#store.backend
     admission.checkGate()
     const request = this.#admitted?.request
     // The operation declares no permissions, but the write may still need a check:

@@ -20,6 +20,7 @@ import { type ObserverGuard, resultOrReport } from '../../../core/hooks/taps.ts'
 import type { FollowedCall } from '../../../core/tracing.ts'
 import type { Admitted } from '../../calls/admission.ts'
 import { type BegunCall, type CallEvents, type CallRecord, revisionIn } from '../../calls/call-events.ts'
+import type { Backend } from '../../calls/operation.ts'
 import type { CalledStore, PluginCalls } from '../../calls/plugin-calls.ts'
 import type { ReadBudget } from '../../calls/read-budget.ts'
 import { type PluginMethod, pluginIsOff } from '../../calls/store-methods.ts'
@@ -104,8 +105,8 @@ export class OperationCalls implements PluginCalls {
     this.#parts.streams.end(error, (caller) => scope === 'all' || caller !== 'plugin')
   }
 
-  whileAuthorized<T>(source: AsyncIterable<T>, admitted: Admitted, store: CalledStore): AsyncIterable<T> {
-    return authorizedStream(source, admitted, store, this.#parts.clock)
+  whileAuthorized<T>(source: AsyncIterable<T>, admitted: Admitted, backend: Backend): AsyncIterable<T> {
+    return authorizedStream(source, admitted, backend, this.#parts.clock)
   }
 
   /**

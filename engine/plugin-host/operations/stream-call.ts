@@ -39,7 +39,7 @@ export function streamCall(
     if (running.closedBy !== undefined) throw running.closedBy
     const source = new StreamSource(begun?.ended)
     streams.add(record, stream, store.caller, source.dropped)
-    monitoring = store.monitor.start(stream)
+    monitoring = store.backend.monitor.start(stream)
 
     const outerCall = waitForOuterCall(target.operation, store)
     const rawCall = { registered: target, argument, store, record, isReported: true, monitoring }

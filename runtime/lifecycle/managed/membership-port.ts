@@ -4,7 +4,8 @@ import type { AutopilotMembership } from '../../../engine/node/autopilot-members
 import type { CallDeadline, StartableLog } from '../../../engine/node/replicated-log.ts'
 import type { MembershipCallOptions, MembershipControl } from '../../../engine/plugin.ts'
 import { type CallRules, OPTIONS, checkCall } from '../../../engine/calls/call-options.ts'
-import { BEGIN_OTHER, CONTROL } from '../../../engine/calls/internal.ts'
+import { CONTEXT, CONTROL } from '../../../engine/calls/internal.ts'
+import { beginAction } from '../../../engine/calls/other-actions.ts'
 import type { OpenNode } from '../embedded-node.ts'
 
 interface Opening {
@@ -26,7 +27,8 @@ export function membershipPortOf(opening: Opening, log: () => StartableLog): Mem
     const report = (outcome: { readonly error?: unknown }): void => {
       for (const [operation, target] of moves()) {
         const called = { name: `cluster.${operation}`, effect: 'cluster', actor: undefined, target } as const
-        opening.late.node?.[CONTROL].forPlugins[BEGIN_OTHER](called)?.ended(outcome)
+        const store = opening.late.node?.[CONTROL].forPlugins
+        if (store !== undefined) beginAction(store[CONTEXT], called)?.ended(outcome)
       }
     }
     try {

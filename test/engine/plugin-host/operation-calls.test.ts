@@ -9,7 +9,8 @@ import { CallEvents } from '../../../engine/calls/call-events.ts'
 import { cuttableProxy } from '../../plugins/http/proxies.ts'
 import { AbortError, type Concord, ConcordError, connect } from '../../../runtime/index.ts'
 import { definePlugin, type OperationCall, type TelemetryEvents } from '../../../engine/plugin.ts'
-import { AUTHORIZE_CALL } from '../../../engine/calls/internal.ts'
+import { CONTEXT } from '../../../engine/calls/internal.ts'
+import { authorizeAction } from '../../../engine/calls/other-actions.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { stopSystemClock } from '../../support/clock.ts'
@@ -338,7 +339,7 @@ describe('the events of calls', () => {
     }
     const { db, heard } = await heardOn(t, ['call.finished'], operations, { auth: true })
     const authorize = (node: Concord, by: string): Promise<unknown> =>
-      (node as unknown as Kv)[AUTHORIZE_CALL]('GET /things', [{ permission: 'admin' }], {
+      authorizeAction((node as unknown as Kv)[CONTEXT], 'GET /things', [{ permission: 'admin' }], {
         token: by,
       })
     const { token } = await db.plugin('auth').bootstrap()
