@@ -1,12 +1,15 @@
 /**
  * Loads the config of a command, and keeps an env file from leading the command to the wrong store.
  *
- * A config file can be a script, and the script may load an env file such as `.env`. So `process.env` can change while
- * the config loads, and with it the place of the store. `shell()` returns the variables as they were when the command
- * started. A "mode" is a name such as `production` that selects a section of the config. Three layers build on each other:
- * - `loadConfig` loads the file.
- * - `configOfStore` also checks that an env file has not led the command away from an existing store.
- * - `configOfNode` also supplies the node's name, for a config file that several nodes share.
+ * A config file can be a script, and the script may load an env file such as `.env`. So there are two environments:
+ * `shell()` has the variables with which the command started, and `process.env` also has those of the env file. Nothing
+ * in this file writes to either. Each load states the variables that it overrides.
+ *
+ *                       as the config is   with the node's name from its data directory
+ *   only reads          `loadConfig`       `loadNodeConfig`
+ *   will use the store  `configOfStore`    `configOfNode`
+ *
+ * A "mode" is a name such as `production` that selects a section of the config.
  */
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
@@ -20,8 +23,9 @@ import { filesIn, postgresIn } from '../config/storage.ts'
 import { decodeIdentity } from '../storage/file/identity.ts'
 import { identityPath } from '../storage/file/layout.ts'
 import type { Cli } from './cli.ts'
-import { shell, variablesIn, withFallback } from './dotenv.ts'
-import { CliError, lacksName } from './failure.ts'
+import { shell } from './dotenv.ts'
+import { CliError } from './failure.ts'
+import { withNodeName } from './node-name.ts'
 
 /** The variables that say where the store is. If the config changes both, a message names the first. */
 const PLACE_VARIABLES = ['CONCORD_STORAGE', 'CONCORD_DATA_DIR']
@@ -126,19 +130,6 @@ export function refuseDataWithPostgres(cli: Cli, config: ResolvedConfig): void {
 // ------------------------------------------------------------------------------------ the name of the node
 
 /**
- * If several nodes share one config file, this variable says which node is meant. A user who gives `--data` need not
- * set it, because the data directory stores the name of its node. But a name from the config or from its env file wins
- * over the stored name, because a node must not start on the data of another.
- */
-const NODE_ID = 'CONCORD_NODE_ID'
-
-/** Loads the config. `overrides` replace environment variables, and a value of undefined hides one. */
-type Load = (overrides: Environment) => Promise<ResolvedConfig>
-
-/** The outcome of loading the config to see whether it names the node itself. */
-type Trial = PromiseSettledResult<ResolvedConfig>
-
-/**
  * Returns the name and the data directory of the selected node, and the options that its config has for `plugin`. Does
  * not connect. This is for the verbs of plugins that work on files.
  */
@@ -153,7 +144,7 @@ export async function localNode(
   } catch (error) {
     if (!ConcordError.is(error) || error.code !== 'CONFIG_NOT_FOUND') throw error
     const dataDir = resolve(cli.data ?? 'data')
-    return { config: undefined, node: { id: (await nameIn(dataDir)) ?? '', dataDir } }
+    return { config: undefined, node: { id: (await storedNameIn(dataDir)) ?? '', dataDir } }
   }
 }
 
@@ -167,64 +158,17 @@ export async function configOfNode(
   cli: Cli,
   variables: Readonly<Record<string, string>> = {},
 ): Promise<ResolvedConfig> {
-  return withNodeName(await nameIn(cli.data), (id) => configOfStore(cli, { ...variables, ...id }))
+  const storedName = await storedNameIn(cli.data)
+  return withNodeName(storedName, (overrides) => configOfStore(cli, { ...variables, ...overrides }))
 }
 
 /** Like `configOfNode`, but without the checks of `configOfStore`, and with the node's name taken from `dir`. */
 export async function loadNodeConfig(cli: Cli, mode = cli.mode, dir = cli.data): Promise<ResolvedConfig> {
-  return withNodeName(await nameIn(dir), (id) => loadConfig(cli, mode, id))
+  return withNodeName(await storedNameIn(dir), (overrides) => loadConfig(cli, mode, overrides))
 }
-
-/**
- * Loads a config, and supplies `storedName` if nothing else names the node. Only running the config shows whether it
- * does, so the config is loaded on trial first, and again if the trial has not given the right result.
- */
-export async function withNodeName(storedName: string | undefined, load: Load): Promise<ResolvedConfig> {
-  if (storedName === undefined || process.env[NODE_ID]) return load({})
-  // Set the real variable during the trial, because a config script may read it, for example to choose an address. Hide
-  // it from the loader, so that it does not override a `node.id` that the config states itself.
-  const loadOnTrial = (): Promise<[Trial]> => Promise.allSettled([load({ [NODE_ID]: undefined })])
-  const [trial] = await withFallback(NODE_ID, storedName, loadOnTrial)
-  // The trial may have loaded an env file that names the node.
-  if (process.env[NODE_ID]) return load({})
-  if (await wouldDotenvHaveSet(storedName, trial)) {
-    process.env[NODE_ID] = storedName
-    return load({})
-  }
-  if (needsStoredName(storedName, trial)) return load({ [NODE_ID]: storedName })
-  if (trial.status === 'rejected') throw trial.reason
-  return trial.value
-}
-
-/**
- * Whether `.env` would have set the variable to `storedName`, if the trial had not set it first. A package such as
- * dotenv skips a variable that is set. To override the config's own `node.id`, there must be a sign that `.env` was loaded.
- */
-async function wouldDotenvHaveSet(storedName: string, trial: Trial): Promise<boolean> {
-  const dotenv = await variablesIn('.env')
-  if (dotenv[NODE_ID] !== storedName) return false
-  const wasDotenvLoaded = Object.keys(dotenv).some(isSetByConfig)
-  return wasDotenvLoaded || leavesNodeUnnamed(trial)
-}
-
-function needsStoredName(storedName: string, trial: Trial): boolean {
-  if (!leavesNodeUnnamed(trial)) return false
-  if (trial.status === 'rejected') return true
-  // The node has got the default name. If the config has loaded any env file, a name in that file may have been skipped
-  // too. The stored name is then more likely to be right than the default.
-  const wasEnvFileLoaded = Object.keys(process.env).some(isSetByConfig)
-  return wasEnvFileLoaded && trial.value.node.id !== storedName
-}
-
-/** Whether the config states no `node.id`: it has either failed for lack of one, or used the default. */
-function leavesNodeUnnamed(trial: Trial): boolean {
-  return trial.status === 'rejected' ? lacksName(trial.reason) : !trial.value.sources.has('node.id')
-}
-
-const isSetByConfig = (variable: string): boolean => variable in process.env && !(variable in shell())
 
 /** Returns the node's name from the identity file of a data directory. Undefined if that file cannot be read. */
-async function nameIn(dir: string | undefined): Promise<string | undefined> {
+async function storedNameIn(dir: string | undefined): Promise<string | undefined> {
   if (dir === undefined) return undefined
   const path = identityPath(resolve(dir))
   try {

@@ -1,0 +1,69 @@
+/**
+ * Tells a config file that several nodes share which node is meant. A user who gives `--data` need not set
+ * `CONCORD_NODE_ID`, because the data directory stores the name of its node.
+ *
+ * The stored name is only a fallback, because a node must not start on the data of another. The first of these wins:
+ * 1. `CONCORD_NODE_ID`, from the shell or from an env file that the config loads;
+ * 2. `node.id` in the config;
+ * 3. the stored name, if the config cannot do without a name or has loaded an env file;
+ * 4. the default name.
+ *
+ * A config can be a script, so only running it shows which of these apply. But the script may itself read the variable,
+ * for example to choose an address. So it gets a trial run, during which the variable holds the stored name.
+ */
+import type { Environment, ResolvedConfig } from '../config/index.ts'
+import { shell, variablesIn, withFallback } from './dotenv.ts'
+import { lacksName } from './failure.ts'
+
+const NODE_ID = 'CONCORD_NODE_ID'
+
+/** Loads the config. `overrides` replace environment variables for the loader, and a value of undefined hides one. */
+type Load = (overrides: Environment) => Promise<ResolvedConfig>
+
+/** What the config itself says about the node's name. */
+type Trial =
+  | { readonly outcome: 'statesName' | 'usesDefaultName'; readonly config: ResolvedConfig }
+  | { readonly outcome: 'needsName' | 'fails'; readonly error: unknown }
+
+/** Loads the config, with the name that wins by the rules above. */
+export async function withNodeName(storedName: string | undefined, load: Load): Promise<ResolvedConfig> {
+  if (storedName === undefined || process.env[NODE_ID]) return load({})
+  const trial = await withFallback(NODE_ID, storedName, () => loadOnTrial(load))
+  if (!process.env[NODE_ID] && (await hasDotenvSkipped(storedName, trial))) process.env[NODE_ID] = storedName
+  // An env file has named the node.
+  if (process.env[NODE_ID]) return load({})
+
+  if (trial.outcome === 'fails') throw trial.error
+  if (trial.outcome === 'statesName') return trial.config
+  if (trial.outcome === 'usesDefaultName') {
+    // If the config has loaded any env file, dotenv may have skipped a name there. The stored name is then more likely
+    // to be right than the default.
+    const hasLoadedEnvFile = Object.keys(process.env).some(isSetByConfig)
+    if (!hasLoadedEnvFile || trial.config.node.id === storedName) return trial.config
+  }
+  return load({ [NODE_ID]: storedName })
+}
+
+/** Hides the variable from the loader, so that it does not override a `node.id` that the config states itself. */
+async function loadOnTrial(load: Load): Promise<Trial> {
+  try {
+    const config = await load({ [NODE_ID]: undefined })
+    return { outcome: config.sources.has('node.id') ? 'statesName' : 'usesDefaultName', config }
+  } catch (error) {
+    return { outcome: lacksName(error) ? 'needsName' : 'fails', error }
+  }
+}
+
+/**
+ * Whether the trial has kept `.env` from setting the variable to `storedName`. The package dotenv skips a variable that
+ * is set, and cannot be asked whether it did. So this looks for evidence, and accepts either of two kinds:
+ * - Another variable of `.env` has appeared, so the file was loaded.
+ * - The config states no name, so the name in `.env` can override nothing.
+ */
+async function hasDotenvSkipped(storedName: string, { outcome }: Trial): Promise<boolean> {
+  const dotenv = await variablesIn('.env')
+  if (dotenv[NODE_ID] !== storedName) return false
+  return Object.keys(dotenv).some(isSetByConfig) || outcome === 'usesDefaultName' || outcome === 'needsName'
+}
+
+const isSetByConfig = (variable: string): boolean => variable in process.env && !(variable in shell())
