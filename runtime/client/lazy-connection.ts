@@ -1,14 +1,21 @@
 /**
  * The life of a lazy client, from its first attempt to connect until `close`. All stores of the client share it.
  *
- * The client's real store is built from the node's "hello", the first message on a connection. That store brings a
- * runner for the methods of plugins, which run in the caller's process. Methods that are called before the hello are
- * "early methods", and have a runner of their own. So `close` may have two runners to end.
+ * The client's real store is built from the node's "hello", the first message on a connection. Its states only move on:
+ *
+ *   state        `#hello`   `#assembled`   new calls of plugin methods run in
+ *   connecting   unset      unset          `earlyMethods`
+ *   connected    set        unset          `earlyMethods`; building the store has failed, and each call tries again
+ *   assembled    set        set            the real store's runner, unless `mustRunEarly`
+ *
+ * A call stays with the runner that has accepted it, so `close` ends both runners. It may begin in any state.
  */
 import { assert } from '../../core/base/assert.ts'
 import type { StoreDefaults } from '../../engine/api/store.ts'
-import { type Call, type CallRules, checkCall } from '../../engine/calls/call-options.ts'
+import { type Call, type CallRules, OPTIONS, checkCall } from '../../engine/calls/call-options.ts'
 import { type PluginMethod, addPluginMethod } from '../../engine/calls/store-methods.ts'
+import { NO_GUARD } from '../../engine/calls/write/guard.ts'
+import type { CallLimits } from '../../engine/private-interfaces/call-limits.ts'
 import type { MethodRunner } from '../../engine/plugin-host/client-methods.ts'
 import type { NodeHello } from '../protocol/messages.ts'
 import type { EndpointClient } from './client.ts'
@@ -30,12 +37,12 @@ export interface LazyParts {
 
 export class LazyConnection {
   readonly client: EndpointClient
-  /** See `LazyParts.timeoutMs`. */
-  readonly timeoutMs: number
-  /** The operations of plugins that the client knows without a hello, by name. */
-  readonly operations: ReadonlyMap<string, PluginMethod>
-  /** Runs the early methods. A method that it has started stays with this runner even after the client connects. */
+  /** Runs the methods of plugins that are called before the hello. */
   readonly earlyMethods: MethodRunner
+  /** See `LazyParts.timeoutMs`. */
+  readonly #timeoutMs: number
+  /** The operations of plugins that the client knows without a hello, by name. */
+  readonly #operations: ReadonlyMap<string, PluginMethod>
   readonly #assemble: LazyParts['assemble']
   #hello: NodeHello | undefined
   #assembled: Assembled | undefined
@@ -44,11 +51,11 @@ export class LazyConnection {
   /** Begins to connect in the background. */
   constructor({ client, timeoutMs, plugins, assemble }: LazyParts) {
     this.client = client
-    this.timeoutMs = timeoutMs
+    this.#timeoutMs = timeoutMs
     this.#assemble = assemble
-    this.operations = knownOperations(plugins)
-    for (const [name, method] of this.operations) addPluginMethod(name, method)
-    this.earlyMethods = methodsBeforeHello(this.operations, plugins)
+    this.#operations = knownOperations(plugins)
+    for (const [name, method] of this.#operations) addPluginMethod(name, method)
+    this.earlyMethods = methodsBeforeHello(this.#operations, plugins)
     client.queue.keepDialling((hello) => {
       this.#hello = hello
       try {
@@ -65,6 +72,11 @@ export class LazyConnection {
     return this.#hello !== undefined
   }
 
+  /** Whether an early method has been called but has not started, because its code is still loading. */
+  get isMethodLoading(): boolean {
+    return this.earlyMethods.order.mustWait
+  }
+
   get hello(): NodeHello {
     assert(this.#hello !== undefined, 'the client has connected')
     return this.#hello
@@ -76,6 +88,26 @@ export class LazyConnection {
     return this.#assembled.store
   }
 
+  // ------------------------------------------------------------------------------------ without the hello
+
+  /** Describes a plugin's operation. `fallback` describes the function `db[name]`, which all stores of a process share. */
+  describe(name: string, fallback: PluginMethod): PluginMethod {
+    return this.#operations.get(name) ?? fallback
+  }
+
+  /** Validates the argument of `db.with()`, and returns the timeout and signal of the new store. */
+  limitsWith(current: StoreDefaults, changed: StoreDefaults | undefined): StoreDefaults {
+    // Removing the guards of a store changes no limit. `NO_GUARD` is no guard, so it would fail the check.
+    const guard: unknown = changed?.guard
+    const { timeoutMs, signal } = this.check(current, guard === NO_GUARD ? {} : changed, OPTIONS.with).options
+    return { timeoutMs, signal }
+  }
+
+  /** The node's default timeout is not known yet, so the wait for the first connection stands in for it. */
+  provisionalLimits({ timeoutMs, signal }: StoreDefaults): CallLimits {
+    return { timeoutMs: timeoutMs ?? this.#timeoutMs, signal, isProvisional: timeoutMs === undefined }
+  }
+
   /**
    * Validates the options of a call without the hello, and computes the call's deadline. Only the options named in
    * `ownNames` are checked. Any other name is accepted, because it may belong to a plugin of the node.
@@ -84,12 +116,14 @@ export class LazyConnection {
     const otherNames = Object.keys(Object(options) as object).filter((name) => !ownNames.has(name))
     const rules: CallRules = {
       nowMs: () => this.client.nowMs(),
-      timeoutMs: this.timeoutMs,
+      timeoutMs: this.#timeoutMs,
       consistency: 'leader',
       pluginOptions: new Map(otherNames.map((name) => [name, ''])),
     }
     return checkCall(rules, defaults, options as object | undefined, ownNames)
   }
+
+  // ------------------------------------------------------------------------------------ the two runners
 
   /**
    * Whether `earlyMethods` has to run a new call of this method, even if the client has connected. There are two cases:
@@ -98,7 +132,7 @@ export class LazyConnection {
    */
   mustRunEarly(name: string): boolean {
     const isAwaitedByClose = this.#isClosing && this.earlyMethods.isBusy
-    return (this.earlyMethods.order.mustWait || isAwaitedByClose) && name in this.earlyMethods.owners
+    return (this.isMethodLoading || isAwaitedByClose) && name in this.earlyMethods.owners
   }
 
   /**

@@ -15,8 +15,13 @@
  * and only its own calls of the store wait. But its code may have to be loaded first. If the application calls such a
  * method and then `put`, the `put` is queued until the method has started, so that it does not overtake the method.
  *
- * So a call takes one of three routes, which `#route` and `#routeInOrder` choose: straight to the `RemoteStore`, through
- * `#afterHello`, or through `#afterMethods`.
+ * So there are three routes, which have the same interface:
+ *
+ *   call                                   an early method is loading   otherwise
+ *   `get`, `put`, a plugin's operation     `#afterMethods`              `#route()`
+ *   `entries`, a stream such as `watch`    `#route()`                   `#route()`
+ *
+ * `#route()` is `#afterHello` until the first connection, and the `RemoteStore` from then on.
  */
 import type { Store, StoreDefaults } from '../../engine/api/store.ts'
 import type { CallOptions, Entries, EntriesOptions } from '../../core/api/types.ts'
@@ -26,14 +31,13 @@ import { OPTIONS } from '../../engine/calls/call-options.ts'
 import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN, IS_BUILTIN_METHOD } from '../../engine/calls/internal.ts'
 import type { StoreOperation } from '../../engine/calls/operation.ts'
 import { type PluginMethod, StoreMethods } from '../../engine/calls/store-methods.ts'
-import { NO_GUARD } from '../../engine/calls/write/guard.ts'
 import { type Deferral, DeferredStore } from '../waiting-calls/deferred-store.ts'
 import { LazyConnection, type LazyParts } from './lazy-connection.ts'
 import { checkOffered } from './remote-methods.ts'
-import { type Remote, RemoteStore } from './remote-store.ts'
+import type { Remote, RemoteStore } from './remote-store.ts'
 
-/** Where a call goes: to the real store, or to a `DeferredStore`, which holds it back. */
-type Route = RemoteStore | DeferredStore
+/** Where a call goes: to the real store, or to a queue that holds it back. */
+type Route = Pick<RemoteStore, typeof INVOKE | typeof INVOKE_PLUGIN | 'entries'>
 
 /**
  * Stands in front of one `RemoteStore`. The public functions, such as `get`, come from `StoreMethods`, and call the
@@ -45,9 +49,9 @@ class LazyClientStore extends StoreMethods {
   readonly #limits: StoreDefaults
   readonly #buildRemote: () => RemoteStore
   /** Holds calls back until the first connection, and then makes them on the `RemoteStore`. */
-  readonly #afterHello: DeferredStore
+  readonly #afterHello: Route
   /** Holds calls back while an early method's code is loading, and then makes them on this store again. */
-  readonly #afterMethods: DeferredStore
+  readonly #afterMethods: Route
   /** The results of `#storeForMethod`, by the name of the method. */
   readonly #methodStores = new Map<string, LazyClientStore>()
   #cachedRemote: RemoteStore | undefined
@@ -61,23 +65,64 @@ class LazyClientStore extends StoreMethods {
     this.#connection = connection
     this.#limits = limits
     this.#buildRemote = buildRemote
-    const { client, earlyMethods } = connection
-    const rules: Omit<Deferral, 'wait' | 'store'> = {
-      clock: client.clock,
-      defaults: limits,
-      knowsTimeout: false,
-      check: (options, allowed) => connection.check(limits, options, allowed),
+    const { client } = connection
+    const { order } = connection.earlyMethods
+    this.#afterHello = this.#waitingRoute(client.whenConnected.bind(client), () => this.#remote())
+    this.#afterMethods = this.#waitingRoute(order.inTurn.bind(order), () => this)
+  }
+
+  /** Makes one of the store's own calls, such as `get` or `put`. */
+  override [INVOKE](operation: StoreOperation, ...args: unknown[]): Promise<unknown> {
+    return this.#routeInOrder()[INVOKE](operation, ...args)
+  }
+
+  override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
+    return this.#route().entries<T>(options)
+  }
+
+  /** Calls an operation of a plugin. */
+  override [INVOKE_PLUGIN](name: string, method: PluginMethod, input: unknown): unknown {
+    const { isStream } = this.#connection.describe(name, method)
+    const route = isStream ? this.#route() : this.#routeInOrder()
+    return route[INVOKE_PLUGIN](name, method, input)
+  }
+
+  override readonly with = (defaults: StoreDefaults & LimitsRequest): Store => {
+    // While an early method is loading, the new store must be lazy too, or its calls would overtake the method. But
+    // `limitsOf` calls `with` only to be told the limits, and makes no call on the new store.
+    const reportLimits = defaults?.[REPORT_LIMITS]
+    const staysLazy = this.#connection.isMethodLoading && reportLimits === undefined
+    const remote = staysLazy ? undefined : this.#availableRemote()
+    if (remote !== undefined) return remote.with(defaults)
+
+    reportLimits?.(this.#connection.provisionalLimits(this.#limits))
+    const changed = copyOptions(defaults)
+    const limits = this.#connection.limitsWith(this.#limits, changed)
+    return new LazyClientStore(this.#connection, limits, () => this.#remote().with(changed))
+  }
+
+  // ------------------------------------------------------------------------------------ routes
+
+  /** The route of a call that must not overtake an early method. */
+  #routeInOrder(): Route {
+    return this.#connection.isMethodLoading ? this.#afterMethods : this.#route()
+  }
+
+  #route(): Route {
+    return this.#availableRemote() ?? this.#afterHello
+  }
+
+  /**
+   * Returns undefined before the hello, and if `buildRemote` throws. The call then goes through `#afterHello`, which
+   * builds the store again. So the caller gets the error as a rejection, just as it would have before the hello.
+   */
+  #availableRemote(): RemoteStore | undefined {
+    if (!this.#connection.hasConnected) return undefined
+    try {
+      return this.#remote()
+    } catch {
+      return undefined
     }
-    this.#afterHello = new DeferredStore({
-      ...rules,
-      wait: (deadline, args, run) => client.whenConnected(deadline, args, run),
-      store: () => this.#remote(),
-    })
-    this.#afterMethods = new DeferredStore({
-      ...rules,
-      wait: (deadline, args, run) => earlyMethods.order.inTurn(deadline, args, run),
-      store: () => this,
-    })
   }
 
   #remote(): RemoteStore {
@@ -85,77 +130,39 @@ class LazyClientStore extends StoreMethods {
     return this.#cachedRemote
   }
 
-  /** Chooses the route of a call that may overtake early methods. */
-  #route(): Route {
-    if (!this.#connection.hasConnected) return this.#afterHello
-    try {
-      return this.#remote()
-    } catch {
-      // `#afterHello` tries again, and turns the error into a rejection of the call.
-      return this.#afterHello
+  /** Returns a route that holds each call back with `wait`, and then makes it on `store()`. */
+  #waitingRoute(wait: Deferral['wait'], store: Deferral['store']): Route {
+    const connection = this.#connection
+    const deferred = new DeferredStore({
+      clock: connection.client.clock,
+      defaults: this.#limits,
+      knowsTimeout: false,
+      check: (options, allowed) => connection.check(this.#limits, options, allowed),
+      wait,
+      store,
+    })
+    return {
+      [INVOKE]: (operation, ...args) => deferred.invoke(operation, args),
+      [INVOKE_PLUGIN]: (name, method, input) =>
+        deferred.invokePlugin(name, connection.describe(name, method), input),
+      entries: (options) => deferred.entries(options),
     }
   }
 
-  /** Chooses the route of a call that must not overtake an early method. */
-  #routeInOrder(): Route {
-    return this.#connection.earlyMethods.order.mustWait ? this.#afterMethods : this.#route()
-  }
-
-  override readonly with = (defaults: StoreDefaults): Store => {
-    // `limitsOf` learns a store's default timeout and signal by passing a callback to `with`. It discards the returned
-    // store, so no call can overtake an early method through that store.
-    const reportLimits = (defaults as LimitsRequest | undefined)?.[REPORT_LIMITS]
-    const route = reportLimits === undefined ? this.#routeInOrder() : this.#route()
-    if (route instanceof RemoteStore) return route.with(defaults)
-
-    // The node's default timeout is not known yet, so report how long a call waits for the first connection.
-    const timeoutMs = this.#limits.timeoutMs ?? this.#connection.timeoutMs
-    const isProvisional = this.#limits.timeoutMs === undefined
-    reportLimits?.({ timeoutMs, signal: this.#limits.signal, isProvisional })
-    return this.#lazyWith(copyOptions(defaults))
-  }
-
-  /** Returns a lazy store that applies the `changed` defaults as soon as there is a `RemoteStore`. */
-  #lazyWith(changed: StoreDefaults): LazyClientStore {
-    // `NO_GUARD` is an internal request to remove the conditions on a store's writes. It would fail the check.
-    const checked = (changed?.guard as unknown) === NO_GUARD ? {} : changed
-    const { timeoutMs, signal } = this.#connection.check(this.#limits, checked, OPTIONS.with).options
-    return new LazyClientStore(this.#connection, { timeoutMs, signal }, () => this.#remote().with(changed))
-  }
-
-  /** Makes one of the store's own calls, such as `get` or `put`. */
-  override [INVOKE](operation: StoreOperation, ...args: unknown[]): Promise<unknown> {
-    const route = this.#routeInOrder()
-    if (route instanceof RemoteStore) return route[INVOKE](operation, ...args)
-    return route.invoke(operation, args)
-  }
-
-  override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
-    return this.#route().entries<T>(options)
-  }
-
-  // ------------------------------------------------------------------------------------ plugins
-
-  /** Calls an operation of a plugin. `description` names its plugin, and says whether it returns a stream. */
-  override [INVOKE_PLUGIN](name: string, description: PluginMethod, input: unknown): unknown {
-    const operation = this.#connection.operations.get(name) ?? description
-    const route = operation.isStream ? this.#route() : this.#routeInOrder()
-    if (route instanceof RemoteStore) return route[INVOKE_PLUGIN](name, description, input)
-    return route.invokePlugin(name, operation, input)
-  }
+  // ------------------------------------------------------------------------------------ methods of plugins
 
   override [IS_BUILTIN_METHOD](name: string): boolean | undefined {
-    const route = this.#route()
-    if (route instanceof RemoteStore) return route[IS_BUILTIN_METHOD](name)
-    return this.#connection.earlyMethods.isBuiltin(name)
+    const remote = this.#availableRemote()
+    return remote === undefined
+      ? this.#connection.earlyMethods.isBuiltin(name)
+      : remote[IS_BUILTIN_METHOD](name)
   }
 
   /** Calls a method of a plugin. Returns undefined if no method of that name is known. */
   override [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined {
-    if (!this.#connection.mustRunEarly(name)) {
-      const route = this.#route()
-      if (route instanceof RemoteStore) return route[INVOKE_METHOD](name, args)
-    }
+    const remote = this.#connection.mustRunEarly(name) ? undefined : this.#availableRemote()
+    if (remote !== undefined) return remote[INVOKE_METHOD](name, args)
+
     // Start the method without waiting for a connection. A wait here could not honour the caller's timeout and signal,
     // because only the method knows which of its arguments hold them.
     const { earlyMethods } = this.#connection
