@@ -79,7 +79,7 @@ export interface StoreOperation {
   readonly effect: Effect
   readonly result: ResultKind
   /** Validates the arguments in a client before they are sent; on a node `run` does. Throws if they are invalid. */
-  readonly check?: ((options: Call['options'], first: never, second: never) => void) | undefined
+  check?(this: void, options: Call['options'], first: unknown, second: unknown): void
   /** Executes the call on a node: validates the parameters, and has the call admitted. May throw. */
   run(this: void, backend: Backend, call: Call, first: unknown, second: unknown): unknown
   /**

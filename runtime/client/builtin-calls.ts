@@ -5,13 +5,15 @@
  * the result. The exceptions are the calls that take a function, which cannot be sent: a transaction, and a write with
  * a condition. The function runs in this process, and its reads and writes become requests.
  *
- * Each call is counted in `client.calls`, so that `close` waits for it. A write also holds its keys in
- * `client.unapplied`, so that later conditions and transactions wait for it.
+ * Two invariants hold until a call settles:
+ * - The call is counted in `client.calls`, so that `close` waits for it.
+ * - A write holds its keys in `client.unapplied`, so that later conditions and transactions wait for it.
+ * Each function keeps them with a `finally` of its own, because a shared wrapper would add a closure to every `get`.
  *
  * An error must describe the arguments as they were at the time of the call. The caller may have changed its objects by
  * the time the error arrives. So once the arguments are encoded, errors are explained from the encoded copies.
  */
-import type { TxnOperation } from '../../core/api/types.ts'
+import type { Transaction, TxnOperation } from '../../core/api/types.ts'
 import { nameKeyIn } from '../../core/base/arguments.ts'
 import { Writer } from '../../core/codec/bytes.ts'
 import { checkKey, encodeValue } from '../../core/codec/index.ts'
@@ -34,6 +36,8 @@ import { traced } from './tracing.ts'
 /** The arguments of a call: `operation.arity` parameters, followed by the options. None has been validated. */
 type Args = readonly unknown[]
 
+type ConditionalName = 'putIf' | 'deleteIf'
+
 interface EncodedRequest extends Sending {
   readonly fields: Readonly<Record<string, unknown>>
   readonly values: readonly unknown[]
@@ -47,7 +51,8 @@ export function callBuiltin(
   onReply?: (reply: Reply) => void,
 ): Promise<unknown> {
   if (operation === runTxn) return runTransaction(node, args)
-  if (operation.name === 'putIf' || operation.name === 'deleteIf') return writeIf(node, operation, args)
+  const { name } = operation
+  if (name === 'putIf' || name === 'deleteIf') return writeIf(node, name, operation, args)
   return sendRequest(node, operation, args, onReply)
 }
 
@@ -75,7 +80,7 @@ async function sendRequest(
     const request = encodeRequest(node, operation, args)
     const hold = operation.effect === 'write' ? unapplied.hold(touchesOf(operation, args[0])) : undefined
     try {
-      const reply = await node.calls.send(request)
+      const reply = await node.sender.send(request)
       onReply?.(reply)
       return decodeResult(operation.result, reply)
     } catch (error) {
@@ -92,7 +97,7 @@ async function sendRequest(
 function encodeRequest(node: RemoteNode, operation: StoreOperation, args: Args): EncodedRequest {
   try {
     const call = checkOptions(node, operation, args)
-    operation.check?.(call.options, args[0] as never, args[1] as never)
+    operation.check?.(call.options, args[0], args[1])
     const plainValues: unknown[] = []
     const fields = encodeParams(operation, plainValues, args)
     const values = node.client.values.encodeAll(plainValues)
@@ -106,7 +111,8 @@ async function runTransaction(node: RemoteNode, args: Args): Promise<unknown> {
   node.client.calls.begin()
   try {
     const call = checkOptions(node, runTxn, args)
-    return await runRemoteTransaction(node.calls, args[0] as never, call, node.hello.batch)
+    const run = args[0] as (tx: Transaction) => unknown
+    return await runRemoteTransaction(node.sender, run, call, node.hello.batch)
   } catch (error) {
     throw fromCaller(withRefusedKey(error, runTxn, args, node.hello))
   } finally {
@@ -118,8 +124,7 @@ async function runTransaction(node: RemoteNode, args: Args): Promise<unknown> {
  * Runs `putIf` or `deleteIf`. The write may wait for a lock or be sent several times, while the caller changes its
  * objects. So the value and the option `expected` are encoded at once.
  */
-async function writeIf(node: RemoteNode, operation: StoreOperation, args: Args): Promise<unknown> {
-  const name = operation.name === 'putIf' ? 'putIf' : 'deleteIf'
+async function writeIf(node: RemoteNode, name: ConditionalName, operation: StoreOperation, args: Args) {
   const { calls, unapplied, values } = node.client
   let argsForErrors = args
   let hold: Claim | undefined
@@ -134,7 +139,7 @@ async function writeIf(node: RemoteNode, operation: StoreOperation, args: Args):
 
     const write = name === 'putIf' ? { op: 'put', key, value, ttl } : { op: 'delete', key }
     const options = { ...call.options, expected: values.encode(expected) }
-    const result = conditionalWrite(node.calls, name, write as TxnOperation, options, call)
+    const result = conditionalWrite(node.sender, name, write as TxnOperation, options, call)
     // Hold the key only after the write has started, so that the write does not wait for itself.
     hold = unapplied.hold([key])
     return await result
@@ -147,7 +152,7 @@ async function writeIf(node: RemoteNode, operation: StoreOperation, args: Args):
 }
 
 function checkOptions(node: RemoteNode, operation: StoreOperation, args: Args): Call {
-  const call = node.calls.check(args[operation.arity] as object | undefined, operation.options)
+  const call = node.sender.check(args[operation.arity] as object | undefined, operation.options)
   // `db.status()` obeys a `consistency` that the call itself passes, but ignores the store's default. Do not send the
   // default, because the node would take it for the call's own option.
   const isDefaultIgnored = operation.options === OPTIONS.status && call.ownConsistency === undefined
@@ -181,13 +186,18 @@ function withRefusedKey(error: unknown, operation: StoreOperation, args: Args, h
   return nameKeyIn(error, operation.keys?.(args[0]))
 }
 
-/** A call passes its items in one of three forms: `put(key, value)`, `putMany(items)` or `txn({ success, failure })`. */
+/** Returns the items in a call's arguments. The declaration of its parameters says where they are. */
 function itemsToWrite({ params }: StoreOperation, [first, second]: Args): readonly Item[] {
-  if (params['value'] === 'value') return [{ key: first, value: second }]
+  // `put(key, value)`
+  if ('value' in params) return [{ key: first, value: second }]
+  // `putMany(items)`
+  if (!('request' in params)) return itemsIn(first)
+  // `txn({ success, failure })`
   const { success, failure } = Object(first) as Record<string, unknown>
-  const lists = [first, success, failure].filter((list) => Array.isArray(list))
-  return lists.flatMap((list) => list.map((item) => Object(item) as Item))
+  return [...itemsIn(success), ...itemsIn(failure)]
 }
+
+const itemsIn = (list: unknown): Item[] => (Array.isArray(list) ? Array.from(list, Object) : [])
 
 /** Returns the error that encoding the value throws, or undefined if there is none. */
 function encodingErrorOf(value: unknown, maxBytes: number | undefined): unknown {

@@ -49,7 +49,7 @@ export async function callForResult(node: RemoteNode, call: PluginCall): Promise
   if (delaysClose) node.client.calls.begin()
   if (delaysTransactions) node.client.orderedOperations.begin()
   try {
-    return resultIn(await node.calls.send(request))
+    return resultIn(await node.sender.send(request))
   } finally {
     if (delaysTransactions) node.client.orderedOperations.end()
     if (delaysClose) node.client.calls.end()
@@ -86,7 +86,7 @@ export function callForStream(node: RemoteNode, call: PluginCall): OperationStre
     const pendingRevision = revisionAtCall?.take()
     const revision = pendingRevision === undefined ? undefined : await pendingRevision
     const position = new StreamPosition(request.values[0], revision)
-    const resumable = new ResumableStream(node.calls, request, { ...request.call, signal }, position)
+    const resumable = new ResumableStream(node.sender, request, { ...request.call, signal }, position)
     stream.limitFirstBatch(firstBatchMs(call.name, call.argument, node.defaults), () => resumable.lastFailure)
     const records = await resumable.open()
     return { source: async () => records }
@@ -95,7 +95,7 @@ export function callForStream(node: RemoteNode, call: PluginCall): OperationStre
   /** Opens a stream that ends with its connection. */
   async function openPaged(signal: AbortSignal): Promise<Opened> {
     const request = prepareRequest()
-    const reply = await node.calls.send({ ...request, call: { ...request.call, signal } })
+    const reply = await node.sender.send({ ...request, call: { ...request.call, signal } })
     // Create the reader now, so that the node's iterator is closed even if the stream ends before its first read. The
     // reader has no deadline, because the next record may arrive at any time.
     const records = recordsIn(node, reply, { ...request.call, signal, deadlineMs: Infinity })
@@ -110,7 +110,7 @@ export function callForStream(node: RemoteNode, call: PluginCall): OperationStre
 function askForRevision(node: RemoteNode, call: PluginCall): CallRevision | undefined {
   try {
     const request = buildRequest(node, call)
-    return beginsAtCall(request.values[0]) ? new CallRevision(node.calls, request) : undefined
+    return beginsAtCall(request.values[0]) ? new CallRevision(node.sender, request) : undefined
   } catch {
     // The stream's first `next` builds the request again, and reports the error.
     return undefined
@@ -123,18 +123,18 @@ function buildRequest(node: RemoteNode, { name, method, argument }: PluginCall):
   if (offered === undefined) throw notOffered(name, method, node.hello)
   const { effect, isGuarded, isStrict, passes, tolerated = [] } = offered
   const toleratedIfStrict = isStrict === true ? tolerated : undefined
-  const { options, input } = splitArgument(name, node.calls.rules, argument, toleratedIfStrict)
+  const { options, input } = splitArgument(name, node.sender.rules, argument, toleratedIfStrict)
   for (const field of Object.keys(input)) {
     const value = input[field]
     if (typeof value === 'function') throw cannotBeSent(name, field, 'a function')
     if (typeof value === 'object' && isRegExp(value)) throw cannotBeSent(name, field, 'a RegExp')
   }
-  const checked = node.calls.check(options, isGuarded ? BESIDE_INPUT : OPTIONS.defaults)
+  const checked = node.sender.check(options, isGuarded ? BESIDE_INPUT : OPTIONS.defaults)
   return {
     method: 'operation',
     fields: { name, effect },
     values: [input],
-    call: withTimeOf(offered, checked, node.calls.rules),
+    call: withTimeOf(offered, checked, node.sender.rules),
     isWrite: effect !== 'read',
     isUrgent: passes === 'all',
     isLong: offered.timeoutMs !== undefined,
@@ -149,7 +149,7 @@ export function resultIn({ head, values }: Reply): unknown {
 /** Reads the records of a stream whose first page is in `reply`. */
 export function recordsIn(node: RemoteNode, reply: Reply, call: Call): AsyncIterable<unknown> {
   const { page } = reply.head as { readonly page: Page }
-  return remoteRecords(node.calls, { ...reply, head: page }, call)
+  return remoteRecords(node.sender, { ...reply, head: page }, call)
 }
 
 /** Explains why the hello lacks an operation. */
