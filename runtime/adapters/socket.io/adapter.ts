@@ -26,7 +26,6 @@ import {
   type Audience,
   type Broadcast,
   type Command,
-  EVENT,
   type Envelope,
   type LossEffect,
   type Message,
@@ -79,7 +78,7 @@ export function adapterClass(
       Object.assign(this, { uid: link.id })
       this.#namespace = namespace
       this.#link = link
-      this.#recovery = link.backlog && new Recovery(link, link.backlog, namespace.name)
+      this.#recovery = link.backlog && new Recovery(link, link.backlog, namespace)
       link.add(namespace.name, this)
     }
 
@@ -216,8 +215,7 @@ export function adapterClass(
     override addAll(sid: string, rooms: Set<string>): void {
       // Send a recovered socket its missed events before it joins the rooms. A listener of `join-room` may emit to the
       // room, and that new event must not overtake the missed events.
-      const missed = this.#recovery?.joined(sid, rooms, this.#namespace.sockets.get(sid)) ?? []
-      for (const data of missed) this.#namespace.sockets.get(sid)?.packet({ type: EVENT, data })
+      this.#recovery?.joined(sid, rooms)
       void super.addAll(sid, rooms)
     }
 
@@ -237,7 +235,7 @@ export function adapterClass(
 
     override async restoreSession(pid: string, offset: string): Promise<Session> {
       const session = await this.#recovery
-        ?.restore(pid, offset, (sid) => this.#dropSocket(sid))
+        ?.restore(pid, offset)
         .catch((error: unknown) => this.#link.settings.report('a session was not recovered', error))
       // The result is undefined if the session was not recovered. Socket.IO handles that, but its type does not say so.
       return session as Session

@@ -10,7 +10,7 @@
 import type { Backlog, Item } from './backlog.ts'
 import { decode, encodedBytes } from './encoding.ts'
 import type { Link } from './link.ts'
-import { type Position, covers, offsetOf, withPosition } from './position.ts'
+import { type Position, covers, highestRevision, offsetOf, withPosition } from './position.ts'
 import type { Broadcast, Envelope } from './protocol.ts'
 import type { Session } from './sessions.ts'
 
@@ -64,7 +64,7 @@ export class MissedEvents {
 
   /** Returns the messages for the socket that its client has not seen, or undefined if the backlog may lack some. */
   #unseenItems({ rooms, seen, arrival }: Session): Item[] | undefined {
-    const seenRevision = seen[0]!.revision
+    const seenRevision = highestRevision(seen)
     if (!this.#backlog.reaches(seenRevision) || seenRevision > this.#link.position.revision) return undefined
 
     // Some messages exist only on this server, so they are told by their number. The client does not need those from

@@ -15,6 +15,12 @@ const MAX_SERVERS = 4
 
 export const atRevision = (revision: number): Position => ({ revision, server: '', number: 0 })
 
+/** False for a position that is only a revision. */
+export const hasServer = ({ server }: Position): boolean => server !== ''
+
+/** The highest revision in a list that `withPosition` has built. */
+export const highestRevision = (list: readonly Position[]): number => list[0]?.revision ?? 0
+
 /** Whether a message was delivered before `position`. */
 export const covers = (
   position: Position,
@@ -25,7 +31,7 @@ export const covers = (
 export function withPosition(list: readonly Position[], { revision, server, number }: Position): Position[] {
   const earlier = list.find((position) => position.server === server)
   const first = {
-    revision: Math.max(revision, list[0]?.revision ?? 0),
+    revision: Math.max(revision, highestRevision(list)),
     server,
     number: Math.max(number, earlier?.number ?? 0),
   }

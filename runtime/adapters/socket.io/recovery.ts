@@ -20,10 +20,11 @@
 import type { Session as RestoredSession } from 'socket.io-adapter'
 import { systemPorts } from '../../system/system-ports.ts'
 import type { Backlog } from './backlog.ts'
+import { ClientsAhead } from './clients-ahead.ts'
 import type { Link } from './link.ts'
 import { MissedEvents, type Replay } from './missed-events.ts'
-import { type Position, parseOffset, withPosition } from './position.ts'
-import type { Envelope, LossEffect, Packet } from './protocol.ts'
+import { type Position, hasServer, highestRevision, parseOffset, withPosition } from './position.ts'
+import { EVENT, type Envelope, type LossEffect, type Packet } from './protocol.ts'
 import { type LoadedSession, type Session, Sessions } from './sessions.ts'
 
 /** What the adapter uses of a socket. */
@@ -38,7 +39,17 @@ export interface Socket {
   disconnect(): unknown
 }
 
-/** A session goes through these stages in this order. A new session skips `restored`. */
+type Namespace = { readonly name: string; readonly sockets: ReadonlyMap<string, Socket> }
+
+/**
+ * A session only moves down this table, and each stage is entered in one place. `forget` ends tracking in any stage.
+ *
+ *   stage         entered from           by
+ *   connecting    (a new `Tracked`)      `joined` for a new client, `restore` for a returning client
+ *   restored      connecting             `#markRestored`
+ *   connected     connecting, restored   `#connect`
+ *   interrupted   connected              `markInterrupted`
+ */
 type Stage =
   /** A new socket is passing the middlewares, or `restore` is in progress. */
   | { readonly name: 'connecting' }
@@ -57,66 +68,61 @@ interface Tracked extends Session {
 export class Recovery {
   readonly #link: Link
   readonly #backlog: Backlog
-  readonly #namespace: string
+  readonly #namespace: Namespace
   readonly #sessions: Sessions
   readonly #missedEvents: MissedEvents
-  /** The sessions of connected and recovering sockets, by socket id. */
+  /** By socket id, the session of the connection that owns the id. A takeover replaces it, and `forget` removes it. */
   readonly #tracked = new Map<string, Tracked>()
   /** The ids of the sockets whose sessions are about to be saved. */
   readonly #changed = new Set<string>()
-  /** For `aheadOf`: by former server and socket id, the number of that server's last message which the client has. */
-  readonly #clientsAhead = new Map<string, Map<string, number>>()
+  readonly #clientsAhead = new ClientsAhead()
   #isClosed = false
 
-  constructor(link: Link, backlog: Backlog, namespace: string) {
+  constructor(link: Link, backlog: Backlog, namespace: Namespace) {
     this.#link = link
     this.#backlog = backlog
     this.#namespace = namespace
-    this.#sessions = new Sessions(link, namespace)
-    this.#missedEvents = new MissedEvents(link, backlog, namespace)
+    this.#sessions = new Sessions(link, namespace.name)
+    this.#missedEvents = new MissedEvents(link, backlog, namespace.name)
   }
 
-  /**
-   * Records that a socket has joined rooms. `socket` is undefined while it has not connected yet. The first call with a
-   * recovered `socket` is step 4: it returns the missed events, which the caller sends. Other calls return none.
-   */
-  joined(sid: string, rooms: Iterable<string>, socket: Socket | undefined): unknown[][] {
+  /** Records that a socket has joined rooms. Socket.IO calls this once more when the socket has connected. */
+  joined(sid: string, rooms: Iterable<string>): void {
+    // Undefined while the socket is passing the middlewares.
+    const socket = this.#namespace.sockets.get(sid)
     if (this.#isClosed) {
       // The namespace has closed, so close the connection. The client has not yet been told that it is connected, so it
       // keeps its session and can recover it on another server.
       socket?.conn.close()
-      return []
+      return
     }
     const { position } = this.#link
     const session = this.#tracked.get(sid) ?? newSession(position)
     this.#tracked.set(sid, session)
     for (const room of rooms) if (!session.rooms.has(room)) session.rooms.set(room, position)
-    if (socket === undefined) return []
+    if (socket === undefined) return
     this.#saveSoon(sid)
-    return 'socket' in session.stage ? [] : this.#connect(sid, session, socket)
+    if (!('socket' in session.stage)) this.#connect(sid, session, socket)
   }
 
-  /** Gives a session its socket, and returns the events that the client has missed. */
-  #connect(sid: string, session: Tracked, socket: Socket): unknown[][] {
+  /** Gives a session its socket. For a recovered socket, this is step 4. */
+  #connect(sid: string, session: Tracked, socket: Socket): void {
     const previous = session.stage
     session.stage = { name: 'connected', socket }
     if (!socket.recovered) {
       session.seen = [this.#link.position]
-      return []
+      return
     }
     if (previous.name !== 'restored') {
       // Another connection has taken over the session since this one restored it, and saves it from here on.
       this.forget(sid)
-      interrupt(session, socket)
-      return []
+      return interruptAndClose(session, socket)
     }
     const replay = this.#missedEvents.update(session, previous.replay)
-    if (replay === undefined) {
-      interrupt(session, socket)
-      return []
-    }
+    if (replay === undefined) return interruptAndClose(session, socket)
     session.offset = replay.offset
-    return replay.events
+    // Look the socket up each time, because a listener may disconnect it.
+    for (const data of replay.events) this.#namespace.sockets.get(sid)?.packet({ type: EVENT, data })
   }
 
   left(sid: string, room: string): void {
@@ -129,17 +135,9 @@ export class Recovery {
     if (session !== undefined) session.offset = offset
   }
 
-  /**
-   * Returns the ids of the sockets that must not get this event, because their clients have it already. Forgets the
-   * clients that the event has caught up with. A server delivers its own events before it has published them. So a
-   * client can get an event on server A, and move to server B before the event arrives there.
-   */
+  /** Call this for each arriving event. Returns the ids of the sockets whose clients have the event already. */
   aheadOf({ from, number }: Envelope): Iterable<string> {
-    const clients = this.#clientsAhead.get(from)
-    if (clients === undefined) return []
-    for (const [sid, lastNumber] of clients) if (lastNumber < number) clients.delete(sid)
-    if (clients.size === 0) this.#clientsAhead.delete(from)
-    return clients.keys()
+    return this.#clientsAhead.advance(from, number)
   }
 
   /**
@@ -176,11 +174,7 @@ export class Recovery {
 
   /** Stops tracking a socket. Its saved session stays in the store. */
   forget(sid: string): void {
-    for (const { server } of this.#tracked.get(sid)?.seen ?? []) {
-      const clients = this.#clientsAhead.get(server)
-      clients?.delete(sid)
-      if (clients?.size === 0) this.#clientsAhead.delete(server)
-    }
+    for (const { server } of this.#tracked.get(sid)?.seen ?? []) this.#clientsAhead.remove(sid, server)
     this.#tracked.delete(sid)
   }
 
@@ -192,11 +186,11 @@ export class Recovery {
     const session = this.#tracked.get(sid)
     if (session === undefined || !('socket' in session.stage)) return
     const { socket } = session.stage
-    if (ends === 'connections') return interrupt(session, socket)
+    if (ends === 'connections') return interruptAndClose(session, socket)
     // Delete the saved session now, because this server may be killed before the socket disconnects. Later events move
     // the client's offset past the loss notice, so another server would not see that the client lacks a message.
     if (session.stage.name === 'connected') this.#sessions.delete(socket.pid)
-    session.stage = { name: 'interrupted', socket }
+    markInterrupted(session, socket)
   }
 
   /** Saves the sessions that have changed. Runs at each heartbeat, because a change to `socket.data` emits no event. */
@@ -209,13 +203,8 @@ export class Recovery {
    * cannot be recovered, for example because it has ended, or because the client would miss an event.
    *
    * @param pid the private id of the session, which the client has sent.
-   * @param dropSocket closes the client's old socket, if this server still has it.
    */
-  async restore(
-    pid: string,
-    offset: string,
-    dropSocket: (sid: string) => void,
-  ): Promise<RestoredSession | undefined> {
+  async restore(pid: string, offset: string): Promise<RestoredSession | undefined> {
     const parsedOffset = parseOffset(offset)
     if (parsedOffset === undefined) return undefined
     const db = await this.#link.store
@@ -227,47 +216,49 @@ export class Recovery {
     const seen = seenBy(loaded, offset, parsedOffset)
     const session: Tracked = { stage: { name: 'connecting' }, rooms, seen, arrival, offset }
 
-    await this.#takeOver(sid, session, dropSocket)
     // During each wait, another connection of the client may take the session over in turn.
     const isOwner = (): boolean => this.#tracked.get(sid) === session
+    await this.#takeOver(sid, session)
     if (!isOwner()) return undefined
     try {
-      await this.#backlog.extend(db, seen[0]!.revision)
-      if (!isOwner()) return undefined
-      this.#prepareReplay(sid, session, savedAt, returnedAt)
-      if (session.stage.name !== 'restored') return undefined
+      await this.#backlog.extend(db, highestRevision(seen))
+      // Refuse while this server has a loss that it has not announced. The loss may concern this client, and it shows in
+      // the backlog only once its notice is being sent.
+      if (!isOwner() || this.#link.outbox.hasWaitingLosses) return undefined
+      const replay = this.#missedEvents.select(session, savedAt, returnedAt)
+      if (replay === undefined) return undefined
+      this.#markRestored(sid, session, replay)
       return { sid, pid, rooms: [...rooms.keys()], data, missedPackets: [] }
     } finally {
       if (isOwner() && session.stage.name !== 'restored') this.forget(sid)
     }
   }
 
-  /** Step 2. The session is tracked from the moment that the takeover is read back, and not at all if that fails. */
-  #takeOver(sid: string, session: Tracked, dropSocket: (sid: string) => void): Promise<void> {
+  /**
+   * Step 2. Makes `session` the owner of the socket id, unless the takeover cannot be published. That happens in the
+   * callback, and not after an `await`, so that competing takeovers win in the order of the channel.
+   */
+  #takeOver(sid: string, session: Tracked): Promise<void> {
     return new Promise((resolve) => {
-      this.#link.sendAndReadBack({ type: 'takeover', nsp: this.#namespace, sid }, (outcome) => {
-        resolve()
-        if (typeof outcome !== 'number') return
-        dropSocket(sid)
-        this.#tracked.set(sid, session)
+      this.#link.sendAndReadBack({ type: 'takeover', nsp: this.#namespace.name, sid }, (outcome) => {
+        try {
+          if (typeof outcome !== 'number') return
+          // The client's old socket may be on this server too.
+          this.forget(sid)
+          this.#namespace.sockets.get(sid)?.disconnect()
+          this.#tracked.set(sid, session)
+        } finally {
+          resolve()
+        }
       })
     })
   }
 
-  /** Step 3. Moves the session to the stage `restored`, unless its client would miss an event. */
-  #prepareReplay(sid: string, session: Tracked, savedAt: Position, returnedAt: Position): void {
-    // Refuse while this server has a loss that it has not announced. The loss may concern this client, and it shows in
-    // the backlog only once its notice is being sent.
-    if (this.#link.outbox.hasWaitingLosses) return
-    const replay = this.#missedEvents.select(session, savedAt, returnedAt)
-    if (replay === undefined) return
+  #markRestored(sid: string, session: Tracked, replay: Replay): void {
     session.stage = { name: 'restored', replay }
     session.offset = replay.offset
-    for (const { server, number } of session.seen) {
-      if (server === this.#link.id || server === '') continue
-      const clients = this.#clientsAhead.get(server) ?? new Map<string, number>()
-      this.#clientsAhead.set(server, clients.set(sid, number))
-    }
+    for (const position of session.seen)
+      if (hasServer(position) && position.server !== this.#link.id) this.#clientsAhead.add(sid, position)
   }
 
   /** Saves a session in the next turn of the event loop, so that several changes share a write. */
@@ -298,8 +289,12 @@ function seenBy(loaded: LoadedSession, offset: string, parsedOffset: Position): 
   return offset === loaded.offset ? withPosition(seen, loaded.savedAt) : seen
 }
 
-/** Closes the connection and ends the session. The client reconnects, and learns from `recovered` that it has missed events. */
-function interrupt(session: Tracked, socket: Socket): void {
+function markInterrupted(session: Tracked, socket: Socket): void {
   session.stage = { name: 'interrupted', socket }
+}
+
+/** The client reconnects, and learns from `recovered` that it has missed events. */
+function interruptAndClose(session: Tracked, socket: Socket): void {
+  markInterrupted(session, socket)
   socket.conn.close()
 }
