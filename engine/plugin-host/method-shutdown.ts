@@ -40,7 +40,7 @@ export class MethodShutdown {
   readonly #clock: Clock
   readonly #shutdownMs: number
   readonly #abort = new AbortController()
-  readonly signal = this.#abort.signal
+  readonly signal: AbortSignal = this.#abort.signal
   /** The calls that began before `close`, and have neither ended nor registered a cleanup. */
   readonly #trackedCalls = new CallsInProgress()
   readonly #cleanups = new Bag<Cleanup>()
