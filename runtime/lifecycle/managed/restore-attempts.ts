@@ -29,8 +29,6 @@ export const RISK_AND_REMEDY =
  */
 export const isRestored = (machine: Machine): boolean => machine.revision > LATER_REVISIONS
 
-const takenOverError = (): Error => new ConcordError('CONFLICT', 'another leader has taken over the restore')
-
 export type RestorePorts = ProgressPorts & { readonly clock: Clock; readonly logger: Log }
 
 export class RestoreAttempts {
@@ -117,38 +115,42 @@ export class RestoreAttempts {
   /**
    * Writes the progress key, and resolves with its new revision.
    *
-   * @param expected the revision that the key must have. Pass it only to take over the key; 0 means that it is missing.
-   * @throws `CONFLICT` - the key has another revision, or this node has not taken it over.
+   * @param expected the revision that the key must have. 0 means that it is missing.
+   * @throws `CONFLICT` - the key has another revision. `INVALID_ARGUMENT` - there is no `#ownRevision`, which happens
+   *   only if a keeper calls `restore` after its attempt has failed.
    */
-  async #writeKey(value: Progress, signal: AbortSignal, expected = this.#ownRevision): Promise<number> {
-    if (expected === undefined) throw takenOverError()
+  async #writeKey(value: Progress, signal: AbortSignal, expected = this.#ownRevision!): Promise<number> {
     const key = PROGRESS_KEY
     const { succeeded, revision } = await this.#ports.space.txn(
       { compare: [{ key, revision: expected }], success: [{ op: 'put', key, value }] },
       { signal },
     )
-    if (!succeeded) throw takenOverError()
+    if (!succeeded) throw new ConcordError('CONFLICT', 'another leader has taken over the restore')
     this.#ownRevision = revision
     return revision
   }
 
-  /** Never rejects. */
+  /** Unless the attempt was aborted, tells all members why they wait. Never rejects. */
   async #handleFailure(error: unknown, signal: AbortSignal): Promise<void> {
     const progress = progressOf(this.#ports)
-    const hasRewrittenKey = !signal.aborted && (await this.#reportFailure(error, progress, signal))
+    const heldRevision = this.#ownRevision
     // A restore was begun, and may still take effect. Make the next attempt take over the key again, to cancel it.
-    if (progress?.origin !== undefined && !hasRewrittenKey) this.#ownRevision = undefined
+    if (progress?.origin !== undefined) this.#ownRevision = undefined
+    if (signal.aborted) return
+
+    const problem = messageOf(error).slice(0, MAX_REASON_LENGTH)
+    this.#pauseAfter(problem)
+    if (heldRevision === undefined || progress === undefined) return
+    if (progress.isDone === true || progress.problem === problem) return
+    await this.#writeKey({ ...progress, problem }, signal, heldRevision).catch(() => undefined)
   }
 
-  /** Sets the time of the next attempt, and tells all members why they wait. Resolves with whether it wrote the key. */
-  async #reportFailure(error: unknown, progress: Progress | undefined, signal: AbortSignal) {
+  /** Sets the time of the next attempt, and logs the problem if it is new. */
+  #pauseAfter(problem: string): void {
     const { clock, logger } = this.#ports
-    const problem = messageOf(error).slice(0, MAX_REASON_LENGTH)
-    if (problem !== this.#lastFailure?.problem)
-      logger.error(`this new cluster serves no calls until its newest backup is restored: ${problem}`)
+    const isNew = problem !== this.#lastFailure?.problem
     this.#lastFailure = { problem, retryAtMs: clock.monotonicMs() + this.#pauses.next() }
-    if (progress === undefined || progress.isDone === true || progress.problem === problem) return false
-    const [write] = await Promise.allSettled([this.#writeKey({ ...progress, problem }, signal)])
-    return write.status === 'fulfilled'
+    if (isNew)
+      logger.error(`this new cluster serves no calls until its newest backup is restored: ${problem}`)
   }
 }
