@@ -4,6 +4,7 @@
  */
 import type { Entry, Revision } from '../../core/api/types.ts'
 import { systemPorts } from '../system/system-ports.ts'
+import type { Collection } from './collection.ts'
 import type { SessionLike } from './session-data.ts'
 
 /** What one request has read. All objects that the library builds from it share it. */
@@ -22,6 +23,7 @@ const FRESH_MS = 500
 const MAX_REPLACED = 1024
 
 export class SessionOrigins {
+  readonly #live: Collection<SessionLike>
   readonly #storedIds = new WeakMap<object, string>()
   readonly #reads = new WeakMap<object, SessionRead>()
   /** The reads whose request has begun to write the session. They are outdated for good. */
@@ -31,6 +33,10 @@ export class SessionOrigins {
    * the other reads again, instead of trying a write that would fail. This is only a hint, and may be dropped.
    */
   readonly #replaced = new Set<Revision>()
+
+  constructor(live: Collection<SessionLike>) {
+    this.#live = live
+  }
 
   /**
    * Records that `session` has been in the store under `id`. From now on, saving it there only updates an existing key.
@@ -54,18 +60,19 @@ export class SessionOrigins {
     return this.#reads.get(session)
   }
 
-  /** Returns the read from which `session` was built, if it was a read of this key and has not been taken. */
-  peekRead(key: string, session: SessionLike): SessionRead | undefined {
+  /** Returns the read from which `session` was built, if it was a read of this id and has not been taken. */
+  peekRead(id: string, session: SessionLike): SessionRead | undefined {
     const read = this.#reads.get(session)
-    return read?.entry.key === key && !this.#takenReads.has(read) ? read : undefined
+    if (read === undefined || this.#takenReads.has(read)) return undefined
+    return read.entry.key === this.#live.keyOf(id) ? read : undefined
   }
 
   /**
    * Uses up the session's read, as every write of the session must. Returns the read's entry if it is probably still
    * current: the read is recent, and is not known to have been overwritten.
    */
-  takeRead(key: string, session: SessionLike): Entry<SessionLike> | undefined {
-    const read = this.peekRead(key, session)
+  takeRead(id: string, session: SessionLike): Entry<SessionLike> | undefined {
+    const read = this.peekRead(id, session)
     if (read === undefined) return undefined
     this.#takenReads.add(read)
     if (this.#replaced.has(read.entry.revision)) return undefined
