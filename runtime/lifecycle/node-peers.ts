@@ -184,7 +184,7 @@ export async function peersOf(
   const { formerClusterId } = identity
   if (formerClusterId !== undefined) {
     const obstacle = `a member of cluster ${formerClusterId}, to which this node belonged before (to give that cluster up, start it on an empty directory)`
-    bootstrap.restrict({ clusterId: formerClusterId, obstacle: () => obstacle })
+    bootstrap.acceptor.restrict({ clusterId: formerClusterId, obstacle: () => obstacle })
   }
   const waiting = new BootstrapLog({
     clock: system.clock,

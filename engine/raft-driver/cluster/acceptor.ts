@@ -3,14 +3,22 @@
  * its "coordinator". It succeeds only if every founder accepts it, and a node holds only one acceptance at a time. So two
  * foundings that share a node cannot both succeed.
  *
- * The acceptance is stored in the node's "identity", the durable record of who it is and where it belongs. A node goes
- * through three states: it holds no founding, it has accepted one, or it has entered a cluster. Both the requests of
- * other nodes and the node's own rounds (bootstrap.ts) change that state, so each decision runs inside `exclusively`.
+ * The acceptance is stored in the node's "identity", the durable record of who it is and where it belongs.
+ *
+ * | state    | event                                                          | next state |
+ * |----------|----------------------------------------------------------------|------------|
+ * | free     | it accepts a founding, or begins one as the coordinator        | accepted   |
+ * | accepted | the same coordinator makes a later attempt                     | accepted   |
+ * | accepted | the founding can no longer succeed                             | free       |
+ * | accepted | all founders have accepted                                     | member     |
+ * | either   | a running cluster admits it, or has it among its founders      | member     |
+ * | member   | `stepBack`                                                     | accepted   |
+ *
+ * Invariant: only this class makes these changes, and only one at a time. The node's own rounds get a `Turn` for that.
  */
 import { ConcordError } from '../../../core/errors.ts'
-import type { Founding, NodeDescriptor } from '../../ports.ts'
-import type { BootstrapPorts } from './bootstrap.ts'
-import { isSameNode, problemWith } from './founders.ts'
+import type { Founding, IdentityStore, NodeDescriptor } from '../../ports.ts'
+import { type BootstrapPlan, isSameNode, problemWith } from './founders.ts'
 
 /** Restricts the clusters that a node founds and joins. */
 export interface FoundingRule {
@@ -27,7 +35,17 @@ export interface FoundingRule {
   beforeEntering?(founding: Founding): Promise<void>
 }
 
-interface AcceptorParts extends Pick<BootstrapPorts, 'identity' | 'self' | 'plan'> {
+/** The right to change this node's state, for the length of one step. */
+export interface Turn {
+  /** Replaces the founding that this node has accepted. Null withdraws the acceptance. */
+  hold(founding: Founding | null): Promise<void>
+  enter(founding: Founding): Promise<void>
+}
+
+interface AcceptorParts {
+  readonly identity: IdentityStore
+  readonly self: NodeDescriptor
+  readonly plan: BootstrapPlan
   /** Whether this node has found a running cluster, and must therefore accept no founding. */
   readonly seesCluster: () => boolean
   readonly onEntered: () => void
@@ -42,6 +60,11 @@ export class Acceptor {
     this.#parts = parts
   }
 
+  get isMember(): boolean {
+    return this.#parts.identity.clusterId !== ''
+  }
+
+  /** Adds a rule. Must be called before this node listens for peers. */
   restrict(rule: FoundingRule): void {
     this.#rules.push(rule)
   }
@@ -60,8 +83,25 @@ export class Acceptor {
     return this.#rules.map((rule) => rule.obstacle()).find((obstacle) => obstacle !== undefined)
   }
 
+  /**
+   * Runs a step of this node's own, which it has chosen while it held the founding `accepted`. Skips the step if the node
+   * has entered a cluster or accepted another founding since then.
+   */
+  takeTurn(accepted: Founding | null, step: (turn: Turn) => Promise<void>): Promise<void> {
+    const { identity } = this.#parts
+    return this.#exclusively(async () => {
+      if (this.isMember || identity.founding?.id !== accepted?.id) return
+      await step({ hold: (founding) => identity.update({ founding }), enter: (next) => this.#enter(next) })
+    })
+  }
+
+  /** Leaves the cluster, but keeps the acceptance of its founding. */
+  stepBack(): Promise<void> {
+    return this.#exclusively(() => this.#parts.identity.update({ clusterId: '' }))
+  }
+
   /** Runs `decide` when all earlier decisions have ended, so that nothing else changes the identity meanwhile. */
-  exclusively(decide: () => Promise<void>): Promise<void> {
+  #exclusively(decide: () => Promise<void>): Promise<void> {
     const done = this.#lastDecision.then(decide)
     this.#lastDecision = done.catch(() => undefined)
     return done
@@ -76,10 +116,10 @@ export class Acceptor {
    * @throws `NOT_READY` saying why the founding is not accepted. Nothing has changed then.
    */
   accept(founding: Founding, witness?: NodeDescriptor): Promise<void> {
-    return this.exclusively(async () => {
+    return this.#exclusively(async () => {
       const { identity, self, plan, seesCluster } = this.#parts
       if (identity.clusterId === founding.id) return
-      if (identity.clusterId !== '') throw notReady(`${self.name} belongs to cluster ${identity.clusterId}`)
+      if (this.isMember) throw notReady(`${self.name} belongs to cluster ${identity.clusterId}`)
       const problem = problemWith(founding, self, plan, witness)
       if (problem !== undefined) throw notReady(problem)
       const obstacle = seesCluster() ? 'the cluster that it has found to admit it' : this.obstacle()
@@ -96,30 +136,30 @@ export class Acceptor {
 
   /** Handles the coordinator's announcement that all founders have accepted: this node enters the new cluster. */
   founded(founding: Founding): Promise<void> {
-    return this.exclusively(async () => {
+    return this.#exclusively(async () => {
       const { identity, self } = this.#parts
       if (identity.clusterId === founding.id) return
-      if (identity.clusterId !== '' || identity.founding?.id !== founding.id) {
+      if (this.isMember || identity.founding?.id !== founding.id) {
         throw notReady(`${self.name} has not accepted founding ${founding.id}`)
       }
-      await this.enter(identity.founding)
+      await this.#enter(identity.founding)
     })
   }
 
   /** Handles the news that an existing cluster has admitted this node at an operator's request: this node enters it. */
   admitted(founding: Founding): Promise<void> {
-    return this.exclusively(async () => {
+    return this.#exclusively(async () => {
       const { identity, self } = this.#parts
       if (identity.clusterId === founding.id) return
-      if (identity.clusterId !== '') throw notReady(`${self.name} belongs to cluster ${identity.clusterId}`)
+      if (this.isMember) throw notReady(`${self.name} belongs to cluster ${identity.clusterId}`)
       if (identity.founding !== null && identity.founding.id !== founding.id)
         throw notReady(`${self.name} has accepted to found another cluster`)
-      await this.enter(founding)
+      await this.#enter(founding)
     })
   }
 
-  /** Records that this node belongs to the cluster of `founding`. Call it only inside `exclusively`. */
-  async enter(founding: Founding): Promise<void> {
+  /** Records that this node belongs to the cluster of `founding`. */
+  async #enter(founding: Founding): Promise<void> {
     const { identity, self, onEntered } = this.#parts
     if (!this.mayJoin(founding.id)) throw notReady(`${self.name} may not join cluster ${founding.id}`)
     for (const rule of this.#rules) await rule.beforeEntering?.(founding)

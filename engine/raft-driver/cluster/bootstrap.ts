@@ -23,7 +23,7 @@ import {
   type NodeInfo,
 } from '../peers/join-messages.ts'
 import type { CallDeadline } from '../../node/replicated-log.ts'
-import { Acceptor, type FoundingRule } from './acceptor.ts'
+import { Acceptor, type Turn } from './acceptor.ts'
 import { type BootstrapPlan, type Waiting, chooseFounders, isFounder, isSameNode } from './founders.ts'
 import { type FoundingProtocol, listedProtocol, unlistedProtocol } from './founding-protocol.ts'
 import { NodeSearch, type Search, type SearchResult } from './node-search.ts'
@@ -93,11 +93,6 @@ export class ClusterBootstrap {
     this.acceptor = new Acceptor({ identity, self, plan, seesCluster, onEntered: () => this.#endPause() })
   }
 
-  /** Adds a rule. Must be called before this node listens for peers. */
-  restrict(rule: FoundingRule): void {
-    this.acceptor.restrict(rule)
-  }
-
   /**
    * Runs rounds until this node belongs to a cluster, and resolves with the founding of that cluster. Resolves with
    * undefined if `stop` is called first.
@@ -105,9 +100,9 @@ export class ClusterBootstrap {
   async run(): Promise<Founding | undefined> {
     const { identity } = this.#parts
     while (!this.#stopping.signal.aborted) {
-      if (identity.clusterId !== '' && identity.founding !== null) return identity.founding
+      if (this.acceptor.isMember && identity.founding !== null) return identity.founding
       if (!this.#isNameTaken) await this.#round()
-      if (identity.clusterId === '') await this.#pauseBetweenRounds()
+      if (!this.acceptor.isMember) await this.#pauseBetweenRounds()
     }
     return undefined
   }
@@ -133,7 +128,7 @@ export class ClusterBootstrap {
    */
   stepBack(): Promise<void> {
     this.#waiting = undefined
-    return this.acceptor.exclusively(() => this.#parts.identity.update({ clusterId: '' }))
+    return this.acceptor.stepBack()
   }
 
   /** Sleeps for `delayMs`, and resolves with true. Resolves with false as soon as `stop` is called. */
@@ -161,30 +156,27 @@ export class ClusterBootstrap {
   }
 
   async #round(): Promise<void> {
-    const { identity } = this.#parts
-    const acceptedBefore = identity.founding
-    const search = await this.#protocol.search(acceptedBefore)
+    const accepted = this.#parts.identity.founding
+    const search = await this.#protocol.search(accepted)
     this.#lastSeen = search.seen
     this.lastSearch = { answered: search.answered, silent: search.silent }
-    await this.acceptor.exclusively(async () => {
-      // If this node has entered a cluster or accepted a founding during the search, the answers are out of date.
-      const isOutdated = identity.clusterId !== '' || identity.founding?.id !== acceptedBefore?.id
-      if (!this.#stopping.signal.aborted && !isOutdated) await this.#takeNextStep(identity.founding, search)
+    await this.acceptor.takeTurn(accepted, async (turn) => {
+      if (!this.#stopping.signal.aborted) await this.#takeNextStep(turn, accepted, search)
     })
   }
 
   /** Takes the first step that applies. No other node can change the identity while a step runs. */
-  async #takeNextStep(accepted: Founding | null, search: Search): Promise<void> {
+  async #takeNextStep(turn: Turn, accepted: Founding | null, search: Search): Promise<void> {
     const { seen } = search
     const ownCluster = this.#protocol.ownCluster(accepted, seen)
-    if (ownCluster !== undefined) return this.acceptor.enter(ownCluster)
+    if (ownCluster !== undefined) return turn.enter(ownCluster)
 
     const followsCoordinator = accepted !== null && !isSameNode(accepted.by, this.#parts.self)
     if (followsCoordinator && !this.#protocol.seesCluster(seen))
-      return this.#awaitCoordinator(accepted, search)
+      return this.#awaitCoordinator(turn, accepted, search)
 
     const members = seen.filter((node) => this.#canAdmit(node))
-    if (members.length > 0) return this.#join(members)
+    if (members.length > 0) return this.#join(turn, accepted, members)
 
     const obstacle = this.acceptor.obstacle()
     if (obstacle !== undefined) return this.#report({ problem: obstacle })
@@ -193,7 +185,7 @@ export class ClusterBootstrap {
     if (foreignMember !== undefined)
       return this.#report({ problem: `a member of another cluster than that of ${foreignMember.name}` })
 
-    return this.#tryToFound(accepted, search)
+    return this.#tryToFound(turn, accepted, search)
   }
 
   /** Whether the node is a member of a cluster that this node may join. */
@@ -204,19 +196,19 @@ export class ClusterBootstrap {
   // ------------------------------------------------------------------------------------ founding
 
   /** Withdraws this node's acceptance, but only if the coordinator has durably given up the attempt, or is gone. */
-  async #awaitCoordinator(accepted: Founding, search: Search): Promise<void> {
+  async #awaitCoordinator(turn: Turn, accepted: Founding, search: Search): Promise<void> {
     const { id, by } = accepted
     const coordinator = search.seen.find((node) => isSameNode(node, by))
     const hasGivenUp = coordinator !== undefined && coordinator.founding?.id !== id
     const isGone = coordinator === undefined && (await this.#protocol.isCoordinatorGone(accepted, search))
-    if (hasGivenUp || isGone) return this.#parts.identity.update({ founding: null })
+    if (hasGivenUp || isGone) return turn.hold(null)
     const problem = `${by.name}/${by.incarnation}, with which this node has accepted to found a cluster`
     this.#report({ problem })
   }
 
   /** Tries to found a cluster, if enough founders are there and this node is their coordinator. */
-  async #tryToFound(lastAttempt: Founding | null, search: Search): Promise<void> {
-    const { self, plan, identity } = this.#parts
+  async #tryToFound(turn: Turn, lastAttempt: Founding | null, search: Search): Promise<void> {
+    const { self, plan } = this.#parts
     const witnesses = search.seen.filter((node) => this.#protocol.isWitness(node))
     const founders = chooseFounders(self, plan, search, witnesses)
     if ('problem' in founders) return this.#report(founders)
@@ -224,7 +216,7 @@ export class ClusterBootstrap {
     if (coordinator.name !== self.name) {
       // Give up this node's attempt. The nodes that have accepted the attempt see that in their next round, and
       // withdraw their acceptances.
-      if (lastAttempt !== null) await identity.update({ founding: null })
+      if (lastAttempt !== null) await turn.hold(null)
       return this.#report({ problem: this.#search.cacheDoubt() ?? `${coordinator.name} to found a cluster` })
     }
     const doubt = await this.#protocol.doubtBeforeFounding(search)
@@ -232,12 +224,12 @@ export class ClusterBootstrap {
     if (doubt !== undefined) return this.#report({ problem: doubt })
 
     if (lastAttempt !== null && JSON.stringify(lastAttempt.members) === JSON.stringify(founders))
-      return this.#coordinate(lastAttempt, witnesses)
+      return this.#coordinate(turn, lastAttempt, witnesses)
     // Store the new attempt before any node is asked. That also gives up the earlier attempt, because other nodes no
     // longer find it here.
     const founding = this.#newFounding(founders, (lastAttempt?.attempt ?? 0) + 1)
-    await identity.update({ founding })
-    return this.#coordinate(founding, witnesses)
+    await turn.hold(founding)
+    return this.#coordinate(turn, founding, witnesses)
   }
 
   #newFounding(members: readonly NodeDescriptor[], attempt: number): Founding {
@@ -248,7 +240,7 @@ export class ClusterBootstrap {
   }
 
   /** Asks the other founders and the witnesses to accept. If all of them do, enters the cluster and announces it. */
-  async #coordinate(founding: Founding, witnesses: readonly NodeInfo[]): Promise<void> {
+  async #coordinate(turn: Turn, founding: Founding, witnesses: readonly NodeInfo[]): Promise<void> {
     const { self } = this.#parts
     const otherFounders = founding.members.filter((node) => node.incarnation !== self.incarnation)
     const mereWitnesses = witnesses.filter((node) => !isFounder(node, founding))
@@ -260,8 +252,10 @@ export class ClusterBootstrap {
     ])
     const problem = problems.find((answer) => answer !== undefined)
     if (problem !== undefined) return this.#report({ problem })
-    await this.acceptor.enter(founding)
-    for (const { address } of otherFounders) void this.#notify(address, { kind: 'founded', founding })
+    await turn.enter(founding)
+    const announcement = encodeJoinRequest({ kind: 'founded', founding })
+    // Ignore failures. A founder that misses the announcement learns the same in a later round.
+    for (const { address } of otherFounders) void this.#ask(address, announcement).catch(() => undefined)
   }
 
   /** Asks a node to accept a founding. Resolves with undefined if it does, and otherwise with the reason. */
@@ -272,53 +266,35 @@ export class ClusterBootstrap {
       .catch((error: Error) => `${name} at ${address}: ${error.message}`)
   }
 
-  /** Sends a message, and ignores a failure. A node that misses the message learns the same in a later round. */
-  async #notify(address: string, request: JoinRequest): Promise<void> {
-    await this.#ask(address, encodeJoinRequest(request)).catch(() => undefined)
-  }
-
   // ------------------------------------------------------------------------------------- joining
 
   /** Asks the members of a cluster in turn to admit this node, because some may be cut off from their leader. */
-  async #join(members: readonly NodeInfo[]): Promise<void> {
-    const { identity } = this.#parts
-    if (identity.founding !== null && !this.#protocol.keepsAcceptanceWhileJoining)
-      await identity.update({ founding: null })
+  async #join(turn: Turn, accepted: Founding | null, members: readonly NodeInfo[]): Promise<void> {
+    const { self, rejoins } = this.#parts
+    if (accepted !== null && !this.#protocol.keepsAcceptanceWhileJoining) await turn.hold(null)
     const problems: string[] = []
-    for (const member of members) {
-      const problem = await this.#requestAdmission(member)
-      if (problem === undefined || this.#stopping.signal.aborted) return
-      problems.push(problem)
+    for (const { name, address, founding } of members) {
+      try {
+        const request = encodeJoinRequest({ kind: 'join', node: self, passedOn: false })
+        const admission = decodeJoin(await this.#ask(address, request))
+        return await turn.enter(admission.founding)
+      } catch (error) {
+        const code = ConcordError.is(error) ? error.code : undefined
+        if (code === 'IDENTITY_MISMATCH') return this.#stopForTakenName((error as Error).message)
+        // The cluster admitted this node at an earlier request, whose answer was lost, and has removed it since. Enter
+        // the cluster anyway. This node then learns of its removal like any other member, and joins as a new incarnation.
+        if (code === 'NODE_REMOVED' && rejoins === true && founding !== null) return turn.enter(founding)
+        problems.push(`${name} at ${address} to admit it: ${(error as Error).message}`)
+      }
+      if (this.#stopping.signal.aborted) return
     }
     this.#report({ problem: problems[0]!, causes: problems.slice(1) })
   }
 
-  /**
-   * Asks one member to admit this node, and enters the cluster if it does. Resolves with undefined if this node has
-   * entered, or if its name is taken. After any other failure of the request, resolves with the reason.
-   */
-  async #requestAdmission({ name, address, founding }: NodeInfo): Promise<string | undefined> {
-    const { self, rejoins } = this.#parts
-    try {
-      const request = encodeJoinRequest({ kind: 'join', node: self, passedOn: false })
-      const answer = await this.#ask(address, request)
-      await this.acceptor.enter(decodeJoin(answer).founding)
-      return undefined
-    } catch (error) {
-      // The cluster admitted this node at an earlier request, whose answer was lost, and has removed it since. Enter
-      // the cluster anyway. This node then learns of its removal like any other member, and joins as a new incarnation.
-      if (ConcordError.is(error) && error.code === 'NODE_REMOVED' && rejoins === true && founding !== null) {
-        await this.acceptor.enter(founding)
-        return undefined
-      }
-      if (ConcordError.is(error) && error.code === 'IDENTITY_MISMATCH') {
-        this.#isNameTaken = true
-        this.#waiting = { problem: `a restart under another name: ${error.message}` }
-        this.#parts.nameTaken(error.message)
-        return undefined
-      }
-      return `${name} at ${address} to admit it: ${(error as Error).message}`
-    }
+  #stopForTakenName(message: string): void {
+    this.#isNameTaken = true
+    this.#waiting = { problem: `a restart under another name: ${message}` }
+    this.#parts.nameTaken(message)
   }
 
   // ------------------------------------------------------------------------------------ helpers

@@ -1,6 +1,13 @@
 /**
  * Holds what differs between the two ways to found a cluster. bootstrap.ts takes the same steps for both, and asks a
  * `FoundingProtocol` wherever the answer depends on whether DNS lists all running instances.
+ *
+ * | question                                     | without a list   | with a list                             |
+ * |----------------------------------------------|------------------|-----------------------------------------|
+ * | Who must accept a founding?                  | the founders     | every listed instance                   |
+ * | When is a silent coordinator given up?       | never            | when a complete list lacks it           |
+ * | Does a running cluster forbid acceptances?   | no               | yes                                     |
+ * | When does a founder enter a running cluster? | if it accepted   | if a majority of its founders is there  |
  */
 import type { Founding, NodeDescriptor } from '../../ports.ts'
 import type { NodeInfo } from '../peers/join-messages.ts'
@@ -59,7 +66,10 @@ export function listedProtocol(
   self: NodeDescriptor,
   canAdmit: (node: NodeInfo) => boolean,
 ): FoundingProtocol {
-  /** An accepted founding, and a monotonic time by which this node had accepted it. */
+  /**
+   * The only state of this protocol: the founding whose coordinator was last found silent, and the monotonic time of the
+   * first such round. This node had accepted the founding by then.
+   */
   let acceptance: { readonly id: string; readonly sinceMs: number } | undefined
   return {
     // A later answer of DNS may be a cached one from before the cluster existed, and must not lead to a second cluster.

@@ -122,7 +122,7 @@ export function autopilotPartsOf(node: OpeningNode): AutopilotParts {
     },
     restrictFounding(bootstrap) {
       if (firstState?.hasKeepingPlugin === true)
-        bootstrap.restrict({ obstacle: () => undefined, awaitsState: true })
+        bootstrap.acceptor.restrict({ obstacle: () => undefined, awaitsState: true })
       if (endParts !== undefined) requireFoundingClaim(endParts, bootstrap)
     },
     createEndWatch(raftNode) {
@@ -149,7 +149,7 @@ function requireFoundingClaim(parts: EndWatchParts, bootstrap: ClusterBootstrap)
   const keeper = firstState.keeper?.end
   if (keeper === undefined || otherClusters === undefined) return
   const claim = new FoundingClaim(clock, keeper, signal)
-  bootstrap.restrict({
+  bootstrap.acceptor.restrict({
     obstacle: () => (bootstrap.lastSearch.answered.length + 1 < founders ? undefined : claim.obstacle()),
   })
 }

@@ -514,7 +514,7 @@ test('a rule keeps a node from founding and from joining another cluster', async
   const world = listedWorld()
   let obstacle: string | undefined = 'the backups'
   const [a, , , d] = startAll(world, 'abcd')
-  d!.bootstrap.restrict({ obstacle: () => obstacle, clusterId: 'another' })
+  d!.bootstrap.acceptor.restrict({ obstacle: () => obstacle, clusterId: 'another' })
   await world.clock.advance(2000)
   assert.deepEqual(clusters(world), ['', '', '', ''])
   assert.match(a!.bootstrap.waitsFor!, /d waits for the backups/)
