@@ -1,6 +1,16 @@
 /**
  * Holds what must outlive a node when the node is replaced: the calls that wait for the next node, and the running
  * methods that plugins add to `db`. A handle (restarting-handle.ts) shares this with the stores that `with` derives from it.
+ *
+ * | state of the `Restarter` | a new call                | the `STOPPED` of a node that was restarted becomes  |
+ * |--------------------------|---------------------------|-----------------------------------------------------|
+ * | running                  | goes to the node          | `NOT_READY`                                         |
+ * | restarting               | joins `waiting`           | `NOT_READY`                                         |
+ * | ended                    | fails at the stopped node | a `STOPPED` that says why no node has followed      |
+ *
+ * In every state it becomes `CONNECTION_LOST` instead if the call may have taken effect.
+ *
+ * Invariant: calls wait only during a restart. When it ends, all of them start at once, so no new call overtakes them.
  */
 import type { StoreDefaults } from '../../../engine/api/store.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -18,7 +28,7 @@ export class RestartingHandleState {
   readonly methods: MethodRunner
   readonly waiting: WaitingCalls
   /** The failures of nodes that have led to a restart. A `STOPPED` with any other cause is final. */
-  readonly #restartCauses = new WeakSet<Error>()
+  readonly #restartedFailures = new WeakSet<Error>()
   /**
    * The cache of `nodeStoreFor`, which is replaced when the node changes. If each derived store had a field for this
    * instead, a derived store that is no longer called would keep a stopped node in memory.
@@ -43,6 +53,7 @@ export class RestartingHandleState {
         const text = `the node is starting again, and ${calls} calls with ${bytes} bytes wait for it (limits.queueBytes)`
         return new ConcordError('OVERLOADED', text)
       },
+      // There is an obstacle throughout a restart, and calls wait only then.
       tooLate: () => restartingError(restarter.obstacle!),
     })
     restarter.onChange(() => this.#followRestarter())
@@ -68,7 +79,7 @@ export class RestartingHandleState {
     const { state } = this.restarter
     this.#nodeStores = new WeakMap()
     if (state.name === 'restarting') {
-      this.#restartCauses.add(state.obstacle)
+      this.#restartedFailures.add(state.obstacle)
       return this.methods.restarting(state.obstacle)
     }
     if (state.name === 'ended') this.methods.abort(state.result.error)
@@ -85,21 +96,15 @@ export class RestartingHandleState {
   }
 
   #replacementFor(stopped: ConcordError): Error {
-    const failure = nodeFailureBehind(stopped)
-    if (!this.#restartCauses.has(failure)) return stopped
+    // A plugin's operation wraps the error of its store call in a second `STOPPED`.
+    const { cause: failure } = isStopped(stopped.cause) ? stopped.cause : stopped
+    if (!ConcordError.is(failure) || !this.#restartedFailures.has(failure)) return stopped
     const { state } = this.restarter
-    // This is `CONNECTION_LOST` if the call may have taken effect, and otherwise `NOT_READY`.
     if (stopped.outcome === 'unknown' || state.name !== 'ended') return restartingError(failure, stopped)
     // No node follows after all: a later node has failed or could not start, or `close` was called.
     if (state.result.error !== undefined) return stoppedError(state.result.error)
     return new ConcordError('STOPPED', 'this node is closed or closing')
   }
-}
-
-function nodeFailureBehind(stopped: ConcordError): Error {
-  // A plugin's operation wraps the error of its store call in a second `STOPPED`.
-  const errorOfStore = isStopped(stopped.cause) ? stopped.cause : stopped
-  return errorOfStore.cause as Error
 }
 
 export const isStopped = (error: unknown): error is ConcordError =>

@@ -42,27 +42,27 @@ export async function openNode(
 }
 
 class RestartingHandle extends RestartingStore implements NodeHandle {
-  readonly #common: RestartingHandleState
+  readonly #state: RestartingHandleState
   readonly #services = new Map<string, object>()
 
-  constructor(common: RestartingHandleState) {
-    super(common, NO_DEFAULTS)
-    this.#common = common
+  constructor(state: RestartingHandleState) {
+    super(state, NO_DEFAULTS)
+    this.#state = state
   }
 
   get closed(): Promise<Closed> {
-    return this.#common.restarter.closed
+    return this.#state.restarter.closed
   }
 
   get [CONTROL](): NodeControl {
-    return this.#common.restarter.node[CONTROL]
+    return this.#state.restarter.node[CONTROL]
   }
 
   async ready(options?: CallOptions): Promise<void> {
-    const { restarter, waiting, rethrow } = this.#common
+    const { restarter, waiting, rethrow } = this.#state
     const copy = copyOptions(options)
     const call = checkCall(this[CONTROL].rules, NO_DEFAULTS, copy, OPTIONS.call)
-    if (!this.#common.isRestarting) {
+    if (!this.#state.isRestarting) {
       try {
         return await restarter.node.ready(copy)
       } catch (error) {
@@ -72,6 +72,7 @@ class RestartingHandle extends RestartingStore implements NodeHandle {
         if (!startsOver) return rethrow(error)
       }
     }
+    // The next node may be replaced too, so start from the top when it is there.
     const leftMs = (): number =>
       Math.max(1, Math.ceil(call.deadlineMs - restarter.system.clock.monotonicMs()))
     return waiting.add(call, undefined, () => this.ready({ ...copy, timeoutMs: leftMs() }))
@@ -83,7 +84,7 @@ class RestartingHandle extends RestartingStore implements NodeHandle {
    * that it keeps its identity. That plugin's `setup` runs for each node, so the plugin knows of restarts itself.
    */
   plugin<R extends PluginName | Plugin>(ref: R): ServiceOf<R> {
-    const { restarter, rethrow } = this.#common
+    const { restarter, rethrow } = this.#state
     const service = restarter.node.plugin(ref)
     const name = typeof ref === 'string' ? ref : ref.name
     const isBuiltin = !restarter.config.use.includes(name)
@@ -94,11 +95,11 @@ class RestartingHandle extends RestartingStore implements NodeHandle {
   }
 
   on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void {
-    return this.#common.restarter.on(event, fn)
+    return this.#state.restarter.on(event, fn)
   }
 
   close(): Promise<void> {
-    return this.#common.restarter.close(this.#common.methods)
+    return this.#state.restarter.close(this.#state.methods)
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -38,26 +38,48 @@ import type { ReadHooks } from '../../../engine/calls/read-hooks-of.ts'
 import { type PluginMethod, StoreMethods } from '../../../engine/calls/store-methods.ts'
 import type { StreamInput } from '../../protocol/stream-position.ts'
 import { DeferredStore, relayedEntries } from '../../waiting-calls/deferred-store.ts'
+import type { NodeControl } from '../embedded-node.ts'
 import { continuedStream } from './continued-stream.ts'
 import type { RestartingHandleState } from './handle-state.ts'
-import type { Restarter } from './restarter.ts'
 
 export class RestartingStore extends StoreMethods {
-  readonly #common: RestartingHandleState
-  readonly #restarter: Restarter
+  readonly #state: RestartingHandleState
   readonly #defaults: StoreDefaults
   #local: LocalReads | undefined
   #deferred: DeferredStore | undefined
 
-  constructor(common: RestartingHandleState, defaults: StoreDefaults) {
+  constructor(state: RestartingHandleState, defaults: StoreDefaults) {
     super()
-    this.#common = common
-    this.#restarter = common.restarter
+    this.#state = state
     this.#defaults = defaults
   }
 
+  /** The internal interface of the current node. During a restart, it is that of the stopped node. */
+  get #control(): NodeControl {
+    return this.#state.restarter.node[CONTROL]
+  }
+
   get #nodeStore(): Kv {
-    return this.#common.nodeStoreFor(this, this.#defaults)
+    return this.#state.nodeStoreFor(this, this.#defaults)
+  }
+
+  // A call waits during a restart, and otherwise goes to the node. There, `rethrow` corrects the error of a call that
+  // a restart interrupts. The choice is written out for each kind of call, because a callback would slow every call.
+
+  override [INVOKE](
+    operation: StoreOperation,
+    first?: unknown,
+    second?: unknown,
+    third?: unknown,
+  ): Promise<unknown> {
+    if (this.#state.isRestarting) return this.#waitingStore().invoke(operation, [first, second, third])
+    return this.#nodeStore[INVOKE](operation, first, second, third).catch(this.#state.rethrow)
+  }
+
+  #invokePlugin(name: string, method: PluginMethod, input: unknown): unknown {
+    if (this.#state.isRestarting) return this.#waitingStore().invokePlugin(name, method, input)
+    const result = this.#nodeStore[INVOKE_PLUGIN](name, method, input)
+    return result instanceof Promise ? result.catch(this.#state.rethrow) : result
   }
 
   /**
@@ -67,20 +89,19 @@ export class RestartingStore extends StoreMethods {
   #waitingStore(): DeferredStore {
     const defaults = this.#defaults
     this.#deferred ??= new DeferredStore({
-      clock: this.#restarter.system.clock,
+      clock: this.#state.restarter.system.clock,
       defaults,
       knowsTimeout: true,
       check: (options, allowed) =>
-        checkCall(this.#restarter.node[CONTROL].rules, defaults, options as object | undefined, allowed),
-      wait: (deadline, args, run) => this.#common.waiting.add(deadline, args, run),
+        checkCall(this.#control.rules, defaults, options as object | undefined, allowed),
+      wait: (deadline, args, run) => this.#state.waiting.add(deadline, args, run),
       store: () => this,
     })
     return this.#deferred
   }
 
   override with(defaults: StoreDefaults): Store {
-    const { rules } = this.#restarter.node[CONTROL]
-    return new RestartingStore(this.#common, checkDefaults(rules, this.#defaults, defaults))
+    return new RestartingStore(this.#state, checkDefaults(this.#control.rules, this.#defaults, defaults))
   }
 
   get local(): LocalReads {
@@ -95,27 +116,27 @@ export class RestartingStore extends StoreMethods {
     try {
       return this.#nodeStore.local[method](...args) as R
     } catch (error) {
-      return this.#common.rethrow(error)
+      return this.#state.rethrow(error)
     }
   }
 
   // `get`, `getEntry` and `put` are shortcuts for speed. During a restart, `super` leads to `[INVOKE]`.
 
   override get<T = unknown>(key: Key, options?: ReadOptions): Promise<T | undefined> {
-    if (this.#common.isRestarting) return super.get<T>(key, options)
+    if (this.#state.isRestarting) return super.get<T>(key, options)
     const read = this.#nodeStore.get<T>(key, options)
-    return this.#isAnsweredAtOnce(options) ? read : read.catch(this.#common.rethrow)
+    return this.#isAnsweredAtOnce(options) ? read : read.catch(this.#state.rethrow)
   }
 
   override getEntry<T = unknown>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined> {
-    if (this.#common.isRestarting) return super.getEntry<T>(key, options)
+    if (this.#state.isRestarting) return super.getEntry<T>(key, options)
     const read = this.#nodeStore.getEntry<T>(key, options)
-    return this.#isAnsweredAtOnce(options) ? read : read.catch(this.#common.rethrow)
+    return this.#isAnsweredAtOnce(options) ? read : read.catch(this.#state.rethrow)
   }
 
   override put(key: Key, value: Value, options?: PutOptions): Promise<PutResult> {
-    if (this.#common.isRestarting) return super.put(key, value, options)
-    return this.#nodeStore.put(key, value, options).catch(this.#common.rethrow)
+    if (this.#state.isRestarting) return super.put(key, value, options)
+    return this.#nodeStore.put(key, value, options).catch(this.#state.rethrow)
   }
 
   /**
@@ -123,25 +144,15 @@ export class RestartingStore extends StoreMethods {
    * gets no `catch`, because the extra promise would slow it noticeably.
    */
   #isAnsweredAtOnce(options: ReadOptions | undefined): boolean {
-    const { config, state } = this.#restarter
+    const { config, state } = this.#state.restarter
     const consistency = options?.consistency ?? this.#defaults.consistency ?? config.reads.consistency
     return consistency === 'eventual' && options?.minRevision === undefined && state.name !== 'ended'
   }
 
-  override [INVOKE](
-    operation: StoreOperation,
-    first?: unknown,
-    second?: unknown,
-    third?: unknown,
-  ): Promise<unknown> {
-    if (this.#common.isRestarting) return this.#waitingStore().invoke(operation, [first, second, third])
-    return this.#nodeStore[INVOKE](operation, first, second, third).catch(this.#common.rethrow)
-  }
-
   override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
     const copy = copyOptions(options)
-    const currentStore = () => (this.#common.isRestarting ? this.#waitingStore() : this.#nodeStore)
-    return relayedEntries(() => currentStore().entries<T>(copy), this.#common.rethrow)
+    const currentStore = () => (this.#state.isRestarting ? this.#waitingStore() : this.#nodeStore)
+    return relayedEntries(() => currentStore().entries<T>(copy), this.#state.rethrow)
   }
 
   /**
@@ -151,31 +162,24 @@ export class RestartingStore extends StoreMethods {
    */
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, rawInput: unknown): unknown {
     const result = this.#invokePlugin(name, method, rawInput)
-    if (!method.isStream || this.#restarter.config.membershipPlugin === undefined) return result
-    const control = this.#restarter.node[CONTROL]
-    if (!control.isResumable(name)) return result
+    if (!method.isStream || this.#state.restarter.config.membershipPlugin === undefined) return result
+    if (!this.#control.isResumable(name)) return result
     return continuedStream({
-      clock: this.#restarter.system.clock,
+      clock: this.#state.restarter.system.clock,
       first: result as OperationStream,
       input: Object(copyOptions(rawInput)) as StreamInput,
-      calledAt: this.#common.isRestarting ? undefined : control.streamRevision,
+      calledAt: this.#state.isRestarting ? undefined : this.#control.streamRevision,
       timeoutMs: firstBatchMs(name, rawInput, this.#defaults),
       open: (input) => this.#invokePlugin(name, method, input) as OperationStream,
     })
   }
 
-  #invokePlugin(name: string, method: PluginMethod, input: unknown): unknown {
-    if (this.#common.isRestarting) return this.#waitingStore().invokePlugin(name, method, input)
-    const result = this.#nodeStore[INVOKE_PLUGIN](name, method, input)
-    return result instanceof Promise ? result.catch(this.#common.rethrow) : result
-  }
-
   override [IS_BUILTIN_METHOD](name: string): boolean | undefined {
-    return this.#common.methods.isBuiltin(name)
+    return this.#state.methods.isBuiltin(name)
   }
 
   override [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined {
-    return this.#common.methods.call(name, this, args)
+    return this.#state.methods.call(name, this, args)
   }
 
   [READ_HOOKS](): ReadHooks {
@@ -183,6 +187,6 @@ export class RestartingStore extends StoreMethods {
   }
 
   [CALLER_KEY](): string {
-    return callerKeyOf(this.#common, this.#defaults)
+    return callerKeyOf(this.#state, this.#defaults)
   }
 }
