@@ -1,6 +1,6 @@
 /**
  * Says what each kind of call requires of its route to a shared node. A call can go directly to a node in this thread, or
- * through the client, and writes must keep their order across both routes. shared-store.ts applies these rules.
+ * through the client, and writes must keep their order across both routes.
  */
 import type { StoreOperation } from '../../engine/calls/operation.ts'
 import { isOrdered } from '../client/plugin-calls.ts'

@@ -4,8 +4,9 @@
  */
 import type { Timer } from '../../engine/ports.ts'
 import type { Candidacy } from '../protocol/standby.ts'
-import type { Participant } from './participant.ts'
-import { type ProcessConfig, takesCandidacy } from './process-config.ts'
+import type { ConfigInUse } from './config-in-use.ts'
+import type { NodeLink } from './node-link.ts'
+import { takesCandidacy } from './process-config.ts'
 
 /** How often a process that lacks a plugin of the node asks whether the data needs that plugin by now. */
 const FIT_POLL_MS = 1000
@@ -16,23 +17,22 @@ export interface ConfigWatch {
   stop(): void
 }
 
-export function watchConfig(
-  participant: Pick<Participant, 'client' | 'log' | 'hello'>,
-  { config, candidacy }: { config: () => ProcessConfig; candidacy: () => Candidacy },
-): ConfigWatch {
-  const { client, log } = participant
+export function watchConfig(link: NodeLink, config: ConfigInUse, candidacy: () => Candidacy): ConfigWatch {
+  const { client, log } = link
   let lastDifferences: string | undefined
   let lastUnfitMessage: string | undefined
   let pollTimer: Timer | undefined
 
-  function warnOfDifferences(): void {
-    const sections = config().differencesFrom(participant.hello)
+  /** Warns of differences between the configs, and begins or ends the polls. */
+  function check(): void {
+    const sections = config.current.differencesFrom(link.hello)
     const differences = sections.join(', ')
     if (sections.length > 0 && differences !== lastDifferences)
       log.warn(
         `the shared node runs with a config that differs from this one in ${differences}. This one applies only after this process has taken over or restarted as the owner`,
       )
     lastDifferences = differences
+    schedulePoll()
   }
 
   /**
@@ -42,8 +42,7 @@ export function watchConfig(
    */
   function schedulePoll(): void {
     client.clock.cancel(pollTimer)
-    if (client.isClosed || !takesCandidacy(participant.hello) || !config().lacksPluginOf(participant.hello))
-      return
+    if (client.isClosed || !takesCandidacy(link.hello) || !config.current.lacksPluginOf(link.hello)) return
     pollTimer = client.clock.after(FIT_POLL_MS, () => {
       // The next connection leads to a `check`, which resumes the polls.
       if (!client.isConnected) return
@@ -55,22 +54,17 @@ export function watchConfig(
 
   async function reportIfUnfit(): Promise<void> {
     const deadlineMs = client.nowMs() + FIT_POLL_MS
-    const link = await client.link({ deadlineMs })
+    const connection = await client.link({ deadlineMs })
     const head = { method: 'candidacy', candidacy: candidacy() }
-    const reply = await link.send({ head, values: [], isWrite: false, deadlineMs })
+    const reply = await connection.send({ head, values: [], isWrite: false, deadlineMs })
     if (!reply.head) return
-    const err = config().whyUnfit(reply.head)
+    const err = config.current.whyUnfit(reply.head)
     if (err !== undefined && err.message !== lastUnfitMessage)
       log.error(
         { err },
         `there will be no store once the processes with more plugins have ended: ${err.message}`,
       )
     lastUnfitMessage = err?.message
-  }
-
-  function check(): void {
-    warnOfDifferences()
-    schedulePoll()
   }
 
   return { check, stop: () => client.clock.cancel(pollTimer) }

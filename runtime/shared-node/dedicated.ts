@@ -44,7 +44,7 @@ export async function openDedicated(
     await close()
     throw error
   })
-  if (participant.node === undefined) onStandby({ close })
+  if (participant.owned === undefined) onStandby({ close })
   const node = await owned.promise
   if (node !== undefined && restartReasons(config).length > 0)
     return acrossRestarts(participant, node, config)

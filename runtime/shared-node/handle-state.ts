@@ -1,6 +1,13 @@
 /**
- * Tracks the calls and streams in progress of one handle (handle.ts), and of the stores that `with` derives from it.
- * `close` has to wait for the calls and end the streams, and a new call must not overtake an earlier write.
+ * Holds what one handle (handle.ts) shares with the stores that `with` derives from it: the calls and streams in
+ * progress. From these it decides the route of each new call, and what `close` has to wait for.
+ *
+ * A call goes directly to a node in this thread, or through the client. The invariant is that no write overtakes an
+ * earlier one. Two things could let it, and `routeOf` rules out both:
+ *
+ * - An earlier call of a plugin's method is still loading its code. The write then waits.
+ * - This process has just taken over, and an earlier write is still on its way through the client. Calls then stay with
+ *   the client until no write is left there.
  */
 import { waitAtMost } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -12,20 +19,17 @@ import { EndpointClient } from '../client/client.ts'
 import { dialerOf } from '../client/dialer.ts'
 import type { OpenNode } from '../lifecycle/embedded-node.ts'
 import { systemPorts } from '../system/system-ports.ts'
+import type { CallKind } from './call-kinds.ts'
 import type { NodeAccess } from './handle.ts'
 
-export interface HandleParts {
+export class SharedHandleState {
   readonly access: NodeAccess
   /** Runs the methods of plugins: functions, such as a lock with its callback, that run in the caller's process. */
   readonly methods: MethodRunner
-  /** Called once, when `close` begins. The handle no longer needs `access` when `finished` has resolved. */
-  readonly release: (finished: Promise<void>) => Promise<void>
-}
-
-export class SharedHandleState {
-  readonly parts: HandleParts
-  /** A client that refuses all calls. It replaces the real client once the handle is closed. */
-  #closedClient: EndpointClient | undefined
+  /** The client of `access`, which other handles use too. So `finish` does not close it, but puts a closed one here. */
+  client: EndpointClient
+  /** Set by `finish`, and never reset. */
+  isClosed = false
   /** The number of writes in progress through the client. */
   #clientWrites = 0
   readonly #calls = new CallsInProgress()
@@ -35,24 +39,17 @@ export class SharedHandleState {
   readonly #streams = new Set<WeakRef<OperationStream>>()
   readonly #dropped = new FinalizationRegistry<WeakRef<OperationStream>>((ref) => this.#streams.delete(ref))
 
-  constructor(parts: HandleParts) {
-    this.parts = parts
+  constructor(access: NodeAccess, methods: MethodRunner) {
+    this.access = access
+    this.methods = methods
+    this.client = access.client
   }
 
-  get client(): EndpointClient {
-    return this.#closedClient ?? this.parts.access.client
-  }
-
-  get isClosed(): boolean {
-    return this.#closedClient !== undefined
-  }
-
-  /**
-   * The node, if calls may go to it directly now. Suppose that a put is still on its way through the client when this
-   * process takes over. A second put must not overtake it, so calls stay with the client until no write is left there.
-   */
-  get directNode(): OpenNode | undefined {
-    return this.isClosed || this.#clientWrites > 0 ? undefined : this.parts.access.node
+  /** Returns the node if the order of writes allows a direct call. Once the handle is closed, `client` refuses calls. */
+  routeOf(kind: CallKind): OpenNode | 'client' | 'wait' {
+    if (kind.followsMethods && this.methods.order.mustWait) return 'wait'
+    if (this.isClosed || this.#clientWrites > 0) return 'client'
+    return this.access.directNode ?? 'client'
   }
 
   /** Makes `finish` wait for a call. */
@@ -80,7 +77,7 @@ export class SharedHandleState {
    * next node. Calls are left to the client, which reports their outcomes.
    */
   abort(cause: Error | undefined): void {
-    this.parts.methods.abort(cause)
+    this.methods.abort(cause)
     this.#endStreams(stoppedError(cause))
   }
 
@@ -93,11 +90,12 @@ export class SharedHandleState {
    * progress for as long as `shutdownMs` allows.
    */
   async finish(): Promise<void> {
-    const { access, methods } = this.parts
+    const { access, methods } = this
     const cleanup = methods.close()
     if (cleanup !== undefined) await cleanup
-    this.#closedClient = new EndpointClient(dialerOf([], 0), systemPorts)
-    void this.#closedClient.close()
+    this.isClosed = true
+    this.client = new EndpointClient(dialerOf([], 0), systemPorts)
+    void this.client.close()
     this.#endStreams(new ConcordError('STOPPED', 'the store has been closed'))
     if (this.#calls.size === 0) return
     await waitAtMost(access.client.clock, methods.shutdownLeftMs, this.#calls.idle())

@@ -20,7 +20,7 @@ import { rulesOf } from '../client/remote-calls.ts'
 import { type Concord, type ConcordEvents, type OpenNode, nodeListeners } from '../lifecycle/embedded-node.ts'
 import type { NodeHello } from '../protocol/messages.ts'
 import type { DirectCalls } from './direct-calls.ts'
-import { type HandleParts, SharedHandleState } from './handle-state.ts'
+import type { SharedHandleState } from './handle-state.ts'
 import { SharedStore } from './shared-store.ts'
 
 /**
@@ -99,14 +99,14 @@ export interface NodeAccess {
    * The greeting of the node to which the client was last connected. It lists the operations and limits of that node.
    */
   readonly hello: NodeHello
-  /** The node, while it runs in this thread and can take direct calls. */
-  readonly node: OpenNode | undefined
+  /** Where calls can go without the client: the node, while it runs in this very thread. */
+  readonly directNode: OpenNode | undefined
   /**
-   * Counts the direct calls to `node`, so that the owner can wait for them before it closes the node for another
+   * Counts the calls to `directNode`, so that the owner can wait for them before it closes the node for another
    * process. Absent if that cannot happen.
    */
   readonly directCalls?: DirectCalls | undefined
-  /** The node, while it runs in this process, on any thread. */
+  /** What listeners of `owner` get. Defined while the node runs in this process, on any thread. */
   readonly owned: OwnedNode | undefined
   /** Resolves when the node has ended for good. Absent with `shared`, where a takeover can bring another node. */
   readonly ended?: Promise<Closed> | undefined
@@ -115,41 +115,38 @@ export interface NodeAccess {
   onOwner(listener: (node: OwnedNode) => void): () => void
 }
 
+/** Called once, when `close` begins. The handle no longer needs its `NodeAccess` when `finished` has resolved. */
+type Release = (finished: Promise<void>) => Promise<void>
+
 export class SharedHandle extends SharedStore implements Shared {
-  readonly #common: SharedHandleState
+  readonly #state: SharedHandleState
+  readonly #release: Release
   readonly #closed = Promise.withResolvers<Closed>()
   readonly #listeners: Listeners<HandleEvents>
-  readonly #stopListening: () => void
+  readonly #stopRestartEvents: () => void
+  readonly #stopOwnerEvents: () => void
   #closing: Promise<void> | undefined
 
-  constructor(parts: HandleParts) {
-    const common = new SharedHandleState(parts)
-    super(common, NO_DEFAULTS)
-    this.#common = common
-    this.#listeners = nodeListeners(parts.access.log)
-    const onRestart = (event: ConcordEvents['restart']): void => {
-      parts.methods.restarting(event.error)
+  constructor(state: SharedHandleState, release: Release) {
+    super(state, NO_DEFAULTS)
+    const { access, methods } = state
+    this.#state = state
+    this.#release = release
+    this.#listeners = nodeListeners(access.log)
+    this.#stopRestartEvents = onRestartOfOwnedNode(access, (event) => {
+      methods.restarting(event.error)
       this.#listeners.emit('restart', event)
-    }
-    let stopRestarts = parts.access.owned?.on('restart', onRestart)
-    // With `shared`, each takeover brings a new node, which has its own listeners.
-    const stopOwner = parts.access.onOwner((node) => {
-      stopRestarts = node.on('restart', onRestart)
-      this.#listeners.emitLater('owner', node)
     })
-    this.#stopListening = () => {
-      stopOwner()
-      stopRestarts?.()
-    }
-    void parts.access.ended?.then((closed) => {
+    this.#stopOwnerEvents = access.onOwner((node) => this.#listeners.emitLater('owner', node))
+    void access.ended?.then((closed) => {
       if (closed.reason === 'closed') return
-      common.abort(closed.error)
+      state.abort(closed.error)
       this.#closed.resolve(closed)
     })
   }
 
   get isOwner(): boolean {
-    return this.#common.parts.access.owned !== undefined && !this.#common.isClosed
+    return this.#state.access.owned !== undefined && !this.#state.isClosed
   }
 
   get closed(): Promise<Closed> {
@@ -161,34 +158,29 @@ export class SharedHandle extends SharedStore implements Shared {
    * has `shared` or `thread`.
    */
   get local(): Concord['local'] {
-    return refusedLocal(this.#common.parts.access.option)
+    return refusedLocal(this.#state.access.option)
   }
 
   plugin(): never {
-    throw refusedPlugin(this.#common.parts.access.option)
+    throw refusedPlugin(this.#state.access.option)
   }
 
   async ready(options?: CallOptions): Promise<void> {
-    const { client, parts } = this.#common
-    const { deadlineMs, signal } = checkCall(rulesOf(client, parts.access.hello), {}, options, OPTIONS.call)
-    await sendWithFailover(client, {
-      head: { method: 'ready' },
-      values: [],
-      isWrite: false,
-      deadlineMs,
-      signal,
-    })
+    const { client, access } = this.#state
+    const { deadlineMs, signal } = checkCall(rulesOf(client, access.hello), {}, options, OPTIONS.call)
+    const head = { method: 'ready' }
+    await sendWithFailover(client, { head, values: [], isWrite: false, deadlineMs, signal })
   }
 
   on<E extends keyof HandleEvents>(event: E, fn: (event: HandleEvents[E]) => void): () => void {
     if ((event !== 'owner' && event !== 'restart') || typeof fn !== 'function') {
-      const text = `db.on: found ${describe(event)} and ${describe(fn)}, expected "owner" or "restart", and a function. With ${this.#common.parts.access.option}: true, only the owner has the events of the node: db.on('owner', (node) => node.on(event, fn))`
+      const text = `db.on: found ${describe(event)} and ${describe(fn)}, expected "owner" or "restart", and a function. With ${this.#state.access.option}: true, only the owner has the events of the node: db.on('owner', (node) => node.on(event, fn))`
       throw new ConcordError('INVALID_ARGUMENT', text)
     }
     if (this.#closing !== undefined) return () => undefined
     // Wrap `fn` anew for each registration, so that each registration can be removed alone. A new listener for `owner`
     // is also told of a node that this process runs already.
-    const missed = event === 'owner' ? this.#common.parts.access.owned : undefined
+    const missed = event === 'owner' ? this.#state.access.owned : undefined
     return this.#listeners.add(event, (payload) => fn(payload), missed as HandleEvents[E] | undefined)
   }
 
@@ -203,24 +195,46 @@ export class SharedHandle extends SharedStore implements Shared {
   }
 
   async #close(): Promise<void> {
-    this.#stopListening()
+    this.#stopOwnerEvents()
+    this.#stopRestartEvents()
     this.#listeners.clear()
-    const { access, release } = this.#common.parts
-    // If the node of this process closes with the handle, `closed` passes on what that node could not finish.
-    let ofNode: Closed | undefined
-    const follow = ({ closed }: OwnedNode): void => void closed.then((closure) => (ofNode = closure))
-    if (access.owned !== undefined) follow(access.owned)
-    const stopFollowing = access.onOwner(follow)
-    await release(this.#common.finish())
-    stopFollowing()
+    const stopWatching = watchEndOfOwnedNode(this.#state.access)
+    await this.#release(this.#state.finish())
+    // If the node of this process has closed with the handle, pass on what that node could not finish.
+    const { keptVote, unsaved } = stopWatching()
     let closed: Closed = { reason: 'closed' }
-    if (ofNode?.keptVote !== undefined) closed = { ...closed, keptVote: ofNode.keptVote }
-    if (ofNode?.unsaved !== undefined) closed = { ...closed, unsaved: ofNode.unsaved }
+    if (keptVote !== undefined) closed = { ...closed, keptVote }
+    if (unsaved !== undefined) closed = { ...closed, unsaved }
     this.#closed.resolve(closed)
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
+  }
+}
+
+/** Listens to the node that this process runs, and to each one that a takeover brings. Returns a function that stops. */
+function onRestartOfOwnedNode(access: NodeAccess, fn: (event: HandleEvents['restart']) => void): () => void {
+  let removeFromNode = access.owned?.on('restart', fn)
+  const stopFollowing = access.onOwner((node) => void (removeFromNode = node.on('restart', fn)))
+  return () => {
+    stopFollowing()
+    removeFromNode?.()
+  }
+}
+
+/**
+ * Returns a function that stops watching, and says how the last node of this process has ended meanwhile, if one has.
+ * The end cannot be awaited, because the node runs on if another handle uses it.
+ */
+function watchEndOfOwnedNode(access: NodeAccess): () => Partial<Closed> {
+  let lastEnd: Partial<Closed> = {}
+  const watch = ({ closed }: OwnedNode): void => void closed.then((end) => (lastEnd = end))
+  if (access.owned !== undefined) watch(access.owned)
+  const stopFollowing = access.onOwner(watch)
+  return () => {
+    stopFollowing()
+    return lastEnd
   }
 }
 

@@ -1,35 +1,32 @@
 /**
- * Compares the config of this process with the node that it shares with other processes. Their configs may differ, for
- * example during a deployment. The node describes itself in a "profile": its config, and the plugins that its data needs.
+ * Compares the config of this process with the node that it shares with other processes, and builds errors that say what
+ * to do if they do not fit. Their configs may differ, for example during a deployment. The node describes itself in a
+ * `NodeProfile`: its config, and the plugins that its data needs.
  *
  * - The process is "unfit" if it could never take over, for example because it lacks a plugin that the data needs.
- * - It is "unserved" if the node lacks one of its plugins, or its "settings": the options of plugins that are stored with
- *   the replicated data.
+ * - It is "unserved" if the node lacks one of its plugins, or its settings, even after it has asked to take over.
+ *
+ * A plugin's "slice" is its part of the replicated state, and has a version. Its "settings" are the values that the
+ * plugin derives from its options and stores with the slice, so that all members of a cluster use the same ones.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { ConcordError } from '../../core/errors.ts'
-import { type ConfigDigests, differences, digestsOf } from '../config/digests.ts'
+import { retireCommand } from '../../core/base/hints.ts'
+import { ConcordError, type ErrorCode } from '../../core/errors.ts'
+import { slicesOf } from '../../engine/plugin-host/host.ts'
+import { wantedSettingsOf } from '../../engine/plugin-host/state/wanted-settings.ts'
+import { type ConfigDigests, differences, digestsOf, settingsDigestOf } from '../config/digests.ts'
 import type { ResolvedConfig } from '../config/index.ts'
-import type { NodeProfile, PluginVersions, WantedSettings } from '../protocol/standby.ts'
-import {
-  doubtedPlugins,
-  onlyOnNode,
-  pluginVersionsOf,
-  settingsOf,
-  unfitForData,
-  unfitForTokens,
-  unservedPlugins,
-  unservedSettings,
-} from './plugin-fit.ts'
+import type { Candidacy, NodeProfile, PluginVersions, WantedSettings } from '../protocol/standby.ts'
+import { unmetPlugins } from '../protocol/standby.ts'
+
+/** A config is compared by one hash ("digest") for each section. A plugin's section is this prefix plus its name. */
+const SECTION = 'plugins.'
 
 /**
  * The name of a plugin that cannot exist. A node of an earlier version grants a claim only to a process with more
  * plugins. So a process that differs only in its settings adds this name to its plugins. COMPAT(wire, e996b295)
  */
 const OTHER_SETTINGS = '$settings'
-
-/** Whether the node knows the request `candidacy`. A node of an earlier version does not. COMPAT(wire, a02cb9ec) */
-export const takesCandidacy = (profile: NodeProfile): boolean => profile.required !== undefined
 
 /** One config, with what is derived from it. It never changes. */
 export class ProcessConfig {
@@ -52,7 +49,11 @@ export class ProcessConfig {
   }
 
   lacksPluginOf(profile: NodeProfile): boolean {
-    return onlyOnNode(this.plugins, profile).length > 0
+    return this.#pluginsOnlyOn(profile).length > 0
+  }
+
+  #pluginsOnlyOn(profile: NodeProfile): string[] {
+    return pluginsOfNode(profile).filter((name) => !Object.hasOwn(this.plugins, name))
   }
 
   /** The sections in which the config of the node differs. */
@@ -61,28 +62,69 @@ export class ProcessConfig {
   }
 
   whyUnfit(profile: NodeProfile): ConcordError | undefined {
-    return unfitForData(this.plugins, profile, this.#dir) ?? unfitForTokens(this.resolved, profile, this.#dir)
+    const dir = this.#dir
+    const { required = {} } = profile
+    const [name] = unmetPlugins(this.plugins, required)
+    if (name === undefined) return this.#whyUnfitForTokens(profile)
+    const text = `this process could never take over the shared node: the data needs the plugin "${name}" (version ${required[name]} of its data), and this config has it off, or in an earlier version. Turn it on, in that version or a later one: plugins: { '${name}': true }. To remove the plugin, stop using it, run "${retireCommand(name, dir)}" while the node still runs, and start this process again`
+    return new ConcordError('SLICE_MISSING', text, { details: { plugin: name, dir } })
   }
 
-  whyUnserved(profile: NodeProfile): ConcordError | undefined {
-    const names = profile.unserved ?? this.#guessUnserved(profile)
-    return (
-      unservedPlugins(this.plugins, profile, this.#dir) ??
-      unservedSettings(names, this.plugins, profile, this.#dir)
-    )
+  /**
+   * Returns an error if the store has access tokens, and the config does not mention the plugin that checks them. A node
+   * with that config would refuse all calls, so this process must not take over. Turning the plugin off explicitly is
+   * allowed.
+   *
+   * COMPAT(wire, e996b295): a node of an earlier version does not send `hasTokens`. Its store is assumed to have tokens
+   * if the node runs that plugin.
+   */
+  #whyUnfitForTokens(profile: NodeProfile): ConcordError | undefined {
+    const { tokenPlugin: name, plugins } = this.resolved
+    if (name === undefined || plugins[name] !== undefined) return undefined
+    if (!(profile.hasTokens ?? pluginsOfNode(profile).includes(name))) return undefined
+    const text = `this process could never take over the shared node: the store has tokens, and this config does not mention plugins.${name}. Turn it on, or set plugins: { ${name}: false } to serve clients without tokens`
+    return new ConcordError('SLICE_MISSING', text, { details: { plugin: name, dir: this.#dir } })
+  }
+
+  whyUnserved(profile: NodeProfile): Error | undefined {
+    const ofNode = pluginsOfNode(profile)
+    const lacking = Object.keys(this.plugins).filter((name) => !ofNode.includes(name))
+    if (profile.config !== undefined && lacking.length > 0) {
+      const problem = `this config turns on ${listed(lacking)}, which the shared node runs without`
+      return this.#unservedError('PLUGIN_NOT_ENABLED', problem, lacking, profile)
+    }
+    const differing = profile.unserved ?? this.#guessUnserved(profile)
+    if (differing.length === 0) return undefined
+    const problem = `this config has other options for ${listed(differing)} than the shared node`
+    return this.#unservedError('SLICE_MISSING', problem, differing, profile)
+  }
+
+  #unservedError(code: ErrorCode, problem: string, plugins: readonly string[], node: NodeProfile): Error {
+    const text = `${problem}, and this process cannot take the node over: ${this.#whyNoHandover(node)}`
+    return new ConcordError(code, text, { details: { plugin: plugins[0], plugins, dir: this.#dir } })
+  }
+
+  /** Says why the owner has not handed the node over, and what the operator can do. The text ends an error message. */
+  #whyNoHandover(profile: NodeProfile): string {
+    const restart = 'stop all processes that have opened the directory, and start them with the new config'
+    if (!takesCandidacy(profile))
+      return `its owner has an earlier version of concord-kv, which cannot hand it over. Deploy this version with the previous plugins first, or ${restart}`
+    if (profile.handsOver !== true)
+      return 'it runs in a process of its own ("npx concord-kv start"), or in one without shared: true. Restart that process with the new config first'
+    return `the other processes would lose ${listed(this.#pluginsOnlyOn(profile))}. Keep that on here, and turn it off in a later release, or ${restart}`
   }
 
   // The rest is for a node of an earlier version, which does not compare settings itself. COMPAT(wire, e996b295)
 
-  /** The plugins whose settings such a node may lack. Empty for any other node. */
-  doubtedPlugins(profile: NodeProfile): string[] {
-    return doubtedPlugins(this.settings, this.#digests, profile)
+  /** Whether the claim in the hello has been too weak for this node, and must be repeated with `adaptClaim`. */
+  needsSecondClaim(profile: NodeProfile): boolean {
+    return this.#doubtedPlugins(profile).length > 0
   }
 
-  /** The plugins that a claim must list, so that the node grants it even if only the settings differ. */
-  pluginsForClaim(profile: NodeProfile): PluginVersions {
-    const needsExtraPlugin = this.doubtedPlugins(profile).length > 0 && !this.lacksPluginOf(profile)
-    return needsExtraPlugin ? { ...this.plugins, [OTHER_SETTINGS]: 0 } : this.plugins
+  /** Returns a claim that the node grants even if only the settings differ. For a current node, that is `claim` itself. */
+  adaptClaim(claim: Candidacy, profile: NodeProfile): Candidacy {
+    const needsExtraPlugin = this.needsSecondClaim(profile) && !this.lacksPluginOf(profile)
+    return needsExtraPlugin ? { ...claim, plugins: { ...this.plugins, [OTHER_SETTINGS]: 0 } } : claim
   }
 
   /**
@@ -91,8 +133,49 @@ export class ProcessConfig {
    * values.
    */
   #guessUnserved(profile: NodeProfile): string[] {
-    return this.doubtedPlugins(profile).filter(
-      (name) => this.resolved.definitions[name]?.everyMember === true,
-    )
+    const names = this.#doubtedPlugins(profile)
+    return names.filter((name) => this.resolved.definitions[name]?.everyMember === true)
+  }
+
+  /** The plugins that have settings, and are configured differently on such a node. Empty for any other node. */
+  #doubtedPlugins({ config = {}, unserved }: NodeProfile): string[] {
+    if (unserved !== undefined) return []
+    const differs = (section: string) => section in config && config[section] !== this.#digests[section]
+    return Object.keys(this.settings).filter((name) => differs(SECTION + name))
   }
 }
+
+/** Whether the node knows the request `candidacy`. A node of an earlier version does not. COMPAT(wire, a02cb9ec) */
+export const takesCandidacy = (profile: NodeProfile): boolean => profile.required !== undefined
+
+/** Returns the data directory. The cast is safe, because validation refuses `shared` without a directory. */
+export const directoryOf = ({ storage }: ResolvedConfig): string => (storage as { readonly dir: string }).dir
+
+/** Maps each plugin that the config turns on to the version of its slice, or to 0 if it has no slice. */
+export function pluginVersionsOf({ definitions }: ResolvedConfig): PluginVersions {
+  const slices = new Map(slicesOf(Object.values(definitions)).map(({ name, version }) => [name, version]))
+  return Object.fromEntries(Object.keys(definitions).map((name) => [name, slices.get(name) ?? 0]))
+}
+
+/**
+ * Maps each plugin that has settings to a digest of the settings that this config wants, and the version of its slice.
+ *
+ * @throws `PLUGIN_FAILED`, `PLUGIN_INVALID`, `CONFIG_INVALID` - a plugin's function for its settings has thrown, has
+ *   not returned JSON data, or has returned too much.
+ */
+function settingsOf({ definitions, plugins }: ResolvedConfig): Record<string, WantedSettings> {
+  const settings: Record<string, WantedSettings> = {}
+  for (const { name, version } of slicesOf(Object.values(definitions))) {
+    const text = wantedSettingsOf(definitions[name]!, plugins[name] as object)
+    if (text !== undefined) settings[name] = { digest: settingsDigestOf(text), version }
+  }
+  return settings
+}
+
+/** The plugins that the node has turned on. Each of them has a section among the digests of the node's config. */
+const pluginsOfNode = ({ config = {} }: NodeProfile): string[] =>
+  Object.keys(config)
+    .filter((section) => section.startsWith(SECTION))
+    .map((section) => section.slice(SECTION.length))
+
+const listed = (names: readonly string[]): string => names.map((name) => SECTION + name).join(', ')

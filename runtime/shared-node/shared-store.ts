@@ -1,7 +1,7 @@
 /**
  * Routes the calls of a store whose node may run in another process or on another thread. If the node runs in this
  * thread, a call normally goes to it directly. Otherwise the call goes through a client, which reconnects to the next
- * node. `#routeOf` makes that choice for every call, by the rules in call-kinds.ts.
+ * node. `SharedHandleState` says which route keeps the order of writes, and `#routeOf` finds the store for it.
  *
  * `StoreMethods` supplies the public methods, and turns each call into `[INVOKE]` for a built-in operation, or into
  * `[INVOKE_PLUGIN]` for an operation of a plugin. These have symbols as names, so that no plugin's name can clash.
@@ -35,6 +35,7 @@ import {
   IS_BUILTIN_METHOD,
 } from '../../engine/calls/internal.ts'
 import type { EndpointClient } from '../client/client.ts'
+import { addMethodsOf } from '../client/known-hello.ts'
 import { rulesOf } from '../client/remote-calls.ts'
 import { RemoteStore } from '../client/remote-store.ts'
 import type { OpenNode } from '../lifecycle/embedded-node.ts'
@@ -42,7 +43,6 @@ import type { NodeHello } from '../protocol/messages.ts'
 import { DeferredStore } from '../waiting-calls/deferred-store.ts'
 import { type CallKind, READ, WRITE, isLongRead, kindOfBuiltinCall, kindOfPluginCall } from './call-kinds.ts'
 import type { SharedHandleState } from './handle-state.ts'
-import type { NodeAccess } from './handle.ts'
 
 /** The store that takes a direct call, or the client, or a wait for earlier calls of plugin methods. */
 type Route = Kv | 'client' | 'wait'
@@ -50,28 +50,25 @@ type Route = Kv | 'client' | 'wait'
 const isDirect = (route: Route): route is Kv => typeof route !== 'string'
 
 export class SharedStore extends StoreMethods {
-  readonly #common: SharedHandleState
-  readonly #access: NodeAccess
+  readonly #state: SharedHandleState
   readonly #defaults: StoreDefaults
   /** The result of `#directStore` for each node. The map is weak, so that an unused store keeps no closed node alive. */
   #directStores: WeakMap<OpenNode, Kv | undefined> | undefined
   #remote: { hello: NodeHello; client: EndpointClient; store: RemoteStore } | undefined
 
-  constructor(common: SharedHandleState, defaults: StoreDefaults) {
+  constructor(state: SharedHandleState, defaults: StoreDefaults) {
     super()
-    this.#common = common
-    this.#access = common.parts.access
+    this.#state = state
     this.#defaults = defaults
-    // Create the remote store now, because that adds the operations of the node's plugins to the stores as methods.
-    if (this.#access.node === undefined) this.#remoteStore()
+    // A node in this thread has added the operations of its plugins to all stores. For any other node, do that here.
+    if (state.access.directNode === undefined) addMethodsOf(state.access.hello)
   }
 
   #routeOf(kind: CallKind, pluginInput?: unknown): Route {
-    if (kind.followsMethods && this.#common.parts.methods.order.mustWait) return 'wait'
-    if (kind.needsClient || hasCode(pluginInput)) return 'client'
-    const node = this.#common.directNode
-    if (node === undefined) return 'client'
-    return this.#directStore(node) ?? 'client'
+    const route = this.#state.routeOf(kind)
+    if (route === 'wait') return 'wait'
+    if (kind.needsClient || hasCode(pluginInput) || route === 'client') return 'client'
+    return this.#directStore(route) ?? 'client'
   }
 
   /**
@@ -91,8 +88,8 @@ export class SharedStore extends StoreMethods {
    * may have other plugins and limits.
    */
   #remoteStore(): RemoteStore {
-    const { hello } = this.#access
-    const { client } = this.#common
+    const { hello } = this.#state.access
+    const { client } = this.#state
     if (this.#remote?.hello !== hello || this.#remote.client !== client)
       this.#remote = { hello, client, store: new RemoteStore(client, hello, this.#defaults) }
     return this.#remote.store
@@ -100,44 +97,44 @@ export class SharedStore extends StoreMethods {
 
   /** Returns a store that holds a call back until the earlier calls let it pass, and then makes it on this store. */
   #waitingStore(): DeferredStore {
-    const { client, parts } = this.#common
+    const { client, access, methods } = this.#state
     const defaults = this.#defaults
     return new DeferredStore({
       clock: client.clock,
       defaults,
       knowsTimeout: true,
       check: (options, allowed) =>
-        checkCall(rulesOf(client, this.#access.hello), defaults, options as object | undefined, allowed),
-      wait: (deadline, args, run) => parts.methods.order.inTurn(deadline, args, run),
+        checkCall(rulesOf(client, access.hello), defaults, options as object | undefined, allowed),
+      wait: (deadline, args, run) => methods.order.inTurn(deadline, args, run),
       store: () => this,
     })
   }
 
   /** Makes the owner wait for a direct call before it hands the node over to another process. */
-  #counted<R>(call: Promise<R>): Promise<R> {
-    return this.#access.directCalls?.track(call) ?? call
+  #holdNode<R>(call: Promise<R>): Promise<R> {
+    return this.#state.access.directCalls?.track(call) ?? call
   }
 
   override with(defaults: StoreDefaults): Store {
-    const rules = rulesOf(this.#common.client, this.#access.hello)
-    return new SharedStore(this.#common, checkDefaults(rules, this.#defaults, defaults))
+    const rules = rulesOf(this.#state.client, this.#state.access.hello)
+    return new SharedStore(this.#state, checkDefaults(rules, this.#defaults, defaults))
   }
 
   // The next three methods are shortcuts for speed. On any route but the direct one, `super` leads to `[INVOKE]`.
 
   override get<T = unknown>(key: Key, options?: ReadOptions): Promise<T | undefined> {
     const route = this.#routeOf(READ)
-    return isDirect(route) ? this.#counted(route.get<T>(key, options)) : super.get<T>(key, options)
+    return isDirect(route) ? this.#holdNode(route.get<T>(key, options)) : super.get<T>(key, options)
   }
 
   override getEntry<T = unknown>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined> {
     const route = this.#routeOf(READ)
-    return isDirect(route) ? this.#counted(route.getEntry<T>(key, options)) : super.getEntry<T>(key, options)
+    return isDirect(route) ? this.#holdNode(route.getEntry<T>(key, options)) : super.getEntry<T>(key, options)
   }
 
   override put(key: Key, value: Value, options?: PutOptions): Promise<PutResult> {
     const route = this.#routeOf(WRITE)
-    return isDirect(route) ? this.#counted(route.put(key, value, options)) : super.put(key, value, options)
+    return isDirect(route) ? this.#holdNode(route.put(key, value, options)) : super.put(key, value, options)
   }
 
   override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
@@ -159,34 +156,35 @@ export class SharedStore extends StoreMethods {
   }
 
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, rawInput: unknown): unknown {
-    const offered = this.#access.hello.operations?.[name]
+    const offered = this.#state.access.hello.operations?.[name]
     const kind = kindOfPluginCall(offered)
     const route = this.#routeOf(kind, rawInput)
     if (route === 'wait') return this.#waitingStore().invokePlugin(name, method, rawInput)
     const input = offered?.isResumable === true ? this.#fromCurrentRevision(rawInput) : rawInput
     const store = isDirect(route) ? route : this.#remoteStore()
     const result = store[INVOKE_PLUGIN](name, method, input)
-    if (result instanceof OperationStream) return this.#common.trackStream(result)
+    if (result instanceof OperationStream) return this.#state.trackStream(result)
     // A long read is not tracked, because it would delay `close`.
     if (isLongRead(offered)) return result
     return this.#track(result as Promise<unknown>, kind, route)
   }
 
+  /** Makes `close` wait for a call, and records it for the routing of later calls. */
   #track<R>(call: Promise<R>, kind: CallKind, route: Kv | 'client'): Promise<R> {
-    if (route === 'client') return this.#common.trackCall(call, kind.blocksDirectCalls)
-    return this.#common.trackCall(this.#counted(call), false)
+    if (route === 'client') return this.#state.trackCall(call, kind.blocksDirectCalls)
+    return this.#state.trackCall(this.#holdNode(call), false)
   }
 
   [CALLER_KEY](): string {
-    return callerKeyOf(this.#common, this.#defaults)
+    return callerKeyOf(this.#state, this.#defaults)
   }
 
   override [IS_BUILTIN_METHOD](name: string): boolean | undefined {
-    return this.#common.parts.methods.isBuiltin(name)
+    return this.#state.methods.isBuiltin(name)
   }
 
   override [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined {
-    return this.#common.parts.methods.call(name, this, args)
+    return this.#state.methods.call(name, this, args)
   }
 
   /**
@@ -196,7 +194,7 @@ export class SharedStore extends StoreMethods {
    * stays as it is, and the node fixes the beginning when it knows.
    */
   #fromCurrentRevision(input: unknown = {}): unknown {
-    const after = this.#access.node?.[CONTROL].streamRevision
+    const after = this.#state.access.directNode?.[CONTROL].streamRevision
     const isInput = typeof input === 'object' && input !== null && !Array.isArray(input)
     return after !== undefined && isInput && beginsAtCall(input) ? { ...input, after } : input
   }

@@ -29,7 +29,7 @@ import { outside, systemPorts } from '../system/system-ports.ts'
 import type { NodeHello } from '../protocol/messages.ts'
 import type { OwnedNode } from '../shared-node/handle.ts'
 import type { JoinableAccess } from '../shared-node/open-shared.ts'
-import { JOIN_MS } from '../shared-node/participant.ts'
+import { JOIN_MS } from '../shared-node/node-link.ts'
 import { sourceOf } from './config-source.ts'
 import { NodeThread } from './node-thread.ts'
 import { socketOver } from './port-socket.ts'
@@ -52,7 +52,7 @@ export class ThreadAccess implements JoinableAccess {
   /** `db.local` and `db.plugin` need the node on this thread. Their errors name this config option as the obstacle. */
   readonly option = 'thread'
   /** Always undefined, because no node on the application's thread can take direct calls. */
-  readonly node = undefined
+  readonly directNode = undefined
   readonly client: EndpointClient
   /** The node's first message on the latest connection, which lists its operations and limits. Set during `join`. */
   hello!: NodeHello

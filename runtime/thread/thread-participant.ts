@@ -22,7 +22,7 @@ import type { NodeHello } from '../protocol/messages.ts'
 import type { OwnedNode } from '../shared-node/handle.ts'
 import type { JoinableAccess } from '../shared-node/open-shared.ts'
 import { FailurePause } from '../lifecycle/restart/failure-pause.ts'
-import { Participant } from '../shared-node/participant.ts'
+import { ClientParticipant } from '../shared-node/client-participant.ts'
 import { type ConfigSource, sourceOf } from './config-source.ts'
 import { NodeThread } from './node-thread.ts'
 
@@ -30,8 +30,10 @@ export class ThreadParticipant implements JoinableAccess {
   /** If the application tries to use the node directly, the error names this config option as the obstacle. */
   readonly option = 'thread'
   /** Always undefined, because no node on the application's thread can take direct calls. */
-  readonly node = undefined
-  readonly #participant: Participant
+  readonly directNode = undefined
+  readonly client: EndpointClient
+  readonly log: NodeLog['log']
+  readonly #participant: ClientParticipant
   readonly #ownerListeners = new Set<(node: OwnedNode) => void>()
   /** The pause before a new worker is started. It grows while each worker fails soon after its start. */
   readonly #failurePause = new FailurePause(systemPorts.clock)
@@ -48,21 +50,15 @@ export class ThreadParticipant implements JoinableAccess {
    */
   constructor(config: ResolvedConfig, rawConfig: Config | undefined, act: StartAct) {
     this.#source = sourceOf(config, rawConfig)
-    this.#participant = new Participant(config, { ...systemPorts, act, isClientOnly: true })
+    this.#participant = new ClientParticipant(config, { ...systemPorts, act })
+    this.client = this.#participant.link.client
+    this.log = this.#participant.link.log
     this.#thread = this.#startThread(act, false)
-  }
-
-  get client(): EndpointClient {
-    return this.#participant.client
   }
 
   /** The node's first message on the latest connection, which lists its operations and limits. */
   get hello(): NodeHello {
-    return this.#participant.hello
-  }
-
-  get log(): NodeLog['log'] {
-    return this.#participant.log
+    return this.#participant.link.hello
   }
 
   /** The object through which the application gets the node's events. Undefined unless this process is the owner. */
@@ -80,7 +76,7 @@ export class ThreadParticipant implements JoinableAccess {
   async join(): Promise<void> {
     await this.#thread.started
     this.#restartAtEnd()
-    await this.#participant.join()
+    await this.#participant.link.connect()
   }
 
   /** Passes a new config to both participants. Called when this process opens the same directory again. */
@@ -98,7 +94,7 @@ export class ThreadParticipant implements JoinableAccess {
   async close(): Promise<void> {
     this.#isClosed = true
     systemPorts.clock.cancel(this.#restart)
-    await this.#participant.close()
+    await this.#participant.link.close()
     await this.#thread.close()
   }
 

@@ -16,7 +16,7 @@ import type { CheckResult } from '../../../engine/plugin.ts'
 import { builtins } from '../../../plugins/index.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
 import { type PluginVersions, unmetPlugins } from '../../protocol/standby.ts'
-import { pluginVersionsOf } from '../../shared-node/plugin-fit.ts'
+import { pluginVersionsOf } from '../../shared-node/process-config.ts'
 import { COMMAND } from '../failure.ts'
 import { neededPlugins } from '../offline/needed-plugins.ts'
 

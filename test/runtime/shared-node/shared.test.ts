@@ -18,7 +18,7 @@ import {
 } from '../../../runtime/index.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { resolveConfig } from '../../../runtime/config/index.ts'
-import { Participant } from '../../../runtime/shared-node/participant.ts'
+import { ClientParticipant } from '../../../runtime/shared-node/client-participant.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { listenAsNode } from '../../support/endpoint.ts'
 import { atEnd, temporary } from '../../support/node.ts'
@@ -266,11 +266,11 @@ test('a call that reaches its deadline in a takeover says so, and not that a han
     { storage: { dir }, shared: true, log: { level: 'silent' } },
     { builtins },
   )
-  const participant = new Participant(config, { ...systemPorts, act: {}, isClientOnly: true })
-  atEnd(t, () => participant.close())
-  participant.client.hello(60_000).catch(() => undefined)
+  const { link } = new ClientParticipant(config, { ...systemPorts, act: {} })
+  atEnd(t, () => link.close())
+  link.client.hello(60_000).catch(() => undefined)
   await until('two handshakes have failed', () => handshakes >= 2)
-  await assert.rejects(participant.client.hello(20), {
+  await assert.rejects(link.client.hello(20), {
     code: 'CANNOT_CONNECT',
     outcome: 'not-applied',
     message: /a takeover is in progress/,
