@@ -186,15 +186,13 @@ function withRefusedKey(error: unknown, operation: StoreOperation, args: Args, h
   return nameKeyIn(error, operation.keys?.(args[0]))
 }
 
-/** Returns the items in a call's arguments. The declaration of its parameters says where they are. */
+/** Returns the items in a call's arguments, which may be malformed. */
 function itemsToWrite({ params }: StoreOperation, [first, second]: Args): readonly Item[] {
   // `put(key, value)`
   if ('value' in params) return [{ key: first, value: second }]
-  // `putMany(items)`
-  if (!('request' in params)) return itemsIn(first)
-  // `txn({ success, failure })`
+  // `putMany(items)` or `txn({ success, failure })`
   const { success, failure } = Object(first) as Record<string, unknown>
-  return [...itemsIn(success), ...itemsIn(failure)]
+  return [first, success, failure].flatMap(itemsIn)
 }
 
 const itemsIn = (list: unknown): Item[] => (Array.isArray(list) ? Array.from(list, Object) : [])
