@@ -111,6 +111,8 @@ export class Recovery {
     session.stage = { name: 'connected', socket }
     if (!socket.recovered) {
       session.seen = [this.#link.position]
+      // A middleware may have cleared `recovered`. The client still keeps its session, so it needs the missed events.
+      if (previous.name === 'restored') this.#send(sid, previous.replay)
       return
     }
     if (previous.name !== 'restored') {
@@ -121,8 +123,12 @@ export class Recovery {
     const replay = this.#missedEvents.update(session, previous.replay)
     if (replay === undefined) return interruptAndClose(session, socket)
     session.offset = replay.offset
+    this.#send(sid, replay)
+  }
+
+  #send(sid: string, { events }: Replay): void {
     // Look the socket up each time, because a listener may disconnect it.
-    for (const data of replay.events) this.#namespace.sockets.get(sid)?.packet({ type: EVENT, data })
+    for (const data of events) this.#namespace.sockets.get(sid)?.packet({ type: EVENT, data })
   }
 
   left(sid: string, room: string): void {

@@ -101,3 +101,18 @@ test('an event in the history that lacks a part ends the sessions before it', as
   await user.moveTo(b.port)
   assert.deepEqual([user.socket.recovered, ...b.errors], [false])
 })
+
+test('a client gets its missed events, also if a middleware clears `recovered`', async (t) => {
+  const a = await server(t, await store(t), { connectionStateRecovery: { skipMiddlewares: false } })
+  const user = await member(t, a, 'room')
+  await user.drop()
+  await until('the server has noticed', () => a.io.sockets.sockets.size === 0)
+  a.io.use((socket, next) => {
+    Object.assign(socket, { recovered: false })
+    next()
+  })
+  a.io.emit('missed')
+  await user.moveTo(a.port)
+  a.io.emit('end')
+  assert.deepEqual(names(await user.upTo('end')), ['seen', 'missed', 'end'])
+})
