@@ -7,6 +7,7 @@ import type { Key, MethodContext, Revision } from '../../../engine/plugin.ts'
 import { startable, waitOf } from './attempts.ts'
 import { watchRecord } from './record-watch.ts'
 import { isRecord, type ScheduleRecord } from './record.ts'
+import type { StoredStep } from './write-step.ts'
 
 /**
  * The longest interval between looks while work waits for another process's run to end. That process may close after
@@ -63,7 +64,7 @@ export class LookAlarm {
     this.#dueAtMs = hasUnseenWork ? 0 : monotonicMs
   }
 
-  noteSeen(revision: Revision): void {
+  noteStep({ revision }: StoredStep): void {
     this.#seenRevision = revision
   }
 

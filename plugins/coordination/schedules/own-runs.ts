@@ -6,6 +6,7 @@ import type { MethodContext } from '../../../engine/plugin.ts'
 import type { EndedRun } from './record.ts'
 import type { Run } from './run.ts'
 import type { ScheduledRun } from './types.ts'
+import type { StoredStep } from './write-step.ts'
 
 export type Job = (run: ScheduledRun) => unknown
 
@@ -42,12 +43,10 @@ export class OwnRuns {
     this.#mayHaveClaimed = true
   }
 
-  noteNoClaimStored(): void {
-    this.#mayHaveClaimed = false
-  }
-
-  noteEndRecorded(): void {
-    this.ended = undefined
+  noteStep({ step, ownState }: StoredStep): void {
+    this.#mayHaveClaimed = step.claimed !== undefined
+    // A run that has ended during the write is not in this step, and waits for the next one.
+    if (ownState.ended !== undefined) this.ended = undefined
   }
 
   /**

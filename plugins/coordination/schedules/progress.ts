@@ -8,6 +8,7 @@ import { type Stamp, stamp } from '../renewal.ts'
 import { PassedTimes } from './passed-times.ts'
 import type { ScheduleRecord } from './record.ts'
 import type { Plan, ProcessState } from './step-input.ts'
+import type { StoredStep } from './write-step.ts'
 
 /**
  * If the wall clock gains more than this on the monotonic clock, it has jumped: it was set, or the machine has slept.
@@ -33,8 +34,7 @@ export class Progress {
   /** This process has dealt with the planned times up to and including this wall-clock time. */
   #handledMs: number
   #lastReading: Stamp
-  /** The wall clock has jumped ahead since the last step. */
-  #hasJumped = false
+  #occasion: ProcessState['occasion'] = 'first'
   /** The record after the last step. Undefined until a step has succeeded. */
   #record: ScheduleRecord | undefined
 
@@ -50,8 +50,9 @@ export class Progress {
     return this.#record?.id
   }
 
-  /** The first planned time that this process has not handled, as of the last `syncWithClock`. */
-  get nextPlannedMs(): number | undefined {
+  /** Follows a jump of the clock, if any, and returns the first planned time that this process has not handled. */
+  checkNextTime(): number | undefined {
+    this.syncWithClock()
     return this.#timetable.next(this.#handledMs)
   }
 
@@ -68,7 +69,7 @@ export class Progress {
       // the others are still to come.
       const lastMs = this.#timetable.last(this.#handledMs, thenMs)
       if (lastMs !== undefined) this.#handledMs = lastMs - 1
-      this.#hasJumped = true
+      if (this.#occasion === 'regular') this.#occasion = 'after-jump'
     } else if (thenMs < before.wallMs - SET_BACK_MS) {
       this.#handledMs = Math.min(this.#handledMs, thenMs)
       for (const time of this.#ran) if (time > thenMs) this.#ran.delete(time)
@@ -82,18 +83,16 @@ export class Progress {
       nowMs,
       handledMs: this.#handledMs,
       due: this.#passed.between(this.#handledMs, nowMs),
-      hasJumped: this.#hasJumped,
-      isNew: this.#record === undefined,
+      occasion: this.#occasion,
       noted: this.#record?.noted ?? [],
       ran: this.#ran,
       recordId: this.recordId,
     }
   }
 
-  /** Notes that the step for the time `nowMs` has succeeded, and has resulted in `record`. */
-  noteStep(record: ScheduleRecord, nowMs: number): void {
+  noteStep({ step: { record }, ownState: { nowMs } }: StoredStep): void {
     this.#record = record
-    this.#hasJumped = false
+    this.#occasion = 'regular'
     this.#handledMs = Math.max(this.#handledMs, nowMs)
     for (const run of [record.previous, record.last])
       if (run?.endedMs !== undefined && run.plannedMs <= nowMs) this.noteRan(run.plannedMs)

@@ -20,10 +20,12 @@ export interface ProcessState {
   readonly handledMs: number
   /** The planned times that have passed since `handledMs`, oldest first. Only the latest, if there are very many. */
   readonly due: readonly number[]
-  /** The process's clock has jumped ahead since its last step. */
-  readonly hasJumped: boolean
-  /** The process has not yet completed a step for this schedule. */
-  readonly isNew: boolean
+  /**
+   * - `first`: the process has not yet completed a step for this schedule.
+   * - `after-jump`: its clock has jumped ahead since its last step.
+   * - `regular`: it has seen all time pass since its last step.
+   */
+  readonly occasion: 'first' | 'after-jump' | 'regular'
   /** The record's `noted` after the process's last step. It is put back if the record was deleted or restored. */
   readonly noted: readonly Span[]
   /** Recent planned times that the process knows to have run: it has called the job, or seen the end in the record. */

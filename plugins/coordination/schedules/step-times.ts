@@ -38,8 +38,8 @@ export function withPassedTimes(before: ScheduleRecord, input: Input): Trimmed &
 
   let record = withMissed(before, { missed, takenBack }, nowMs)
   record = withSkipped(record, unattended.length - missed.length)
-  const hasNews = toQueue.length > 0 || takenBack.length > 0
-  if (setsNextTime(before, { ...input, hasNews }))
+  const changesTimes = toQueue.length > 0 || takenBack.length > 0
+  if (setsNextTime(before, { ...input, changesTimes }))
     record = { ...record, cron, timeZone, nextMs: timetable.next(nowMs) ?? null }
   return { ...withQueued(record, toQueue, input), missed }
 }
@@ -47,7 +47,7 @@ export function withPassedTimes(before: ScheduleRecord, input: Input): Trimmed &
 /** The times that this process saw pass or catches up on, and that no process has noted yet. Oldest first. */
 function timesToQueue(record: ScheduleRecord, input: Input): Times {
   const due = [...input.due]
-  if (input.isNew && input.catchUp && record.nextMs !== null) {
+  if (input.occasion === 'first' && input.catchUp && record.nextMs !== null) {
     const lateMs = input.timetable.last(record.nextMs - 1, input.handledMs)
     if (lateMs !== undefined && !isInPause(record, lateMs)) due.unshift(lateMs)
   }
@@ -57,16 +57,23 @@ function timesToQueue(record: ScheduleRecord, input: Input): Times {
 /**
  * The times that have passed, but that the record shows neither as noted nor as missed. They lie between the record's
  * next time and `handledMs`, which for a new process is the moment when it opened the schedule. At most the latest
- * `MAX_COUNTED` are considered. If the record has another cron expression, only its next time is considered.
+ * `MAX_COUNTED` are considered.
+ *
+ * | occasion     | the record has this cron expression | it has another one     |
+ * | ------------ | ----------------------------------- | ---------------------- |
+ * | `first`      | all of these times                  | the record's next time |
+ * | `after-jump` | all of these times                  | none                   |
+ * | `regular`    | none                                | none                   |
+ *
+ * A regular step finds none, because a process with a slower clock takes these times back. Searching in every step
+ * would count them over and over.
  */
 function unattendedTimes(record: ScheduleRecord, input: Input): Times {
-  const { timetable, isNew, hasJumped, handledMs } = input
+  const { timetable, occasion, handledMs } = input
   const { nextMs, noted, missed = [] } = record
+  if (occasion === 'regular' || nextMs === null || nextMs > handledMs) return []
   const isSame = hasSameExpression(record, input)
-  // Search only once after a start or a jump of the clock. A process with a slower clock takes these times back, so
-  // searching in every step would count them over and over.
-  const searches = isNew || (hasJumped && isSame)
-  if (!searches || nextMs === null || nextMs > handledMs) return []
+  if (occasion === 'after-jump' && !isSame) return []
   const passed = isSame ? latestTimes(timetable, nextMs - 1, handledMs, MAX_COUNTED) : [nextMs]
   return passed.filter((time) => !isNoted(noted, time) && !missed.includes(time))
 }
@@ -76,12 +83,12 @@ function unattendedTimes(record: ScheduleRecord, input: Input): Times {
  * expressions, as during a deploy. The process that started last wins, because it runs the new release. Older processes
  * replace its expression only when that seems abandoned.
  *
- * `hasNews` means that this step queues a time, or takes back a missed one.
+ * `changesTimes` means that this step queues a time, or takes back a missed one.
  */
-function setsNextTime(record: ScheduleRecord, input: Input & { hasNews: boolean }): boolean {
-  const { isNew, nowMs, hasNews } = input
-  if (isNew || record.nextMs === null) return true
-  if (hasSameExpression(record, input)) return hasNews || record.nextMs <= nowMs
+function setsNextTime(record: ScheduleRecord, input: Input & { changesTimes: boolean }): boolean {
+  const { occasion, nowMs, changesTimes } = input
+  if (occasion === 'first' || record.nextMs === null) return true
+  if (hasSameExpression(record, input)) return changesTimes || record.nextMs <= nowMs
   return record.nextMs <= nowMs - ABANDONED_MS
 }
 

@@ -15,10 +15,18 @@
  *    the same transaction, and then calls the job.
  * 3. A later step of that process records how the run has ended, and deletes the run key.
  *
- * A time is "missed" if it has passed and no process has queued it, usually because none had the schedule open. It is
- * "skipped" instead if it passed while the schedule was paused, or if more times were waiting than the option `backlog`
- * allows. A run is "lost" if its run key is gone and no end was recorded. An "attempt" is one try to run the job for a
- * time. The record lists in `attempts` the runs that may be retried or were requested by hand.
+ * The record's lists each answer one question:
+ *
+ * | list       | holds                                                   | an entry leaves when                      |
+ * | ---------- | ------------------------------------------------------- | ----------------------------------------- |
+ * | `noted`    | ranges of times that must not be queued again           | the list grows too long                   |
+ * | `waiting`  | queued times that no run has started                    | it is claimed, or the backlog overflows   |
+ * | `attempts` | runs that may be retried, or were requested by hand     | it needs no further try, or is dropped    |
+ * | `missed`   | recent times that passed while no process queued them   | it is old, or is queued after all         |
+ * | `lost`     | runs whose run key is gone, with no end recorded        | their own process reports what happened   |
+ *
+ * A time is "skipped" if it passed while the schedule was paused, or if more times were waiting than the option
+ * `backlog` allows. Such times are only counted.
  */
 import { THIS_PROCESS } from '../locks/process.ts'
 import { startable, waitOf, withSettledAttempts } from './attempts.ts'
@@ -55,7 +63,7 @@ export function stepOf(plan: Plan, ownState: ProcessState, { state, run }: Store
   const runningId = isBusy ? runKeyId : undefined
   const retries = withSettledAttempts(withOutcomes, { ...input, runningId })
 
-  // Queue the planned times that have come.
+  // Queue the planned times that have come. Remove repeats only afterwards, because queuing may add some.
   const times = withPassedTimes(retries.record, input)
   const record = withoutRepeats(times.record, ownState)
   const skipped = record.isPaused === true ? 0 : retries.overflow + times.overflow

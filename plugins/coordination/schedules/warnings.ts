@@ -4,7 +4,7 @@
  */
 import type { MethodContext } from '../../../engine/plugin.ts'
 import { isNoted, type Span } from './record.ts'
-import type { Step } from './step.ts'
+import type { StoredStep } from './write-step.ts'
 
 /** A warning of missed times is held back this long, because another process may have been just about to run them. */
 const DELAY_MS = 1000
@@ -30,7 +30,8 @@ export class Warnings {
    * Logs skipped times at once. Logs the pending warning if it is due, or if the step has further missed times, which
    * then become pending.
    */
-  noteStep({ skipped, missed, record }: Step, monotonicMs: number): void {
+  noteStep({ step, monotonicMs }: StoredStep): void {
+    const { skipped, missed, record } = step
     if (skipped > 0) {
       const fields = { schedule: this.#schedule, skipped, backlog: this.#backlog }
       this.#log.warn(fields, 'planned times are skipped, because more of them wait than the backlog allows')

@@ -7,7 +7,18 @@ import {
   untraced,
 } from '../../../engine/plugin.ts'
 import { runKey, type ScheduleRecord, stateKey, type Stored, storedIn, writeFitting } from './record.ts'
+import type { ProcessState } from './step-input.ts'
 import type { Step } from './step.ts'
+
+/** A step whose record is in the store. */
+export interface StoredStep {
+  readonly step: Step
+  /** What the process knew when it computed the step, and when that was. */
+  readonly ownState: ProcessState
+  readonly monotonicMs: number
+  /** The revision of the record. */
+  readonly revision: number
+}
 
 interface StepWrite {
   readonly name: string
@@ -16,8 +27,7 @@ interface StepWrite {
   readonly step: Step
   /** The keys from which the step was computed. */
   readonly stored: Stored
-  /** The process has not yet completed a step for this schedule. */
-  readonly isFirst: boolean
+  readonly occasion: ProcessState['occasion']
 }
 
 interface Written {
@@ -32,11 +42,11 @@ export const writeStep = (store: Store, write: StepWrite): Promise<Written> =>
   writeFitting(write.step.record, (record) => untraced(() => send(store, record, write)))
 
 async function send(store: Store, record: ScheduleRecord, write: StepWrite): Promise<Written> {
-  const { name, ttl, step, stored, isFirst } = write
+  const { name, ttl, step, stored, occasion } = write
   const { claimed } = step
   // The first step sends the delete even if there is no run key, so that an access token without the permission
   // `delete` is refused at once, not at the end of the first run.
-  const deletesRunKey = step.releases || (isFirst && stored.run === undefined)
+  const deletesRunKey = step.releases || (occasion === 'first' && stored.run === undefined)
   const isSame = stored.state !== undefined && deepEqualValues(record, stored.state.value)
   if (isSame && !deletesRunKey && claimed === undefined) return { succeeded: true, stored }
 
