@@ -21,7 +21,7 @@ import {
   withoutGuards,
   type WriteOptions,
 } from '../../../engine/plugin.ts'
-import { MAX_HOLD_MS } from './permits.ts'
+import { type Charge, MAX_HOLD_MS } from './permits.ts'
 import { HOLD_SHARE, Reserves, type ReservingCall } from './reserves.ts'
 import type { LimitAddOptions, LimitAddResult, LimitOptions, LimitResult } from './types.ts'
 
@@ -86,13 +86,13 @@ export function limit(
   const { window, algorithm = 'fixed-window', cost = 1 } = options
   // A permit is used later than it was counted. Sliding windows and token buckets free units as time passes, so the
   // store must be told how much later that can be. A fixed window counts all units until its end anyway.
-  const holdMs =
-    algorithm === 'fixed-window' ? undefined : Math.min(MAX_HOLD_MS, Math.floor(window * 1000 * HOLD_SHARE))
+  const isFixedWindow = algorithm === 'fixed-window'
+  const holdMs = isFixedWindow ? MAX_HOLD_MS : Math.min(MAX_HOLD_MS, Math.floor(window * 1000 * HOLD_SHARE))
   const take = (extra: number): Promise<LimitResult> => {
     if (extra === 0) return limits.take({ ...plain, key })
     // Leave out `blockFor`, the penalty for exceeding the limit. This write may be refused merely because the extra
     // units do not fit, and that must not block the key.
-    const hold = holdMs === undefined ? undefined : { hold: holdMs / 1000 }
+    const hold = isFixedWindow ? undefined : { hold: holdMs / 1000 }
     return limits.take({ ...plain, key, cost: cost + extra, blockFor: undefined, ...hold })
   }
   // Calls share permits only if these options are equal. `whenFull` matters because, with `whenFull: 'allow'`, a store
@@ -103,6 +103,7 @@ export function limit(
     variant,
     cost,
     windowMs: Math.round(window * 1000),
+    isFixedWindow,
     holdMs,
     take,
     roomOf: ({ remaining }) => remaining,
@@ -130,7 +131,8 @@ export async function add(ctx: MethodContext, options: LimitAddOptions): Promise
   // the application then refuses all requests anyway.
   const roomOf = ({ used }: LimitResult): number => Math.abs((most ?? Infinity) - used)
   const windowMs = Math.round((options.ttl ?? 0) * 1000)
-  const call = { key: options.key, variant: 'count', cost: by, windowMs, holdMs: undefined, take, roomOf }
+  const charge = { cost: by, windowMs, isFixedWindow: true, holdMs: MAX_HOLD_MS }
+  const call = { key: options.key, variant: 'count', take, roomOf, ...charge }
   const { ok, used, resetMs } = await admit(ctx, options, OF_ADD, call)
   return { ok, count: used, resetMs }
 }
@@ -155,7 +157,7 @@ function admit(
   { store, signal, clock, onRestart }: MethodContext,
   options: CallOptions & { readonly reserve?: number | undefined; readonly token?: unknown },
   permitOptions: ReadonlySet<string>,
-  call: Pick<ReservingCall, 'key' | 'variant' | 'cost' | 'windowMs' | 'holdMs' | 'take' | 'roomOf'>,
+  call: Pick<ReservingCall, 'key' | 'variant' | 'take' | 'roomOf'> & Charge,
 ): LimitResult | Promise<LimitResult> {
   const { reserve = 1, timeoutMs, token } = options
   const { key, cost } = call

@@ -4,7 +4,6 @@
  * counter in the store includes them. Times are on the monotonic clock.
  */
 import type { Clock } from '../../../engine/plugin.ts'
-import type { ReservingCall } from './reserves.ts'
 import type { LimitResult } from './types.ts'
 import { type Answer, hasSameEnd, mayHaveBegunSince, shortened } from './window-end.ts'
 
@@ -14,10 +13,26 @@ import { type Answer, hasSameEnd, mayHaveBegunSince, shortened } from './window-
  */
 export const MAX_HOLD_MS = 1000
 
+/** What a call takes from a counter, and how that counter frees its units. */
+export interface Charge {
+  readonly cost: number
+  /** How long a new counter lasts. */
+  readonly windowMs: number
+  /** True if the counter frees all units at once. False for a sliding window or a token bucket. */
+  readonly isFixedWindow: boolean
+  /**
+   * For how long permits may be handed out, at most `MAX_HOLD_MS`. A permit may be used this long after it was counted,
+   * so a sliding window or a token bucket must not free its unit as early as other units.
+   */
+  readonly holdMs: number
+}
+
 /** A write that takes the units of `call`, and `extra` more as permits. */
-export interface Write {
-  readonly call: ReservingCall
+export interface Write<Call extends Charge = Charge> {
+  readonly call: Call
   readonly extra: number
+  /** The part of `extra` that goes to calls which wait for this write. It grows until the store answers. */
+  promised: number
   readonly askedMs: number
   /** The wall clock minus the monotonic clock, at `askedMs`. `withSleep` uses it to detect a suspended machine. */
   readonly wallOffsetMs: number
@@ -25,8 +40,8 @@ export interface Write {
 
 /** A write that the store has allowed, with the permits that it brought. */
 export interface Grant extends Answer {
-  /** The units that are available to other calls than the one that made the write. */
-  readonly permits: number
+  /** The write's extra units, plus the leftover permits that were carried over. Unlike `left`, it never changes. */
+  readonly spareUnits: number
   /** Until when the permits may be handed out. */
   readonly untilMs: number
   /** The `wallOffsetMs` of the write from which `untilMs` was computed. `withSleep` needs it. */
@@ -66,28 +81,41 @@ export class Permits {
   refill(write: Write, result: LimitResult, clock: Clock): Grant | undefined {
     const answer = { result, askedMs: write.askedMs, answeredMs: clock.monotonicMs() }
     this.#grant = result.ok ? this.#grantFor(write, answer, clock.wallMs()) : undefined
-    this.#left = this.#grant?.permits ?? 0
+    this.#left = this.#grant === undefined ? 0 : this.#grant.spareUnits - write.promised
     return this.#grant
   }
 
   #grantFor({ call, extra, askedMs, wallOffsetMs }: Write, answer: Answer, wallMs: number): Grant {
     const taken = call.cost + extra
-    const holdMs = call.holdMs ?? Math.min(MAX_HOLD_MS, answer.result.resetMs)
-    const grant = { ...answer, permits: extra, untilMs: askedMs + shortened(holdMs), wallOffsetMs }
-    const permits = extra + this.#left
-    const isFixedWindow = call.holdMs === undefined
-    if (isFixedWindow)
-      return this.#isSameCounter(answer, taken, call.windowMs) ? { ...grant, permits } : grant
-
-    // In a sliding window or a token bucket, leftover permits must not have expired, and the count must include them.
-    const previous = this.validGrant(answer.answeredMs, wallMs)
-    if (previous === undefined || this.#left === 0 || answer.result.used < this.#left + taken) return grant
-    // The new write does not extend the time for which the store counts them, so the earlier deadline applies to all.
-    const untilMs = Math.min(grant.untilMs, previous.untilMs)
-    return { ...answer, permits, untilMs, wallOffsetMs: previous.wallOffsetMs }
+    // The permits of a fixed window must not outlive it.
+    const holdMs = call.isFixedWindow ? Math.min(call.holdMs, answer.result.resetMs) : call.holdMs
+    const fresh = { ...answer, spareUnits: extra, untilMs: askedMs + shortened(holdMs), wallOffsetMs }
+    if (call.isFixedWindow) return this.#carryOverInFixedWindow(fresh, taken, call.windowMs)
+    return this.#carryOverUnexpired(fresh, taken, wallMs)
   }
 
-  /** For a fixed window: whether a write that took `taken` units has met the counter that has the leftover permits. */
+  /** A fixed window counts the leftover permits until it ends, so they get the deadline of the new ones. */
+  #carryOverInFixedWindow(fresh: Grant, taken: number, windowMs: number): Grant {
+    if (!this.#isSameCounter(fresh, taken, windowMs)) return fresh
+    return { ...fresh, spareUnits: fresh.spareUnits + this.#left }
+  }
+
+  /**
+   * In a sliding window or a token bucket, leftover permits must not have expired, and the count must include them. The
+   * new write does not extend the time for which the store counts them, so the earlier deadline applies to all.
+   */
+  #carryOverUnexpired(fresh: Grant, taken: number, wallMs: number): Grant {
+    const previous = this.validGrant(fresh.answeredMs, wallMs)
+    if (previous === undefined || this.#left === 0 || fresh.result.used < this.#left + taken) return fresh
+    const untilMs = Math.min(fresh.untilMs, previous.untilMs)
+    const spareUnits = fresh.spareUnits + this.#left
+    return { ...fresh, spareUnits, untilMs, wallOffsetMs: previous.wallOffsetMs }
+  }
+
+  /**
+   * For a fixed window: whether a write that took `taken` units has met the counter that has the leftover permits. A
+   * wrong "no" only wastes permits, whereas a wrong "yes" would admit calls that no counter includes.
+   */
   #isSameCounter(answer: Answer, taken: number, windowMs: number): boolean {
     const previous = this.#grant
     if (previous === undefined) return false

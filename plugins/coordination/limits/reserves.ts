@@ -12,10 +12,18 @@
  * only causes fewer calls to be admitted. Unused permits are never given back. The counter may have been reset or its
  * window may have ended meanwhile, and giving them back would then free units that other callers have used.
  *
+ * Each extra unit is in exactly one place, and no `await` lies inside a move:
+ *
+ * | the unit is          | it is counted in               | it moves on when                                      |
+ * | -------------------- | ------------------------------ | ----------------------------------------------------- |
+ * | requested            | `write.extra - write.promised` | a call joins the write, or the store answers          |
+ * | promised to a call   | `write.promised`               | the store answers, and that call uses it              |
+ * | a permit             | `permits.left`                 | a call uses it, or it is dropped (`Permits.refill`)   |
+ *
  * Start reading at `Reserves.admit`. methods.ts decides which calls come here, and permits.ts how long permits last.
  */
 import { type Clock, ConcordError, type Store } from '../../../engine/plugin.ts'
-import { type Grant, MAX_HOLD_MS, Permits, resultOf, withSleep, type Write } from './permits.ts'
+import { type Charge, type Grant, Permits, resultOf, withSleep, type Write } from './permits.ts'
 import type { LimitResult } from './types.ts'
 
 /** Permits of a sliding window or a token bucket are held for at most this share of the window. */
@@ -35,21 +43,12 @@ const PAUSE_MS = 60_000
 const CANNOT_HOLD: readonly string[] = ['INVALID_ARGUMENT', 'SLICE_MISSING', 'NOT_READY']
 
 /** One call of a rate limit, with the function that counts it in the store. */
-export interface ReservingCall {
+export interface ReservingCall extends Charge {
   readonly key: string
   /** Calls for a key share permits if this is equal. It encodes the caller and the options, such as the limit. */
   readonly variant: string
-  /** The units that this call uses. */
-  readonly cost: number
   /** The upper bound on the units that one write takes, including `cost`. */
   readonly reserve: number
-  /** How long a new counter lasts. */
-  readonly windowMs: number
-  /**
-   * For how long permits may be handed out. A permit may be used this long after it was counted, so the store must not
-   * free its unit as early as other units. Undefined for a fixed window, which frees no units before it ends.
-   */
-  readonly holdMs: number | undefined
   /** The `db` object through which the call was made. `mayJoin` compares it, and `timeoutMs`, between two calls. */
   readonly store: Store
   readonly timeoutMs: number | undefined
@@ -63,10 +62,10 @@ export interface ReservingCall {
   readonly take: (extra: number) => Promise<LimitResult>
 }
 
-/** A write with extra units. Later calls can claim some of these, and wait for this write instead of writing too. */
-interface SharedWrite extends Write {
-  /** The part of `extra` that waiting calls get. */
-  claimed: number
+/**
+ * A write with extra units. Later calls can be promised some of these, and wait for this write instead of writing too.
+ */
+interface SharedWrite extends Write<ReservingCall> {
   /** Set when the write is sent. Resolves with undefined if it is refused. */
   outcome?: Promise<Grant | undefined>
 }
@@ -133,23 +132,21 @@ export class Reserves {
     const isPaused = this.#pausedUntilMs !== undefined && nowMs < this.#pausedUntilMs
     const extra = grant === undefined || isPaused ? 0 : extraUnits(call, counter, grant, earlierDemand)
     if (joinable === undefined) counter.demand = call.cost
-    const write = { call, extra, askedMs: nowMs, wallOffsetMs: wallMs - nowMs }
-    return extra === 0
-      ? this.#writeAlone(counter, write)
-      : this.#writeShared(counter, { ...write, claimed: 0 })
+    const write = { call, extra, askedMs: nowMs, wallOffsetMs: wallMs - nowMs, promised: 0 }
+    return extra === 0 ? this.#writeAlone(counter, write) : this.#writeShared(counter, write)
   }
 
-  async #writeAlone({ permits }: Counter, write: Write): Promise<LimitResult> {
+  async #writeAlone({ permits }: Counter, write: Write<ReservingCall>): Promise<LimitResult> {
     const result = await write.call.take(0)
     const grant = permits.refill(write, result, this.#clock)
-    return grant === undefined ? result : resultOf(grant, grant.permits, grant.answeredMs)
+    return grant === undefined ? result : resultOf(grant, grant.spareUnits, grant.answeredMs)
   }
 
   async #writeShared(counter: Counter, write: SharedWrite): Promise<LimitResult> {
     write.outcome = this.#takeWithExtra(counter, write)
     const grant = await write.outcome
     // If the write with extra units was refused, try again without them. The call's own units may still fit.
-    return grant === undefined ? write.call.take(0) : resultOf(grant, grant.permits, grant.answeredMs)
+    return grant === undefined ? write.call.take(0) : resultOf(grant, grant.spareUnits, grant.answeredMs)
   }
 
   /** Sends the write. Resolves with undefined if it is refused, or if the cluster does not support it (`PAUSE_MS`). */
@@ -158,12 +155,10 @@ export class Reserves {
     counter.joinable = write
     try {
       const result = await write.call.take(write.extra)
-      const grant = counter.permits.refill(write, result, this.#clock)
-      if (grant !== undefined) counter.permits.handOut(write.claimed)
-      return grant
+      return counter.permits.refill(write, result, this.#clock)
     } catch (error) {
       const cannotHold = ConcordError.is(error) && CANNOT_HOLD.includes(error.code)
-      if (write.call.holdMs === undefined || !cannotHold) throw error
+      if (write.call.isFixedWindow || !cannotHold) throw error
       this.#pausedUntilMs = this.#clock.monotonicMs() + PAUSE_MS
       return undefined
     } finally {
@@ -200,14 +195,14 @@ const newCounter = (): Counter => ({ permits: new Permits(), sharedWrites: new S
 /** How many units a new write takes beyond its call's cost. Its units in total have three upper bounds. */
 function extraUnits(call: ReservingCall, counter: Counter, latest: Grant, demand: number): number {
   let unusedReserve = call.reserve - counter.permits.left
-  for (const { extra, claimed } of counter.sharedWrites) unusedReserve -= extra - claimed
+  for (const { extra, promised } of counter.sharedWrites) unusedReserve -= extra - promised
   const shareOfRoom = Math.floor(call.roomOf(latest.result) * SHARE_OF_ROOM)
   return Math.max(0, Math.min(unusedReserve, 2 * demand, shareOfRoom) - call.cost)
 }
 
-/** Whether a write in progress has enough unclaimed units for the call, and is recent enough. */
+/** Whether a write in progress has enough unpromised units for the call, and is recent enough. */
 const canServe = (write: SharedWrite, call: ReservingCall, calledMs: number): boolean =>
-  write.claimed + call.cost <= write.extra && calledMs < write.askedMs + (call.holdMs ?? MAX_HOLD_MS)
+  write.promised + call.cost <= write.extra && calledMs < write.askedMs + call.holdMs
 
 /**
  * Whether `call` may wait for the write of `first`. It would share that write's timeout and abort. So both calls must
@@ -217,16 +212,16 @@ const mayJoin = (call: ReservingCall, first: ReservingCall): boolean =>
   call.store === first.store && call.timeoutMs === first.timeoutMs && !call.hasSignal && !first.hasSignal
 
 /**
- * Claims units of a write in progress for the call, and waits for that write. If the write throws, so does this call.
+ * Promises units of a write in progress to the call, and waits for that write. If the write throws, so does this call.
  * If the write is refused, or its permits were no longer valid at `calledMs`, the call makes a write of its own.
  *
  * The call counts as admitted at `calledMs`, or when the write took effect if that was later. So it does not matter if
  * the permits expire while the call is waiting.
  */
 async function join(call: ReservingCall, write: SharedWrite, calledMs: number): Promise<LimitResult> {
-  write.claimed += call.cost
-  const claimedSoFar = write.claimed
+  write.promised += call.cost
+  const promisedSoFar = write.promised
   const grant = await write.outcome
   if (grant === undefined || calledMs >= grant.untilMs) return call.take(0)
-  return resultOf(grant, grant.permits - claimedSoFar, calledMs)
+  return resultOf(grant, grant.spareUnits - promisedSoFar, calledMs)
 }
