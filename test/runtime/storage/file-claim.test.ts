@@ -36,6 +36,6 @@ test('a contender gets the directory after another one has renamed its challenge
     await clock.advanceUntil('the contender has its result', () => results.length > at, 1000)
   }
   assert.deepEqual(results, [false, true])
-  assert.equal(await claims[1]!.verify(), 'own')
+  assert.equal(await claims[1]!.detectTakeover(), 'own')
   assert.equal(existsSync(join(dir, DATA_LOCK.challenge)), false)
 })

@@ -10,6 +10,19 @@
  * A holder that was paused may have missed a challenge. So each look gives it only a short lease (lease.ts), and the
  * claim is "fresh" while the lease lasts. Once the lease has run out, the holder reads the holder file before it writes
  * again.
+ *
+ * | state                     | event                                          | next state  |
+ * | ------------------------- | ---------------------------------------------- | ----------- |
+ * | `contending`              | the last holder is gone, but has left its file | `replacing` |
+ * | `contending`, `replacing` | a challenge is won, or `take` creates the file | `held`      |
+ * | `held`                    | `release`                                      | `released`  |
+ * | any                       | `detectTakeover` finds another holder          | `lost`      |
+ *
+ * Safety rests on two rules, which fix the order of the steps in `#renew` and in `Challenger`:
+ *
+ * 1. A lease begins before the file operation that justifies it, and is adopted only after that. A pause in between
+ *    can then only shorten it.
+ * 2. A challenge lasts longer than a lease. So nobody can have taken over while the claim is fresh.
  */
 import { dirname, join } from 'node:path'
 
@@ -122,11 +135,11 @@ export class FileClaim {
     const lease = new Lease()
     try {
       const isChallenged = await findChallenge()
-      if (isChallenged && (await this.verify(disk)) !== 'other')
+      if (isChallenged && (await this.detectTakeover(disk)) !== 'other')
         await disk.unlink(this.#paths.challengePath).catch(unlessMissing)
       // Read the holder file if a contender may have won: either just before its challenge was deleted, or after the
-      // lease had run out. `verify` then marks the claim as lost.
-      if (isChallenged || !this.isFresh) await this.verify(disk)
+      // lease had run out.
+      if (isChallenged || !this.isFresh) await this.detectTakeover(disk)
       this.#lease = lease
     } catch {
       // An error of the disk does not prove that the claim is lost, so keep the claim without extending the lease. A
@@ -135,8 +148,8 @@ export class FileClaim {
     return this.#state !== 'lost'
   }
 
-  /** Checks that the holder file names no other process. If another one has taken over, the claim is lost for good. */
-  async verify(disk: Disk = nodeDisk): Promise<'own' | 'other' | 'missing'> {
+  /** Reads the holder file, and returns whose it is. If another process has taken over, marks the claim as lost. */
+  async detectTakeover(disk: Disk = nodeDisk): Promise<'own' | 'other' | 'missing'> {
     if (!this.isFresh) await refreshFile(this.#paths.holderPath, disk)
     const holder = await this.#readHolderIfPossible(disk)
     const stamp = await this.#readStamp(disk)
@@ -172,7 +185,7 @@ export class FileClaim {
   /** Creates the holder file again if it was deleted. False if another process has taken the directory. */
   async repair(): Promise<boolean> {
     await createHolderFile(this.#paths.holderPath, this.#self)
-    return (await this.verify()) !== 'other'
+    return (await this.detectTakeover()) !== 'other'
   }
 
   /**
@@ -186,7 +199,8 @@ export class FileClaim {
     clock.cancel(this.#timer)
     await this.#answering
     if (this.#state !== 'released') return
-    if ((await this.verify()) === 'own' && (await isInPlace())) await removeFile(this.#paths.holderPath)
+    if ((await this.detectTakeover()) === 'own' && (await isInPlace()))
+      await removeFile(this.#paths.holderPath)
   }
 
   /** Whether `holder` describes this very claim. Another claim of the same process does not count. */

@@ -150,7 +150,7 @@ export class SystemLock implements DirectoryLock {
 
   async confirm(): Promise<void> {
     if ((await this.#socketLock?.isHeld()) === false) throw inUseBy(this.#dir, undefined)
-    if ((await this.#claim!.verify()) === 'other') throw await this.#inUse()
+    if ((await this.#claim!.detectTakeover()) === 'other') throw await this.#inUse()
   }
 
   /**
@@ -177,7 +177,7 @@ export class SystemLock implements DirectoryLock {
     return (
       (await this.#lacksKernelFile()) ||
       (await this.#socketLock?.isHeld()) === false ||
-      (await this.#claim!.verify()) !== 'own'
+      (await this.#claim!.detectTakeover()) !== 'own'
     )
   }
 
@@ -191,7 +191,7 @@ export class SystemLock implements DirectoryLock {
    * Rejects with `DIRECTORY_LOCKED` if another process has locked the directory in the meantime.
    */
   async repair(): Promise<void> {
-    if ((await this.#claim!.verify()) === 'other') throw await this.#inUse()
+    if ((await this.#claim!.detectTakeover()) === 'other') throw await this.#inUse()
     if (await this.#lacksKernelFile()) await this.#takeKernelLock(false)
     if ((await this.#socketLock?.retake()) === false) throw await this.#inUse()
     if (!(await this.#claim!.repair())) throw await this.#inUse()
