@@ -15,6 +15,19 @@
  * adds the limits on writes. They keep the log from growing into the space that the next snapshot needs, because only a
  * snapshot lets the node delete old segments.
  *
+ * The calculation has no loops. The size of a segment comes first, and then three amounts, from which the limits
+ * follow:
+ *
+ * | amount    | meaning                                                       | it decides                          |
+ * | --------- | ------------------------------------------------------------- | ----------------------------------- |
+ * | available | the free space, less the reserve and ballast to be created    | the room for batches and changes    |
+ * | limit     | half of what the next snapshot and two segments leave         | a cap on commands, entries and room |
+ * | surplus   | the available space that neither log nor snapshot needs       | whether space is ample or short     |
+ *
+ * For example, take 300 MiB free, segments of 16 MiB, a ballast of 20 MiB, and a next snapshot of 200 MiB. The snapshot
+ * leaves 300 + 20 - 200 = 120 MiB, so the limit is (120 - 2 × 16) / 2 = 44 MiB. With 80 MiB of headroom, the surplus is
+ * 300 - 80 - (200 - 20) = 40 MiB. That is less than the headroom, so space is short, and an early snapshot is planned.
+ *
  * There are two exceptions, which apply only while no snapshot is being written. If the next snapshot does not fit, no
  * space is held back from small commands. If the data is well beyond the quota, none is held back from any command.
  * Otherwise the deletes, or the end of a restore, that make the snapshot fit could not be written.
@@ -46,10 +59,14 @@ const FREE_SHARE = 4
  */
 const ENTRY_FACTOR = 1.125
 const MIN_ENTRY_BYTES = 1024
-/** A growth that the log never reaches. Unlike Infinity, it still tells the node that space is short. */
+/** A limit that does not apply. It drops out of every `Math.min`. */
+const NO_LIMIT = Infinity
+/** A growth that the log never reaches. Unlike `NO_LIMIT`, it still tells the node that space is short. */
 const UNREACHABLE_BYTES = Number.MAX_SAFE_INTEGER
 
 export interface VolumePlan {
+  // How large the data and the files may be.
+
   /**
    * The quota if the store had the volume to itself, and the quota in the space that other files leave. Both are
    * Infinity if the size of the volume is unknown.
@@ -65,25 +82,33 @@ export interface VolumePlan {
   /** The size that the ballast should have. This is its present size, unless that is too small or far too large. */
   readonly ballastBytes: number
   /**
-   * `batchBytes` is the free space for a single batch of commands. `batchesBytes` is the free space for a series of
-   * batches of any sizes. It counts only a part of the free space, because each segment may leave some unused at its
-   * end.
+   * A file of the change log is ended once it has reached this size. The size is limited because only whole files can
+   * be freed.
    */
-  readonly batchBytes: number
-  readonly batchesBytes: number
+  readonly changeFileBytes: number
+
+  // How many bytes may be written now.
+
+  /**
+   * `roomForOneBatch` is the free space for a single batch of commands. `roomForManyBatches` is the free space for a
+   * series of batches of any sizes. It counts only a part of the free space, because each segment may leave some unused
+   * at its end.
+   */
+  readonly roomForOneBatch: number
+  readonly roomForManyBatches: number
   /** The free space that a sparse segment may count on. A sparse file gets its space only when it is written. */
-  readonly sparseBytes: number
+  readonly roomForSparseSegment: number
   /**
    * How many bytes of commands can be accepted without taking the space of the next snapshot. The limit also applies to
-   * commands that fit into an allocated segment, because a used segment is replaced by a new one. It is Infinity if no
-   * space is being held back for a snapshot.
+   * commands that fit into an allocated segment, because a used segment is replaced by a new one. It is `NO_LIMIT` if
+   * no space is being held back for a snapshot.
    */
-  readonly besideSnapshotBytes: number
+  readonly commandLimit: number
   /**
-   * Like `besideSnapshotBytes`, but for entries that were accepted already. They need a limit of their own, because a
+   * Like `commandLimit`, but for entries that were accepted already. They need a limit of their own, because a
    * leader that has a quorum without this node sends more than this node has offered to take.
    */
-  readonly entryBytes: number
+  readonly entryLimit: number
   /**
    * How close writes are to the space of the snapshot that is being written, from 0 (far, or no snapshot) to 1. The
    * node slows writes down accordingly.
@@ -91,27 +116,22 @@ export interface VolumePlan {
   readonly lag: number
   /**
    * If space is short, the plan asks for a snapshot once the log has grown by this much. The value is
-   * `UNREACHABLE_BYTES` if that snapshot cannot fit, and Infinity if space is not short.
+   * `UNREACHABLE_BYTES` if that snapshot cannot fit, and `NO_LIMIT` if space is not short.
    */
   readonly earlySnapshotBytes: number
   /**
-   * The free space for the change log. `firstChangesBytes` applies while the change log is smaller than one segment. It
-   * is generous, because even watches that keep up need that much. `moreChangesBytes` applies from then on.
+   * The free space for the change log. `roomForFirstChanges` applies while the change log is smaller than one segment.
+   * It is generous, because even watches that keep up need that much. `roomForMoreChanges` applies from then on.
    */
-  readonly firstChangesBytes: number
-  readonly moreChangesBytes: number
-  /**
-   * A file of the change log is ended once it has reached this size. The size is limited because only whole files can
-   * be freed.
-   */
-  readonly changeFileBytes: number
+  readonly roomForFirstChanges: number
+  readonly roomForMoreChanges: number
 }
 
 export function planVolume(use: VolumeUse): VolumePlan {
   const segmentBytes = sizes.segmentSize(use)
   const ballastBytes = sizes.ballastSize(use, segmentBytes)
   const availableBytes = availableSpace(use, segmentBytes, ballastBytes)
-  const limitBytes = commandLimit(use, segmentBytes)
+  const limitBytes = limitForCommands(use, segmentBytes)
   const affordableSpareBytes = sizes.powerOfTwoUpTo(Math.min(use.freeBytes / FREE_SHARE, limitBytes / 2))
 
   // The surplus is the available space that neither the Raft log nor the next snapshot needs.
@@ -130,16 +150,16 @@ export function planVolume(use: VolumeUse): VolumePlan {
     ballastBytes,
     changeFileBytes: sizes.changeFileSize(use),
 
-    besideSnapshotBytes: limitBytes,
-    batchBytes: Math.min(availableBytes, limitBytes),
-    batchesBytes: Math.min(availableBytes / FREE_SHARE, limitBytes),
-    sparseBytes: use.isFull ? 0 : Math.min(use.freeBytes / FREE_SHARE, limitBytes),
-    entryBytes: isAmple ? Infinity : Math.max(limitBytes * ENTRY_FACTOR, MIN_ENTRY_BYTES),
-    firstChangesBytes: Math.min(availableBytes - segmentBytes, limitBytes),
-    moreChangesBytes: surplusBytes,
+    commandLimit: limitBytes,
+    roomForOneBatch: Math.min(availableBytes, limitBytes),
+    roomForManyBatches: Math.min(availableBytes / FREE_SHARE, limitBytes),
+    roomForSparseSegment: use.isFull ? 0 : Math.min(use.freeBytes / FREE_SHARE, limitBytes),
+    entryLimit: isAmple ? NO_LIMIT : Math.max(limitBytes * ENTRY_FACTOR, MIN_ENTRY_BYTES),
+    roomForFirstChanges: Math.min(availableBytes - segmentBytes, limitBytes),
+    roomForMoreChanges: surplusBytes,
 
     lag: snapshotLag(use, segmentBytes),
-    earlySnapshotBytes: isAmple ? Infinity : growthUntilSnapshot(use, segmentBytes, ballastBytes),
+    earlySnapshotBytes: isAmple ? NO_LIMIT : growthUntilSnapshot(use, segmentBytes, ballastBytes),
   }
   assertSafe(plan, use)
   return plan
@@ -168,8 +188,8 @@ function growthUntilSnapshot(use: VolumeUse, segmentBytes: number, plannedBallas
 function assertSafe(plan: VolumePlan, use: VolumeUse): void {
   const leftBytes = spaceAfterSnapshot(use)
   assert(plan.quotaBesideOthersBytes <= plan.quotaBytes, 'other files add no space')
-  const sparesSnapshot = plan.batchBytes <= Math.max(SMALL_BATCH_BYTES, leftBytes)
-  const asksForSnapshot = plan.earlySnapshotBytes < Infinity
+  const sparesSnapshot = plan.roomForOneBatch <= Math.max(SMALL_BATCH_BYTES, leftBytes)
+  const asksForSnapshot = plan.earlySnapshotBytes < NO_LIMIT
   const mustSpareSnapshot = holdsSpaceBack(use, plan.segmentBytes)
   assert(sparesSnapshot || !mustSpareSnapshot, 'the log leaves the next snapshot its space')
   assert(asksForSnapshot || leftBytes >= plan.segmentBytes, 'a snapshot is due before its space is taken')
@@ -213,8 +233,8 @@ function holdsSpaceBack(use: VolumeUse, segmentBytes: number): boolean {
 }
 
 /** Returns how many bytes of new commands may be accepted. There is no limit if no space is held back. */
-function commandLimit(use: VolumeUse, segmentBytes: number): number {
-  if (!holdsSpaceBack(use, segmentBytes)) return Infinity
+function limitForCommands(use: VolumeUse, segmentBytes: number): number {
+  if (!holdsSpaceBack(use, segmentBytes)) return NO_LIMIT
   const leftBytes = spaceAfterSnapshot(use)
   const mustShrinkData = leftBytes < 0 && !use.isSnapshotRunning
   const allowsSmallBatch = leftBytes > segmentBytes || mustShrinkData

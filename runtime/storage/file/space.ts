@@ -10,10 +10,19 @@
  * - The ballast, which is deleted when a snapshot, or a write of the identity file, finds the volume full. Only a
  *   snapshot lets the log shrink.
  *
- * The first two are called spare files. While one of the three files cannot be created, the volume counts as full.
- * `hasRoom` then accepts at most what fits into space that is allocated already, and creation is retried with
- * increasing delays. The files are created in the background, one at a time. A full disk, or the deletion of one of
- * these files, is survived. Any other error in that work fails the storage.
+ * The first two are called spare files. One background task, `#makeAll`, creates all three. Everything else only uses
+ * them up. The task decides on each file afresh after every `await`, so it does not matter what was used up meanwhile:
+ *
+ * | file         | is used up by                          | is created again                             |
+ * | ------------ | -------------------------------------- | -------------------------------------------- |
+ * | reserve      | `take`, only while the volume is full  | first                                        |
+ * | ballast      | `releaseBallast`                       | second, but not while a snapshot borrows it  |
+ * | next segment | `take`                                 | last, and if it is too small for a `take`    |
+ *
+ * The volume counts as full from the moment that a file cannot be created, a write fails (`foundFull`), or the ballast
+ * is released. It stays so until the task, which is retried, finds all three files in place. Meanwhile `hasRoom`
+ * accepts at most what fits into space that is allocated already. A full disk, or the deletion of one of these files,
+ * is survived. Any other error of the task fails the storage.
  *
  * The Raft log, the snapshots and the change log (the history of changes to keys) share one `Space`, and report to it
  * what they write. volume-meter.ts turns these reports and its measurements into sizes and limits, the "plan".
@@ -49,6 +58,8 @@ const HARD_STATE_SHARE = 4
 const MEASURE_MS = { near: 1000, far: 10_000 } as const
 const RETRY_FIRST_MS = 50
 const RETRY_LAST_MS = 5000
+/** In a `LogRoom`: not even an empty batch fits. */
+export const NO_ROOM = -1
 
 /** A file of zeros that is to become a segment. */
 export interface Spare {
@@ -61,7 +72,7 @@ export interface Spare {
 export interface SpaceOptions extends MeterOptions {
   /** The same disk, for the calls of `take`, because an append waits for them. */
   readonly urgentDisk: Disk
-  /** Called at most once, when the background work fails for another reason than a full disk or a deleted file. */
+  /** Called at most once, when the background task fails for another reason than a full disk or a deleted file. */
   readonly failed: (error: ConcordError) => void
 }
 
@@ -78,7 +89,7 @@ export class Space {
   #isBallastLent = false
   /**
    * The least size of the next segment, as a waiting `take` has asked for it. Reset when that segment is taken, or when
-   * the background work finds the volume full.
+   * the background task finds the volume full.
    */
   #requiredBytes = 0
   /** The preferred size of the next segment, if the volume allows it. */
@@ -86,10 +97,15 @@ export class Space {
   #lastSpareNumber = 0
   #failure: ConcordError | undefined
   #closed = false
-  #working: Promise<void> | undefined
+
+  // The background task. `refill` starts it, and cancels a planned retry.
+
+  #running: Promise<void> | undefined
   #retry: Timer | undefined
   readonly #backoff = new Backoff(RETRY_FIRST_MS, RETRY_LAST_MS)
-  /** Wakes the call of `take` that waits for the background work. */
+  /**
+   * Wakes the call of `take` that waits for the task. There is at most one, because the log writes one batch at a time.
+   */
   #wakeTaker: (() => void) | undefined
 
   constructor(options: SpaceOptions) {
@@ -100,17 +116,6 @@ export class Space {
 
   get plan(): VolumePlan {
     return this.#meter.plan
-  }
-
-  /** Forgets a spare file, because the log has taken it or another process has deleted it. */
-  #forgetSpare(path: string): void {
-    if (path === this.#next?.path) this.#next = undefined
-    if (path === this.#reserve?.path) this.#setReserve(undefined)
-  }
-
-  #setReserve(spare: Spare | undefined): void {
-    this.#reserve = spare
-    this.#meter.update({ hasReserve: spare !== undefined })
   }
 
   /**
@@ -144,16 +149,16 @@ export class Space {
    * next write of the caller sees the freed space.
    */
   async freed(): Promise<void> {
-    const isTight = this.plan.moreChangesBytes < this.plan.segmentBytes
-    if (isTight) await this.#working
-    this.work()
-    if (isTight) await this.#working
+    const isTight = this.plan.roomForMoreChanges < this.plan.segmentBytes
+    if (isTight) await this.#running
+    this.refill()
+    if (isTight) await this.#running
   }
 
   /** Notes that `bytes` were written. `sparse` is true if they went into space that was not allocated before. */
   wrote(bytes: number, sparse: boolean): void {
     if (sparse) this.#meter.noteGrowth(bytes)
-    if (this.#meter.countWrite(bytes)) this.work()
+    if (this.#meter.countWrite(bytes)) this.refill()
   }
 
   /** A write has failed because the disk is full, before this class noticed it. */
@@ -170,7 +175,7 @@ export class Space {
    */
   async deleteSnapshots(remove: () => Promise<void>, obsoleteSnapshotBytes?: number): Promise<void> {
     await this.#meter.deleteSnapshots(remove, obsoleteSnapshotBytes)
-    this.work()
+    this.refill()
   }
 
   /**
@@ -182,7 +187,7 @@ export class Space {
       this.#meter.update({ nextSnapshotBytes: bytes, isSnapshotRunning: isRunning })
     if (isRunning || !this.#isBallastLent) return
     this.#isBallastLent = false
-    this.work()
+    this.refill()
   }
 
   /** The file of a snapshot has grown by `bytes`, to `fileBytes`. */
@@ -207,15 +212,15 @@ export class Space {
   /** Notes the size of the newest snapshot, on which the size of the ballast depends. */
   snapshotTaken(bytes: number): void {
     this.#meter.update({ lastSnapshotBytes: bytes })
-    this.work()
+    this.refill()
   }
 
   // ---------------------------------------------------------------------------------------------- limits
 
   /** Returns the plan, which has the quota, and starts a measurement if one is due. See `LogStore.volumeQuota`. */
-  quota(): VolumePlan {
+  pollQuota(): VolumePlan {
     const isNear = 2 * this.#meter.use.nextSnapshotBytes > this.plan.quotaBesideOthersBytes
-    if (this.#meter.areOthersOlderThan(isNear ? MEASURE_MS.near : MEASURE_MS.far)) this.work()
+    if (this.#meter.areOthersOlderThan(isNear ? MEASURE_MS.near : MEASURE_MS.far)) this.refill()
     return this.plan
   }
 
@@ -224,7 +229,7 @@ export class Space {
    * space is available.
    */
   get hasSegmentToSpare(): boolean {
-    return this.#next !== undefined && this.plan.batchBytes > this.plan.segmentBytes
+    return this.#next !== undefined && this.plan.roomForOneBatch > this.plan.segmentBytes
   }
 
   /**
@@ -232,39 +237,40 @@ export class Space {
    * the volume is known to be full, free space counts too, even if no spare file has been made from it yet.
    */
   hasRoom(bytes: number, left: number): boolean {
-    if (bytes > this.plan.besideSnapshotBytes) return false
-    if (!this.#meter.use.isFull && !this.#closed && wholePages(bytes) <= this.plan.batchBytes) return true
+    if (bytes > this.plan.commandLimit) return false
+    if (!this.#meter.use.isFull && !this.#closed && wholePages(bytes) <= this.plan.roomForOneBatch)
+      return true
     return bytes <= this.room(left).commandBytes
   }
 
   /**
    * Returns how much the log can take, in batches of any size. `commandBytes` is the space for new commands.
    * `entryBytes` is the space for entries that must be written, such as entries that a leader has already accepted. On
-   * a full volume it counts on the reserve. A negative value means no space at all.
+   * a full volume it counts on the reserve.
    *
    * Only a part of the free space counts, because each segment may leave some space unused at its end. `left` is the
    * space left in the current segment.
    */
   room(left: number): LogRoom {
-    if (this.#closed) return { commandBytes: -1, entryBytes: -1 }
+    if (this.#closed) return { commandBytes: NO_ROOM, entryBytes: NO_ROOM }
     const freeBytes = Math.max(left, this.#next?.bytes ?? 0)
     if (!this.#meter.use.isFull) {
-      const { batchesBytes, besideSnapshotBytes, entryBytes } = this.plan
-      return { commandBytes: Math.min(Math.max(freeBytes, batchesBytes), besideSnapshotBytes), entryBytes }
+      const commandBytes = Math.min(Math.max(freeBytes, this.plan.roomForManyBatches), this.plan.commandLimit)
+      return { commandBytes, entryBytes: this.plan.entryLimit }
     }
     const hardStateBytes = Math.min(HARD_STATE_BYTES, this.plan.smallSegmentBytes / HARD_STATE_SHARE)
-    if (this.#reserve === undefined) return { commandBytes: -1, entryBytes: freeBytes - hardStateBytes }
+    if (this.#reserve === undefined) return { commandBytes: NO_ROOM, entryBytes: freeBytes - hardStateBytes }
     // On a full volume, new commands are accepted only while both the reserve and the ballast exist.
     const hasBallast = this.#meter.use.ballastBytes > 0
     return {
-      commandBytes: hasBallast ? freeBytes : -1,
-      entryBytes: Math.min(Math.max(freeBytes, this.#reserve.bytes - hardStateBytes), this.plan.entryBytes),
+      commandBytes: hasBallast ? freeBytes : NO_ROOM,
+      entryBytes: Math.min(Math.max(freeBytes, this.#reserve.bytes - hardStateBytes), this.plan.entryLimit),
     }
   }
 
   /** Returns the sizes as they are known now, and starts the next measurement. An unknown volume size is given as 0. */
-  usage(): { readonly snapshotBytes: number; readonly freeBytes: number; readonly totalBytes: number } {
-    this.work()
+  pollUsage(): { readonly snapshotBytes: number; readonly freeBytes: number; readonly totalBytes: number } {
+    this.refill()
     const { lastSnapshotBytes, freeBytes, totalBytes } = this.#meter.use
     if (totalBytes === UNKNOWN_BYTES) return { snapshotBytes: lastSnapshotBytes, freeBytes: 0, totalBytes: 0 }
     return { snapshotBytes: lastSnapshotBytes, freeBytes: Math.max(0, freeBytes), totalBytes }
@@ -275,8 +281,8 @@ export class Space {
    * gets space more readily, because even watches that keep up need that much.
    */
   roomForChanges(usedBytes: number): number {
-    const { segmentBytes, firstChangesBytes, moreChangesBytes } = this.plan
-    return usedBytes < segmentBytes ? firstChangesBytes : moreChangesBytes
+    const { segmentBytes, roomForFirstChanges, roomForMoreChanges } = this.plan
+    return usedBytes < segmentBytes ? roomForFirstChanges : roomForMoreChanges
   }
 
   // ---------------------------------------------------------------------------------------------- handing out space
@@ -298,7 +304,7 @@ export class Space {
   async take(bytes: number, mayBeSparse: boolean): Promise<Spare> {
     for (;;) {
       const suitsNext = this.#next !== undefined && this.#next.bytes >= bytes && bytes < LARGE_BATCH_BYTES
-      if (mayBeSparse && !suitsNext && bytes <= this.plan.sparseBytes) return this.#makeSparse(bytes)
+      if (mayBeSparse && !suitsNext && bytes <= this.plan.roomForSparseSegment) return this.#makeSparse(bytes)
       const spare = this.#takeReadySpare(bytes)
       if (spare === undefined) await this.#waitForNextSegment(bytes)
       else if (!(await isGone(this.#options.urgentDisk, spare.path))) return spare
@@ -318,14 +324,14 @@ export class Space {
     return reserve
   }
 
-  /** Asks the background work for a next segment of at least `bytes`. Throws if there is no hope of getting one. */
+  /** Asks the background task for a next segment of at least `bytes`. Throws if there is no hope of getting one. */
   #waitForNextSegment(bytes: number): Promise<void> {
     if (this.#failure !== undefined) throw this.#failure
     if (this.#closed) throw new ConcordError('STORAGE_FULL', 'closed while waiting for space on the volume')
     if (this.#meter.use.isFull)
       throw new ConcordError('STORAGE_FULL', `the volume has no space for ${bytes} bytes of log`)
     this.#requiredBytes = Math.min(MAX_SEGMENT_BYTES, Math.max(this.#requiredBytes, wholePages(bytes)))
-    this.work()
+    this.refill()
     return new Promise((resolve) => (this.#wakeTaker = resolve))
   }
 
@@ -361,57 +367,31 @@ export class Space {
    * space can have become free, so that another attempt to write would be useless.
    */
   async releaseBallast(): Promise<boolean> {
-    // Wait for the background work, which may be creating the ballast. That file takes space already. Either it is
-    // completed and deleted below, or the background work deletes it for lack of space.
-    const working = this.#working
+    // Wait for the background task, which may be creating the ballast. That file takes space already. Either it is
+    // completed and deleted below, or the background task deletes it for lack of space.
+    const running = this.#running
     this.#isBallastLent = this.#meter.use.isSnapshotRunning
-    await working
-    if (this.#meter.use.ballastBytes === 0) return working !== undefined
+    await running
+    if (this.#meter.use.ballastBytes === 0) return running !== undefined
     this.#meter.update({ ballastBytes: 0, isFull: true })
     await this.#options.disk.unlink(this.#ballastPath)
     this.#retryLater()
     return true
   }
 
-  // ---------------------------------------------------------------------------------------------- background work
-
-  /** Whether another process has deleted a spare file, the ballast, or the directory of the ballast. */
-  async isDamaged(): Promise<boolean> {
-    for (const path of this.#expectedPaths) {
-      // Ask again whether the file is expected, because the log may have taken it during the check.
-      if ((await isGone(this.#options.disk, path)) && this.#expectedPaths.includes(path)) return true
-    }
-    return false
-  }
-
-  get #expectedPaths(): string[] {
-    const ballast = this.#meter.use.ballastBytes > 0 ? this.#ballastPath : snapshotDir(this.#options.dir)
-    return [ballast, this.#next?.path, this.#reserve?.path].filter((path) => path !== undefined)
-  }
-
-  /** Forgets the deleted files, and begins to create them again. */
-  async repair(): Promise<void> {
-    const { disk, dir } = this.#options
-    if (await disk.makeDir(snapshotDir(dir))) await disk.syncDir(dir)
-    for (const path of this.#expectedPaths) {
-      if (!(await isGone(disk, path))) continue
-      this.#forgetSpare(path)
-      if (path === this.#ballastPath) this.#meter.update({ ballastBytes: 0 })
-    }
-    this.work()
-  }
+  // ---------------------------------------------------------------------------------------------- background task
 
   /**
-   * Starts the background work, which measures the volume and creates the missing files. Does nothing if that work is
+   * Starts the background task, which measures the volume and creates the missing files. Does nothing if that task is
    * running or has failed, or after `close`. Called, for example, when a file was used up or a measurement is due.
    */
-  work(): void {
-    if (this.#closed || this.#failure !== undefined || this.#working !== undefined) return
-    this.#cancelRetry()
-    this.#working = this.#makeAll().then(() => {
-      this.#working = undefined
+  refill(): void {
+    if (this.#closed || this.#failure !== undefined || this.#running !== undefined) return
+    this.#options.clock.cancel(this.#retry)
+    this.#retry = undefined
+    this.#running = this.#makeAll().then(() => {
+      this.#running = undefined
       this.#wakeTaker?.()
-      this.#wakeTaker = undefined
     })
   }
 
@@ -454,6 +434,17 @@ export class Space {
     this.#options.failed(this.#failure)
   }
 
+  /** Forgets a spare file, because the log has taken it or another process has deleted it. */
+  #forgetSpare(path: string): void {
+    if (path === this.#next?.path) this.#next = undefined
+    if (path === this.#reserve?.path) this.#setReserve(undefined)
+  }
+
+  #setReserve(spare: Spare | undefined): void {
+    this.#reserve = spare
+    this.#meter.update({ hasReserve: spare !== undefined })
+  }
+
   async #makeReserve(): Promise<void> {
     const spare = { path: this.#newSparePath(), bytes: this.plan.smallSegmentBytes }
     if (await this.#make(spare.path, spare.bytes)) this.#setReserve(spare)
@@ -484,13 +475,8 @@ export class Space {
     if (this.#closed || this.#retry !== undefined) return
     this.#retry = this.#options.clock.after(this.#backoff.next(), () => {
       this.#retry = undefined
-      this.work()
+      this.refill()
     })
-  }
-
-  #cancelRetry(): void {
-    if (this.#retry !== undefined) this.#options.clock.cancel(this.#retry)
-    this.#retry = undefined
   }
 
   get #plannedNextBytes(): number {
@@ -504,16 +490,46 @@ export class Space {
     return join(logDir(this.#options.dir), spareName(this.#lastSpareNumber))
   }
 
-  /** Durably creates a file of zeros. Throws at once if it cannot fit. False if the store was closed in the meantime. */
+  /**
+   * Durably creates a file of zeros. Throws at once if it cannot fit. False if the store was closed in the meantime.
+   */
   #make(path: string, bytes: number): Promise<boolean> {
     if (bytes > this.#meter.use.freeBytes) throw diskFull('the volume has no space for it')
     return createZeroFile(this.#options.disk, path, bytes, () => this.#closed)
   }
 
-  /** Waits for the background work, which ends the wait of `take`. The spare files stay for the next start. */
+  // ---------------------------------------------------------------------------------------------- repairs and closing
+
+  /** Whether another process has deleted a spare file, the ballast, or the directory of the ballast. */
+  async isDamaged(): Promise<boolean> {
+    for (const path of this.#expectedPaths) {
+      // Ask again whether the file is expected, because the log may have taken it during the check.
+      if ((await isGone(this.#options.disk, path)) && this.#expectedPaths.includes(path)) return true
+    }
+    return false
+  }
+
+  get #expectedPaths(): string[] {
+    const ballast = this.#meter.use.ballastBytes > 0 ? this.#ballastPath : snapshotDir(this.#options.dir)
+    return [ballast, this.#next?.path, this.#reserve?.path].filter((path) => path !== undefined)
+  }
+
+  /** Forgets the deleted files, and begins to create them again. */
+  async repair(): Promise<void> {
+    const { disk, dir } = this.#options
+    if (await disk.makeDir(snapshotDir(dir))) await disk.syncDir(dir)
+    for (const path of this.#expectedPaths) {
+      if (!(await isGone(disk, path))) continue
+      this.#forgetSpare(path)
+      if (path === this.#ballastPath) this.#meter.update({ ballastBytes: 0 })
+    }
+    this.refill()
+  }
+
+  /** Waits for the background task, which ends the wait of `take`. The spare files stay for the next start. */
   async close(): Promise<void> {
     this.#closed = true
-    this.#cancelRetry()
-    await this.#working
+    this.#options.clock.cancel(this.#retry)
+    await this.#running
   }
 }

@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { Writer } from '../../../core/codec/bytes.ts'
 import { createSegment } from '../../../runtime/storage/file/log/open-segment.ts'
 import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
 import { ManualClock, settled } from '../../support/clock.ts'
@@ -119,6 +118,6 @@ test('a segment that cannot be written for lack of space is closed', async () =>
   const header = { salt: 1, sequence: 1, firstIndex: 1, clusterId: 'c', incarnation: 'i' }
   const hardState = { term: 1, votedFor: null }
   const place = { disk, dir: '/log', durable: true }
-  await assert.rejects(createSegment(place, spare, header, hardState, new Writer()), { code: 'ENOSPC' })
+  await assert.rejects(createSegment(place, spare, header, hardState), { code: 'ENOSPC' })
   assert.deepEqual([...open.values()], [])
 })

@@ -9,6 +9,14 @@
  * With `fsync: 'always'`, a batch is durable when `append` resolves. In the other modes, `append` normally resolves
  * before the fsync, and a mark at the end of the log shows that no write was lost (log-marks.ts).
  *
+ * Three kinds of work touch the current segment:
+ *
+ * | work                              | is tracked in     | and keeps clear of the others because                   |
+ * | --------------------------------- | ----------------- | ------------------------------------------------------- |
+ * | an `append` or a `reset`          | `#busy`           | it waits for an idle mark before it writes              |
+ * | the write of an idle mark         | `marks.idleWrite` | it is left out while `#busy` is set                     |
+ * | the fsync of `fsync: 'interval'`  | `#background`     | `#settleSync` precedes each closing of a segment's file |
+ *
  * A failed write or fsync is final, because the contents of the disk are unknown after a failed fsync (H34 in
  * docs/internals/hazards.md). The exception is a full disk while a sparse segment is created, or a batch is written to
  * one. The log then tries again with a file whose space is allocated. If `Space` has none, that call rejects with
@@ -26,10 +34,11 @@ import { IntervalSync } from './interval-sync.ts'
 import { logDir } from '../layout.ts'
 import { isBehind, type ReadLog, readLogForRecovery } from './recovery.ts'
 import { LogMarks } from './log-marks.ts'
-import { createSegment, type OpenSegment, reopenSegment, roomIn, syncSegment } from './open-segment.ts'
+import type { OpenSegment } from './open-segment.ts'
+import { createSegment, reopenSegment, roomIn, sealSegment, syncSegment } from './open-segment.ts'
 import { type FsyncMode, RecordBuffer } from './record-buffer.ts'
 import type { SegmentHeader } from './segment.ts'
-import type { Space, Spare } from '../space.ts'
+import { NO_ROOM, type Space, type Spare } from '../space.ts'
 import type { DataFile } from '../watchdog.ts'
 
 /** Whether a new segment may be a sparse file, or must have its space allocated. */
@@ -85,7 +94,8 @@ interface ClosedSegment {
 }
 
 export class FileLog implements LogStore {
-  readonly failed: Promise<ConcordError>
+  readonly #failed = Promise.withResolvers<ConcordError>()
+  readonly failed: Promise<ConcordError> = this.#failed.promise
   readonly #options: LogOptions
   readonly #dir: string
   readonly #batchBuffer: RecordBuffer
@@ -100,11 +110,10 @@ export class FileLog implements LogStore {
   #positions = new EntryPositions()
   #hardState: HardState = { term: 0, votedFor: null }
   #nextIndex: Index = 1
-  /** The `append` or `reset` in progress. Only one may run at a time. */
+  /** The `append` or `reset` in progress. Only one may run at a time. Meaningless once the log has failed. */
   #busy: Promise<void> | undefined
   #hasClosingMark = false
   #failure: ConcordError | undefined
-  #resolveFailed!: (failure: ConcordError) => void
   readonly #background: IntervalSync
 
   constructor(options: LogOptions) {
@@ -116,7 +125,6 @@ export class FileLog implements LogStore {
       failed: (error) => void this.#fail(error, 'fsync'),
       idle: () => this.#markIdle(),
     })
-    this.failed = new Promise((resolve) => (this.#resolveFailed = resolve))
   }
 
   // ------------------------------------------------------------------------------------------- recovery
@@ -146,7 +154,7 @@ export class FileLog implements LogStore {
         await this.#beginAfresh(snapshotIndex + 1, image.hardState)
       }
       await this.#options.recovered()
-      this.#options.space.work()
+      this.#options.space.refill()
       if (!this.#marks.endsWithMark) this.#planSync()
       const { hardState, entries } = image
       return { hardState, entries, cleanStop: log.cleanStop, ...(cut && { cut }) }
@@ -160,16 +168,14 @@ export class FileLog implements LogStore {
     const { urgentDisk: disk, space } = this.#options
     const newest = log.segments.at(-1)
     if (newest === undefined) {
-      await this.#makeSegment(await space.takeFirst(), undefined)
+      this.#switchTo(await this.#makeSegment(await space.takeFirst(), undefined))
       return undefined
     }
     const current = await reopenSegment(disk, newest, log, this.#syncsEach)
-    this.#current = current
-    this.#last = current
+    this.#switchTo(current)
     this.#older = log.segments
       .slice(0, -1)
       .map(({ file, maxIndex, bytes }) => ({ path: file.path, maxIndex, bytes }))
-    space.segmentOpened(current.header.capacity)
     await disk.syncDir(this.#dir)
     const { path, end } = current
     return log.usedTo > end ? { file: path, offset: end, bytes: log.usedTo - end } : undefined
@@ -181,22 +187,16 @@ export class FileLog implements LogStore {
     if (this.#failure !== undefined) return Promise.reject(this.#failure)
     assert(this.#current !== undefined && this.#busy === undefined, 'one call in flight, after recovery')
     const { idleWrite } = this.#marks
-    if (idleWrite === undefined) this.#busy = this.#append(batch)
-    else this.#busy = idleWrite.then(() => this.#appendAfterMark(batch))
+    this.#busy = idleWrite === undefined ? this.#append(batch) : idleWrite.then(() => this.#append(batch))
     return this.#busy
-  }
-
-  #appendAfterMark(batch: LogBatch): Promise<void> {
-    if (this.#failure === undefined) return this.#append(batch)
-    this.#busy = undefined
-    return Promise.reject(this.#failure)
   }
 
   /** Every write passes through here. It is not `async`, so that the usual batch costs no further promise. */
   #append(batch: LogBatch): Promise<void> {
+    // The idle mark for which this batch has waited may have failed.
+    if (this.#failure !== undefined) return Promise.reject(this.#failure)
     const current = this.#current!
     this.#batchBuffer.encodeBatch(current, batch)
-    // Note the size now, because creating a segment overwrites the buffer, even if it fails.
     const batchBytes = this.#batchBuffer.bytes
     const staysInSegment = this.#batchBuffer.fitsInto(current) && !this.#hasEnoughEntries(current)
     const written = staysInSegment
@@ -298,32 +298,33 @@ export class FileLog implements LogStore {
     await this.#settleSync()
     if (old.durable < old.end) await syncSegment(old)
     const link = { end: old.end, chain: old.chain }
-    await this.#withSpare(bytes, kind, (spare) => this.#makeSegment(spare, link))
+    this.#switchTo(await this.#withSpare(bytes, kind, (spare) => this.#makeSegment(spare, link)))
     this.#marks.noteRoll()
     this.#older.push({ path: old.path, maxIndex: old.maxIndex, bytes: old.end })
-    await this.#batchBuffer.seal(old)
+    await sealSegment(old)
     await old.file.close()
     if (old.maxIndex + 1 - old.header.firstIndex >= SEGMENT_ENTRIES) space.segmentEndedEarly(old.end)
-    space.work()
+    space.refill()
   }
 
   /**
    * Calls `use` with a spare file for a new segment. If that could be a sparse file and the disk turns out to be
    * full, tries once more with a file whose space is allocated.
    */
-  async #withSpare(bytes: number, kind: SpareKind, use: (spare: Spare) => Promise<void>): Promise<void> {
+  async #withSpare<T>(bytes: number, kind: SpareKind, use: (spare: Spare) => Promise<T>): Promise<T> {
     const { space } = this.#options
     try {
-      await use(await space.take(bytes, kind === 'may-be-sparse'))
+      return await use(await space.take(bytes, kind === 'may-be-sparse'))
     } catch (error) {
       if (kind === 'allocated' || !isDiskFull(error)) throw error
       space.foundFull()
-      await use(await space.take(bytes, false))
+      return await use(await space.take(bytes, false))
     }
   }
 
-  async #makeSegment(spare: Spare, previous: SegmentHeader['previous']): Promise<void> {
-    const { urgentDisk: disk, entropy, owner, space } = this.#options
+  /** Creates the file of the segment that follows the current one. */
+  #makeSegment(spare: Spare, previous: SegmentHeader['previous']): Promise<OpenSegment> {
+    const { urgentDisk: disk, entropy, owner } = this.#options
     const { clusterId, incarnation } = owner()
     const header = {
       salt: Math.floor(entropy.random() * 2 ** 32),
@@ -334,11 +335,18 @@ export class FileLog implements LogStore {
       incarnation,
     }
     const place = { disk, dir: this.#dir, durable: this.#syncsEach }
-    this.#current = await createSegment(place, spare, header, this.#hardState, this.#batchBuffer.scratch)
-    this.#last = this.#current
-    this.#marks.noteLastRecord('batch')
-    space.segmentOpened(spare.bytes)
+    return createSegment(place, spare, header, this.#hardState)
   }
+
+  /** Makes `segment` the one to which batches are appended. */
+  #switchTo(segment: OpenSegment): void {
+    this.#current = segment
+    this.#last = segment
+    this.#marks.noteLastRecord('batch')
+    this.#options.space.segmentOpened(segment.header.capacity)
+  }
+
+  // ------------------------------------------------------------------------------------------- space
 
   hasRoom(bytes: number): boolean {
     const current = this.#current
@@ -364,31 +372,33 @@ export class FileLog implements LogStore {
     return this.#options.space.plan.lag
   }
 
-  volumeQuota(): ReturnType<Space['quota']> {
-    return this.#options.space.quota()
+  volumeQuota(): ReturnType<Space['pollQuota']> {
+    return this.#options.space.pollQuota()
   }
 
   room(): LogRoom {
     const current = this.#current
     if (this.#failure !== undefined) return { commandBytes: Infinity, entryBytes: Infinity }
-    if (current === undefined) return { commandBytes: -1, entryBytes: -1 }
+    if (current === undefined) return { commandBytes: NO_ROOM, entryBytes: NO_ROOM }
     const { commandBytes, entryBytes } = this.#options.space.room(this.#leftIn(current))
     return {
-      commandBytes: this.isOutOfFiles ? -1 : commandBytes - BATCH_OVERHEAD_BYTES,
+      commandBytes: this.isOutOfFiles ? NO_ROOM : commandBytes - BATCH_OVERHEAD_BYTES,
       entryBytes: entryBytes - BATCH_OVERHEAD_BYTES,
     }
   }
 
   usage(): ReturnType<NonNullable<LogStore['usage']>> {
     const closedBytes = this.#older.reduce((sum, { bytes }) => sum + bytes, 0)
-    return { logBytes: closedBytes + (this.#current?.end ?? 0), ...this.#options.space.usage() }
+    return { logBytes: closedBytes + (this.#current?.end ?? 0), ...this.#options.space.pollUsage() }
   }
 
   /** Bytes that the current segment is certain to accept. */
   #leftIn(current: OpenSegment): number {
     const left = roomIn(current)
-    return current.sparse ? Math.min(left, this.#options.space.plan.sparseBytes) : left
+    return current.sparse ? Math.min(left, this.#options.space.plan.roomForSparseSegment) : left
   }
+
+  // ------------------------------------------------------------------------------------------- other calls
 
   readEntries(from: Index, through: Index): Promise<readonly Entry[]> {
     return this.#positions.read(this.#options.disk, from, through)
@@ -399,7 +409,7 @@ export class FileLog implements LogStore {
     const dropped = this.#older.splice(0, firstNeededAt < 0 ? this.#older.length : firstNeededAt)
     if (dropped.length === 0) return
     await this.#guarded('compact', () => this.#remove(dropped.map(({ path }) => path)))
-    this.#options.space.work()
+    this.#options.space.refill()
   }
 
   /**
@@ -414,13 +424,14 @@ export class FileLog implements LogStore {
   }
 
   async reset(meta: SnapshotMeta, hardState: HardState): Promise<void> {
+    if (this.#failure !== undefined) throw this.#failure
     assert(this.#current !== undefined && this.#busy === undefined, 'one call in flight, after recovery')
     this.#busy = this.#guarded('reset', async () => {
       await this.#beginAfresh(meta.index + 1, hardState)
       this.#planSync()
     }).finally(() => (this.#busy = undefined))
     await this.#busy
-    this.#options.space.work()
+    this.#options.space.refill()
   }
 
   /**
@@ -430,11 +441,12 @@ export class FileLog implements LogStore {
   async #beginAfresh(firstIndex: Index, hardState: HardState): Promise<void> {
     const old = this.#current!
     await this.#settleSync()
-    await this.#withSpare(BATCH_OVERHEAD_BYTES, 'may-be-sparse', (spare) => {
+    const segment = await this.#withSpare(BATCH_OVERHEAD_BYTES, 'may-be-sparse', (spare) => {
       this.#nextIndex = firstIndex
       this.#hardState = hardState
       return this.#makeSegment(spare, undefined)
     })
+    this.#switchTo(segment)
     await old.file.close()
     const paths = [...this.#older.map(({ path }) => path), old.path]
     this.#older = []
@@ -501,7 +513,7 @@ export class FileLog implements LogStore {
     const failure = storageFailed(action, file, error)
     if (failure.code === 'STORAGE_FAILED') {
       this.#failure ??= failure
-      this.#resolveFailed(this.#failure)
+      this.#failed.resolve(this.#failure)
     }
     return failure
   }

@@ -12,7 +12,7 @@
  */
 import { join } from 'node:path'
 
-import type { Writer } from '../../../../core/codec/bytes.ts'
+import { Writer } from '../../../../core/codec/bytes.ts'
 import type { HardState, Index } from '../../../../core/raft/types.ts'
 import { isDiskFull } from '../../../../engine/helpers/disk-full.ts'
 import { type Disk, type DiskFile, syncFile, writeAll } from '../disk.ts'
@@ -84,13 +84,12 @@ export async function createSegment(
   spare: Spare,
   headerFields: Omit<SegmentHeader, 'capacity'>,
   hardState: HardState,
-  writer: Writer,
 ): Promise<OpenSegment> {
   const header = { ...headerFields, capacity: spare.bytes }
   const path = join(dir, segmentName(header.sequence))
   const file = await disk.open(spare.path, 'update', { durable })
   const start = SEGMENT_HEADER_BYTES
-  writer.truncate(0)
+  const writer = new Writer()
   const frame = { salt: header.salt, start, durable: start, chain: 0 }
   const chain = writeBatch(writer, frame, { entries: [], hardState })
   const head = writer.buffer.subarray(0, writer.length)
@@ -159,8 +158,8 @@ async function rewrite(file: DiskFile, from: number, to: number): Promise<void> 
  * Appends the seal, which says that another segment follows. Recovery can then tell if that next segment has been lost.
  * If the disk is full, the seal is left out, and such a loss is not detected.
  */
-export async function sealSegment(segment: OpenSegment, writer: Writer): Promise<void> {
-  writer.truncate(0)
+export async function sealSegment(segment: OpenSegment): Promise<void> {
+  const writer = new Writer()
   writeSeal(writer, frameOf(segment), segment.header.sequence + 1)
   try {
     await writeAll(segment.file, writer.buffer.subarray(0, writer.length), segment.end)

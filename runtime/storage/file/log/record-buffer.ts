@@ -10,7 +10,7 @@
 import { Writer } from '../../../../core/codec/bytes.ts'
 import type { LogBatch } from '../../../../engine/ports.ts'
 import { diskFull, shortWrite } from '../disk.ts'
-import { frameOf, type OpenSegment, roomIn, sealSegment, syncSegment } from './open-segment.ts'
+import { frameOf, type OpenSegment, roomIn, syncSegment } from './open-segment.ts'
 import { type RecordSpan, writeBatch, writeClose, writeIdleMark } from './record.ts'
 
 export type FsyncMode = 'always' | 'interval' | 'never'
@@ -36,11 +36,6 @@ export class RecordBuffer {
   /** Where the record of each entry of the encoded batch lies. */
   get spans(): readonly RecordSpan[] {
     return this.#spans
-  }
-
-  /** The memory itself, for writing the start of a segment. That overwrites the encoded records. */
-  get scratch(): Writer {
-    return this.#writer
   }
 
   encodeBatch(segment: OpenSegment, batch: LogBatch): void {
@@ -78,11 +73,6 @@ export class RecordBuffer {
         }
       })
     })
-  }
-
-  /** Appends the record which says that another segment follows. That overwrites the encoded records. */
-  seal(segment: OpenSegment): Promise<void> {
-    return sealSegment(segment, this.#writer)
   }
 
   releaseLargeMemory(): void {
