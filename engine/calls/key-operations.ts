@@ -1,8 +1,8 @@
 /**
  * Declares most of the store's calls on keys: `put`, `get`, `delete`, `txn`, `putMany` and so on. A call must behave
  * alike on a node in this process and through a client, so each of these is declared only once, here. store-methods.ts
- * turns the declarations into the methods of `db`, kv.ts runs them on a node, and the socket protocol derives its
- * requests from them.
+ * turns the declarations into the methods of `db`, general-path.ts runs them on a node, and the socket protocol
+ * derives its requests from them.
  *
  * A declaration is a `StoreOperation`, whose main fields are:
  *

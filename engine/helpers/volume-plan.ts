@@ -1,7 +1,8 @@
 /**
  * Decides how a node divides its disk volume among its files, so that it can still recover when the volume is nearly
  * full (hazard H37 in docs/internals/hazards.md). This file only calculates, and all sizes are in bytes.
- * runtime/storage/file/space.ts measures the volume, calls `planVolume`, and creates the files.
+ * runtime/storage/file/volume-meter.ts measures the volume and calls `planVolume`, and
+ * runtime/storage/file/space.ts creates the files.
  *
  * These things compete for the space:
  *

@@ -1,7 +1,7 @@
 /**
  * The host starts and closes the plugins of one node in the right order, and holds what they register.
- * runtime/lifecycle/open.ts creates it, after runtime/config/ has loaded the plugins' code and validated their options. The
- * node then takes the host through these steps:
+ * runtime/lifecycle/base-parts.ts creates it, after runtime/config/ has loaded the plugins' code and validated their
+ * options. The node then takes the host through these steps:
  *
  * 1. The constructor sorts the plugins, so that each comes after the plugins that it depends on.
  * 2. `setup` runs each plugin's `setup` function, whose result is called the plugin's service. The host then seals the

@@ -10,7 +10,7 @@
  * - `#gapIn` checks that every listed address has answered, and that the list includes this node. Each round does this.
  * - `cacheDoubt` checks that the list cannot be a cached one from before the newest node started.
  * - `doubt` makes both checks with a complete list, because a DNS server may cut its answer short without saying so.
- *   That takes many queries, so bootstrap.ts calls it only before a decision such as founding a cluster.
+ *   That takes many queries, so founding-protocol.ts calls it only before a decision such as founding a cluster.
  *
  * Without `lookUp`, a silent address is normally taken for a node that is gone. But a member of a running cluster may
  * only be too busy to answer within a round. `slowMemberDoubt` gives it more time.
