@@ -5,10 +5,10 @@
  * falls silent before its hello, or in the middle of a frame, is disconnected.
  */
 import type { Socket } from 'node:net'
-import type { Timer } from '../../engine/ports.ts'
+import type { Clock, Timer } from '../../engine/ports.ts'
 import { ClientFrameReader, HELLO_BYTES, type Message, readMessage } from '../protocol/frames.ts'
+import type { ClientOutput } from './client-output.ts'
 import type { ClientRequests } from './client-requests.ts'
-import type { SessionParts } from './session-options.ts'
 
 /** How often a blocked input sends an empty message, so that the client does not take the node for dead. */
 const SIGN_OF_LIFE_MS = 1000
@@ -22,14 +22,18 @@ const NEXT_PART_MS = 120_000
 /** The value with which `Socket.setTimeout` turns the timeout off. */
 const NO_TIMEOUT = 0
 
-/** Handles a message. `bytes` is its size on the wire. If it throws, the session ends. */
-type MessageHandler = (message: Message, bytes: number) => void
+interface InputParts {
+  readonly clock: Clock
+  readonly output: ClientOutput
+  readonly requests: Pick<ClientRequests, 'startWaiting' | 'blocksReading' | 'forgetReadCancellations'>
+  /** Handles a message. `bytes` is its size on the wire. If it throws, the session ends. */
+  readonly onMessage: (message: Message, bytes: number) => void
+  readonly endWithError: (error: unknown) => void
+}
 
 export class ClientInput {
   readonly #socket: Socket
-  readonly #session: SessionParts
-  readonly #requests: ClientRequests
-  readonly #handle: MessageHandler
+  readonly #parts: InputParts
   readonly #reader = new ClientFrameReader(HELLO_BYTES)
   #hasHello = false
   #socketTimeoutMs = SILENCE_MS
@@ -37,33 +41,28 @@ export class ClientInput {
   /** `again` means that `pump` was called while it was running. */
   #pumping: 'no' | 'yes' | 'again' = 'no'
 
-  constructor(socket: Socket, session: SessionParts, requests: ClientRequests, handle: MessageHandler) {
+  constructor(socket: Socket, parts: InputParts) {
+    const { output, requests, endWithError } = parts
     this.#socket = socket
-    this.#session = session
-    this.#requests = requests
-    this.#handle = handle
+    this.#parts = parts
     socket.setTimeout(SILENCE_MS)
     socket.on('data', (chunk) => {
-      if (session.output.hasEnded) return
+      if (output.hasEnded) return
       this.#reader.push(chunk)
       this.pump()
-      session.output.countReceived(chunk.length)
+      output.countReceived(chunk.length)
     })
     socket.on('timeout', () => {
-      if (!this.#hasHello) session.endWithError('it sent no hello')
-      else if (!this.#pollBlocked() && this.#reader.heldBytes > 0)
-        session.endWithError('it stopped in the middle of a frame')
+      if (!this.#hasHello) return endWithError('it sent no hello')
+      requests.forgetReadCancellations()
+      if (!this.#isBlocked && this.#reader.heldBytes > 0) endWithError('it stopped in the middle of a frame')
     })
   }
 
-  get hasHello(): boolean {
-    return this.#hasHello
-  }
-
-  /** From now on, the client may be silent between frames, and may send frames of the full size. */
-  acceptHello(): void {
+  /** From now on, the client may be silent between frames, and may send frames of up to `frameBytes`. */
+  acceptHello(frameBytes: number): void {
     this.#hasHello = true
-    this.#reader.maxBytes = this.#session.options.hello.frameBytes
+    this.#reader.maxBytes = frameBytes
   }
 
   /**
@@ -78,48 +77,47 @@ export class ClientInput {
     while (this.#pumping === 'again') {
       this.#pumping = 'yes'
       this.#handleArrived()
-      if (!this.#session.output.hasEnded) this.#adjustSocket()
+      if (!this.#parts.output.hasEnded) this.#adjustSocket()
     }
     this.#pumping = 'no'
   }
 
   stop(): void {
-    this.#session.options.clock.cancel(this.#signOfLifeTimer)
+    this.#parts.clock.cancel(this.#signOfLifeTimer)
   }
 
   #handleArrived(): void {
+    const { output, requests, onMessage, endWithError } = this.#parts
     try {
-      this.#requests.startWaiting()
-      while (!this.#session.output.hasEnded && !this.#pollBlocked()) {
-        const frame = this.#reader.next()
-        if (frame === undefined) break
-        this.#handle(readMessage(frame), frame.length)
+      requests.startWaiting()
+      while (!output.hasEnded) {
+        requests.forgetReadCancellations()
+        const frame = this.#isBlocked ? undefined : this.#reader.next()
+        if (frame === undefined) return
+        onMessage(readMessage(frame), frame.length)
       }
     } catch (error) {
-      this.#session.endWithError(error)
+      endWithError(error)
     }
   }
 
   #adjustSocket(): void {
-    const { options, output } = this.#session
+    const { clock, output } = this.#parts
     const timeoutMs = this.#allowedSilenceMs
     if (timeoutMs !== this.#socketTimeoutMs) this.#socket.setTimeout(timeoutMs)
     this.#socketTimeoutMs = timeoutMs
-    if (this.#pollBlocked()) {
+    if (this.#isBlocked) {
       output.suspendPacing()
       this.#socket.pause()
-      this.#signOfLifeTimer ??= options.clock.after(SIGN_OF_LIFE_MS, this.#sendSignOfLife)
+      this.#signOfLifeTimer ??= clock.after(SIGN_OF_LIFE_MS, this.#sendSignOfLife)
     } else {
       output.resumePacing()
       if (this.#socket.isPaused()) this.#socket.resume()
     }
   }
 
-  /** Notes whether the client has caught up with its answers, and then returns whether reading must stop. */
-  #pollBlocked(): boolean {
-    const { output } = this.#session
-    output.forgetReadCancellations()
-    return output.blocksReading || this.#requests.blocksReading(this.#reader.heldBytes)
+  get #isBlocked(): boolean {
+    return this.#parts.requests.blocksReading(this.#reader.heldBytes)
   }
 
   /** A timeout is set only while data is expected, because Node.js resets its timer at every read and write. */
@@ -131,8 +129,8 @@ export class ClientInput {
 
   readonly #sendSignOfLife = (): void => {
     this.#signOfLifeTimer = undefined
-    if (this.#hasHello && this.#pollBlocked()) this.#session.output.sendSignOfLife()
+    if (this.#hasHello && this.#isBlocked) this.#parts.output.sendSignOfLife()
     // Other clients may have made room for requests to wait.
-    if (!this.#session.output.hasEnded) this.pump()
+    if (!this.#parts.output.hasEnded) this.pump()
   }
 }

@@ -3,30 +3,29 @@
  *
  * A message passes through up to two stages:
  *
- * 1. `unsent` holds a "deferred" answer back until the socket has room. answers.ts decides which answers to defer.
+ * 1. `UnsentAnswers` holds a "deferred" answer back until the socket has room. answers.ts decides which answers to defer.
  * 2. The `Outbox` batches all messages into writes to the socket. A connection over TCP is normally "paced"
  *    (protocol/pacer.ts). The outbox then also holds messages back until the client's receipts show room on the link.
  *
  * The bytes in both stages count against the "read budget", the node's limit on the memory of all reads together. This
- * object identifies the client in that budget. While the client has too much to read, `blocksRequests` and
- * `blocksReading` tell its session to slow down.
+ * object identifies the client in that budget. While the client has too much to read, `blocksRequests`
+ * tells its session to slow down.
  */
 import type { Socket } from 'node:net'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { Packed } from '../../core/codec/index.ts'
-import { AbortError } from '../../core/errors.ts'
 import { codesOf } from '../../engine/helpers/temporary-errors.ts'
 import { restartingError } from '../../engine/node/state-errors.ts'
 import { MessageEncoder } from '../protocol/encoder.ts'
-import { KIND, type Message } from '../protocol/frames.ts'
+import { KIND, type Message, pageBytes } from '../protocol/frames.ts'
 import type { LinkWindow } from '../protocol/link-window.ts'
-import { failureOf } from '../protocol/messages.ts'
+import { type Answer, carriesRecords, failureOf } from '../protocol/messages.ts'
 import { type Handling, Outbox } from '../protocol/outbox.ts'
-import { GAVE_UP } from './client-calls.ts'
+import type { InFlight } from './client-calls.ts'
 import type { Push } from './credit.ts'
 import { pageFrame } from './page-frame.ts'
 import type { ClientSessionOptions } from './session-options.ts'
-import { UnsentAnswers } from './unsent-answers.ts'
+import { type DeferredAnswer, UnsentAnswers } from './unsent-answers.ts'
 
 /** The codes that a client takes for a sign that the node is unavailable. A plugin may throw them for other reasons. */
 const UNAVAILABLE: ReadonlySet<string> = codesOf(['noLeader', 'nodeUnavailable'])
@@ -34,34 +33,57 @@ const UNAVAILABLE: ReadonlySet<string> = codesOf(['noLeader', 'nodeUnavailable']
 const MAX_UNSENT_BYTES = 4 * 1024 * 1024
 /** No page is pushed to a client that has this much to read. */
 const MAX_PUSH_BACKLOG_BYTES = 256 * 1024
-/** More than a client's windows hold, so that cancelling all its calls does not reach it. See `blocksReading`. */
-const MAX_UNREAD_CANCELLATIONS = 8192
 
 export class ClientOutput {
   readonly encoder = new MessageEncoder()
-  readonly unsent: UnsentAnswers
   readonly #socket: Socket
   readonly #options: ClientSessionOptions
   readonly #outbox: Outbox
+  readonly #unsent: UnsentAnswers
   /** While the connection is `closing`, no message waits. Once it has `ended`, messages are dropped. */
   #state: 'open' | 'closing' | 'ended' = 'open'
-  /** The calls of `sendCancelled` since the client last had little to read. */
-  #unreadCancellations = 0
 
   /** @param endSession called when only a disconnect can free the memory of what the client does not read. */
   constructor(socket: Socket, options: ClientSessionOptions, endSession: (error: Error) => void) {
     this.#socket = socket
     this.#options = options
     this.#outbox = new Outbox(socket, this.encoder)
-    this.unsent = new UnsentAnswers(socket, this.#outbox, options.reads, this, (error) => {
+    this.#unsent = new UnsentAnswers(socket, this.#outbox, options.reads, this, (error) => {
       // If the node runs on a thread of the application, the application cannot connect again.
       if (options.isApplication) return
       endSession(error)
       socket.destroy()
     })
+    socket.on('drain', () => this.#unsent.drained())
   }
 
   // ------------------------------------------------------------------------------------- sending
+
+  /**
+   * Sends the answer to a request, and returns the size of the message.
+   *
+   * @throws `ConcordError` - if the answer is too large, or cannot be encoded.
+   */
+  sendAnswer(request: InFlight, { head, values }: Answer, handling: Handling): number {
+    const { method } = request.head
+    const { frameBytes } = this.#options.hello
+    const { formats } = this.encoder
+    const maxBytes = method === 'next' ? pageBytes(frameBytes, formats.recordBytes) : frameBytes
+    const recordBytes = carriesRecords(method) ? formats.recordBytes : undefined
+    const message = { kind: KIND.answer, id: request.id, head, values: values.map(this.#passOn), recordBytes }
+    // The outbox waits for further answers to batch, unless the request is alone.
+    return this.hasEnded ? 0 : this.#outbox.send(message, maxBytes, request.queue.isAlone(request), handling)
+  }
+
+  /** Holds an answer back until the socket has room. */
+  defer(answer: DeferredAnswer): void {
+    this.#unsent.add(answer)
+  }
+
+  /** Counts what the client has yet to read against the read budget. Call it when a request has ended. */
+  countUnsent(): void {
+    this.#unsent.count()
+  }
 
   /** Sends a message that belongs to no request, such as the node's hello. */
   sendNotice(kind: Message['kind'], head: object | null): void {
@@ -94,19 +116,9 @@ export class ClientOutput {
     }
   }
 
-  /** Sends the failure of a request that the client has cancelled before it started. */
-  sendCancelled(id: number): void {
-    this.#unreadCancellations++
-    this.sendFailure(id, new AbortError(GAVE_UP, 'not-applied'))
-  }
-
   #sendHead(kind: Message['kind'], id: number, head: object | null, handling: Handling): number {
-    return this.send({ kind, id, head, values: [] }, this.#options.hello.frameBytes, false, handling)
-  }
-
-  /** See `Outbox.send`. After `end`, this sends nothing and returns 0. */
-  send(message: Message, maxBytes: number, isAlone: boolean, handling: Handling): number {
-    return this.hasEnded ? 0 : this.#outbox.send(message, maxBytes, isAlone, handling)
+    if (this.hasEnded) return 0
+    return this.#outbox.send({ kind, id, head, values: [] }, this.#options.hello.frameBytes, false, handling)
   }
 
   /**
@@ -115,12 +127,12 @@ export class ClientOutput {
    */
   readonly pushPage: Push = (id, records) => {
     const hasBacklog = this.#outbox.unsentBytes >= MAX_PUSH_BACKLOG_BYTES
-    if (hasBacklog || this.isLinkFull || this.unsent.blocksRequests) return false
+    if (hasBacklog || this.isLinkFull || this.#unsent.blocksRequests) return false
     if (this.hasEnded) return true
     const frame = pageFrame(id, records)
     this.#outbox.sendEncoded(frame)
     this.reportSizes(0, frame.length)
-    this.unsent.count()
+    this.#unsent.count()
     return true
   }
 
@@ -128,13 +140,14 @@ export class ClientOutput {
    * Prepares a value that is still in its stored form (`Packed`) for sending, normally without decoding it. Other
    * values are returned unchanged. Those that are not encoded yet are encoded when the message is written.
    */
-  readonly passOn = (value: unknown): unknown => (value instanceof Packed ? this.encoder.value(value) : value)
+  readonly #passOn = (value: unknown): unknown =>
+    value instanceof Packed ? this.encoder.value(value) : value
 
   /** Drops the answer of a read that the client has cancelled, in whichever stage it waits. */
   withdraw(id: number): void {
-    if (!this.#outbox.withdraw(id)) return this.unsent.cancel(id)
+    if (!this.#outbox.withdraw(id)) return this.#unsent.cancel(id)
     this.#outbox.flush()
-    this.unsent.released()
+    this.#unsent.released()
   }
 
   /** Reports the sizes of a request and its answer to the telemetry. */
@@ -147,20 +160,7 @@ export class ClientOutput {
 
   /** Whether the client has to read before further requests are started. */
   get blocksRequests(): boolean {
-    return this.#outbox.unsentBytes >= MAX_UNSENT_BYTES || this.unsent.blocksRequests
-  }
-
-  /**
-   * Whether the client has to read before the session reads anything further. A request that is cancelled before it
-   * starts leaves its queue, but its failure still takes memory. So the limits of the queues do not bound these failures.
-   */
-  get blocksReading(): boolean {
-    return this.#unreadCancellations >= MAX_UNREAD_CANCELLATIONS
-  }
-
-  /** Lifts `blocksReading`, if the client has caught up with its answers. */
-  forgetReadCancellations(): void {
-    if (this.#unreadCancellations > 0 && !this.blocksRequests) this.#unreadCancellations = 0
+    return this.#outbox.unsentBytes >= MAX_UNSENT_BYTES || this.#unsent.blocksRequests
   }
 
   /** Whether the client does not even read what was written to the socket, so that nothing can overtake. */
@@ -191,7 +191,7 @@ export class ClientOutput {
   /** Called while the session does not read its socket, and so misses the client's receipts. */
   suspendPacing(): void {
     this.#outbox.suspendPacing(true)
-    if (this.isPaced) this.unsent.released()
+    if (this.isPaced) this.#unsent.released()
   }
 
   /** Undoes `suspendPacing`, unless the connection is closing. */
@@ -207,7 +207,7 @@ export class ClientOutput {
   /** Handles a receipt from the client. */
   confirm(totalBytes: number): void {
     this.#outbox.confirm(totalBytes)
-    this.unsent.released()
+    this.#unsent.released()
   }
 
   // ------------------------------------------------------------------------------------- closing
@@ -216,7 +216,7 @@ export class ClientOutput {
   stopDeferring(): void {
     if (this.#state === 'open') this.#state = 'closing'
     this.#outbox.suspendPacing(true)
-    this.unsent.flush()
+    this.#unsent.flush()
   }
 
   /** Writes the messages that the outbox has collected to the socket now. */

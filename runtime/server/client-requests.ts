@@ -5,27 +5,50 @@
  *
  * Running requests may be waiting for a later request, such as one that releases a lock. So such "urgent" requests have
  * a separate queue with separate limits, and overtake the others.
+ *
+ * Invariants:
+ * - A request is in one place at a time: it waits in `#normal` or `#urgent`, or it is in `#running`.
+ * - A running request counts against the limits of its queue, from `#start` until `#onAnswered`.
  */
 import { reusableAbort } from '../../core/base/abort-listeners.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
+import { AbortError } from '../../core/errors.ts'
 import { ReadMemory } from '../../engine/calls/read-memory.ts'
 import { inMicrotask } from '../../engine/helpers/deferred.ts'
 import type { Message } from '../protocol/frames.ts'
 import { passesAll } from '../protocol/messages.ts'
 import { RequestTable } from '../protocol/request-table.ts'
-import { deliver, fail, leaveSharedLimit } from './answers.ts'
-import { checkHead, GAVE_UP, type InFlight, isWrite, type Received } from './client-calls.ts'
+import { type AnswerParts, deliver, fail } from './answers.ts'
+import {
+  checkHead,
+  type ClientCalls,
+  GAVE_UP,
+  type InFlight,
+  isWrite,
+  type Received,
+} from './client-calls.ts'
 import { releasesSignal } from './methods.ts'
 import { OWN_WAITING_BYTES, RequestQueue } from './request-queue.ts'
-import type { SessionParts } from './session-options.ts'
+import type { ClientSessionOptions } from './session-options.ts'
 
 /** The most abort controllers that a node keeps for reuse. Creating one costs more than a read. */
 const MAX_SPARE_ABORTS = 4096
+/** More than a client's windows hold, so that cancelling all its calls does not reach it. */
+const MAX_UNREAD_CANCELLATIONS = 8192
 
 type Queue = RequestQueue<Received>
 
+interface RequestParts extends Omit<AnswerParts, 'onAnswered'> {
+  readonly options: ClientSessionOptions
+  readonly calls: ClientCalls
+  /** Called when a limit that all clients share has room again. */
+  readonly onSharedRoom: () => void
+  /** Called when a request of this client has ended, and so has made room. */
+  readonly onOwnRoom: () => void
+}
+
 export class ClientRequests {
-  readonly #session: SessionParts
+  readonly #session: RequestParts & AnswerParts
   readonly #running = new RequestTable<InFlight>()
   readonly #normal: Queue
   readonly #urgent: Queue
@@ -35,13 +58,19 @@ export class ClientRequests {
   #highestId = 0
   /** The highest id that has started, and the last one received that does not pass all others. See `ClosingNotice`. */
   readonly #closingIds = { lastId: 0, lastOrderedId: 0 }
+  /**
+   * The requests that were cancelled before they started, since the client last had little to read. They have left their
+   * queues, but their failures still take memory, so they need a limit of their own.
+   */
+  #unreadCancellations = 0
+  /** The promises of `writesAnswered` and `allAnswered`, once they have been asked for. */
+  readonly #waits: Partial<Record<'writes' | 'all', PromiseWithResolvers<void>>> = {}
 
-  /** @param onRoom called when a limit that all clients share has room again. */
-  constructor(session: SessionParts, onRoom: () => void) {
-    const { requestLimit, urgentLimit, hello } = session.options
-    this.#session = session
-    this.#normal = new RequestQueue(requestLimit, hello.frameBytes, onRoom)
-    this.#urgent = new RequestQueue(urgentLimit, hello.frameBytes, onRoom)
+  constructor(parts: RequestParts) {
+    const { requestLimit, urgentLimit, hello } = parts.options
+    this.#session = { ...parts, onAnswered: (request) => this.#onAnswered(request) }
+    this.#normal = new RequestQueue(requestLimit, hello.frameBytes, parts.onSharedRoom)
+    this.#urgent = new RequestQueue(urgentLimit, hello.frameBytes, parts.onSharedRoom)
   }
 
   get hasWaiting(): boolean {
@@ -50,25 +79,20 @@ export class ClientRequests {
 
   /** Starts or queues a request that has arrived. `bytes` is its size on the wire. */
   add({ id, head, values }: Message, bytes: number): void {
-    const { options, output } = this.#session
+    const { options, output, calls } = this.#session
     if (id > this.#highestId) this.#highestId = id
     else if (this.#running.get(id) !== undefined || this.#normal.has(id) || this.#urgent.has(id))
       throw new MalformedError(`request ${id} is already in flight`, 1)
     const request = { id, head: checkHead(head), values, bytes }
-    if (passesAll(request.head, options.hello)) {
-      // A renewal must not wait until the client has read its other answers, because its own answer overtakes them.
-      if (!this.#urgent.isFull && !output.isSocketFull) return this.#start(request, this.#urgent)
-    } else {
-      this.#closingIds.lastOrderedId = id
-    }
-    this.#startOrQueue(request)
-  }
+    const overtakesAll = passesAll(request.head, options.hello)
+    if (!overtakesAll) this.#closingIds.lastOrderedId = id
 
-  #startOrQueue(request: Received): void {
     const isWriteWaiting = this.#waitingWrites.size > 0
-    const isUrgent = this.#session.calls.isUrgent(request.head, isWriteWaiting)
+    const isUrgent = calls.isUrgent(request.head, isWriteWaiting)
     const queue = isUrgent ? this.#urgent : this.#normal
     if (!queue.hasWaiting && this.#mayStartFrom(queue)) return this.#start(request, queue)
+    // The renewal of a lock need not wait until the client has read its other answers: its own answer overtakes them.
+    if (overtakesAll && !queue.isFull && !output.isSocketFull) return this.#start(request, queue)
     if (!isUrgent && isWrite(request.head)) this.#waitingWrites.add(request.id)
     queue.push(request)
     this.#startWaitingIn(queue)
@@ -97,17 +121,16 @@ export class ClientRequests {
   #start({ id, head, values, bytes }: Received, queue: Queue): void {
     const { options, output, calls } = this.#session
     const abort = options.spareAborts?.pop() ?? reusableAbort()
-    const isCounted = head.method !== 'next'
+    const countsIn = head.method === 'next' ? 'none' : 'client-and-node'
     // The node compares the field `expected` with the decoded value. Other requests need not decode what they read.
     const keepsEncoded = !('expected' in head)
     const memory = new ReadMemory(options.reads, output, keepsEncoded)
     const { timeoutMs = Infinity } = head
     const dueMs = output.isPaced ? options.clock.monotonicMs() + timeoutMs : Infinity
-    const request = { id, abort, dueMs, memory, bytes, queue, isCounted, isLimited: isCounted, head }
+    const request: InFlight = { id, abort, dueMs, memory, bytes, queue, countsIn, head }
     if (id > this.#closingIds.lastId) this.#closingIds.lastId = id
     this.#running.add(request)
-    queue.began(bytes, isCounted)
-    if (isCounted) queue.limit.begin()
+    queue.began(request)
 
     const onError = (error: unknown): void => fail(this.#session, request, error)
     try {
@@ -119,15 +142,17 @@ export class ClientRequests {
   }
 
   /** Releases what an answered request held. */
-  release(request: InFlight): void {
+  #onAnswered(request: InFlight): void {
     const { output, iterators } = this.#session
     this.#running.remove(request)
     // The request may have opened an iterator after the connection had ended, which nothing else would close.
     if (output.hasEnded) iterators.closeAll()
     iterators.answered(request.memory)
     this.#recycleAbort(request)
-    request.queue.ended(request.bytes, request.isCounted)
-    leaveSharedLimit(request)
+    request.queue.ended(request)
+    this.#session.onOwnRoom()
+    if (this.#running.size === 0) this.#waits.all?.resolve()
+    if (this.#waits.writes !== undefined && !this.#hasRunningWrites) this.#waits.writes.resolve()
   }
 
   #recycleAbort({ abort, head }: InFlight): void {
@@ -141,7 +166,17 @@ export class ClientRequests {
     this.#running.get(id)?.abort.abort(GAVE_UP)
     this.#session.output.withdraw(id)
     this.#waitingWrites.delete(id)
-    if (this.#normal.remove(id) || this.#urgent.remove(id)) this.#session.output.sendCancelled(id)
+    const wasWaiting = this.#normal.remove(id) || this.#urgent.remove(id)
+    if (!wasWaiting) return
+    this.#unreadCancellations++
+    this.#session.output.sendFailure(id, new AbortError(GAVE_UP, 'not-applied'))
+  }
+
+  // ------------------------------------------------------------------------------------- backpressure
+
+  /** Starts the count of cancellations anew, if the client has caught up with its answers. */
+  forgetReadCancellations(): void {
+    if (this.#unreadCancellations > 0 && !this.#session.output.blocksRequests) this.#unreadCancellations = 0
   }
 
   /**
@@ -152,6 +187,7 @@ export class ClientRequests {
    */
   blocksReading(unparsedBytes: number): boolean {
     const { output } = this.#session
+    if (this.#unreadCancellations >= MAX_UNREAD_CANCELLATIONS && output.blocksRequests) return true
     const waitingBytes = this.#normal.waitingBytes + this.#urgent.waitingBytes + unparsedBytes
     if (waitingBytes < OWN_WAITING_BYTES) return false
     // A client that does not read its answers gets no more room than that. But on a paced connection, the answers may
@@ -160,6 +196,8 @@ export class ClientRequests {
     if (this.#urgent.hasWaiting && !this.#urgent.hasRoomToWait(unparsedBytes)) return true
     return !this.#mayStartFrom(this.#normal) && !this.#normal.hasRoomToWait(unparsedBytes)
   }
+
+  // ------------------------------------------------------------------------------------- closing
 
   /**
    * Empties the queues for a node that closes, and returns the ids for its `ClosingNotice`. If the urgent request 9 has
@@ -170,7 +208,7 @@ export class ClientRequests {
     for (const queue of [this.#urgent, this.#normal]) {
       while (queue.firstId < this.#closingIds.lastId) this.#start(queue.shift(), queue)
     }
-    this.dropWaiting()
+    this.#dropWaiting()
     return { ...this.#closingIds }
   }
 
@@ -182,15 +220,32 @@ export class ClientRequests {
     for (const { abort } of this.#running.all()) abort.abort(reason)
   }
 
-  get hasRunning(): boolean {
-    return this.#running.size > 0
+  /** Resolves when the running writes are answered, or at `end`. Undefined if there are none. Call it only once. */
+  writesAnswered(): Promise<void> | undefined {
+    if (this.#hasRunningWrites) this.#waits.writes = Promise.withResolvers()
+    return this.#waits.writes?.promise
   }
 
-  get hasRunningWrites(): boolean {
+  /** Resolves when the running requests are answered, or at `end`. Undefined if there are none. */
+  allAnswered(): Promise<void> | undefined {
+    if (this.#running.size === 0) return undefined
+    this.#waits.all = Promise.withResolvers()
+    return this.#waits.all.promise
+  }
+
+  /** The session has ended, so no answer can follow. Drops the waiting requests, and aborts the running ones. */
+  end(): void {
+    this.#waits.all?.resolve()
+    this.#waits.writes?.resolve()
+    this.#dropWaiting()
+    this.abortAll(GAVE_UP)
+  }
+
+  get #hasRunningWrites(): boolean {
     return this.#running.all().some(({ head }) => isWrite(head))
   }
 
-  dropWaiting(): void {
+  #dropWaiting(): void {
     this.#normal.clear()
     this.#urgent.clear()
   }

@@ -38,6 +38,19 @@ interface Sized {
   readonly bytes: number
 }
 
+/** A request that has started. */
+export interface Running extends Sized {
+  /**
+   * The limits on the number of requests in which it takes a place. Its bytes count in any case. After the start, only
+   * the queue changes this.
+   *
+   * - `client-and-node`: the client's own limit, and the one that all clients share. This is the normal case.
+   * - `client`: its answer waits to be sent. A client that reads slowly must not hold up the others.
+   * - `none`: it is a `next`, which may wait indefinitely for a stream's next page. Iterators have a limit of their own.
+   */
+  countsIn: 'client-and-node' | 'client' | 'none'
+}
+
 export class RequestQueue<Request extends Sized> {
   readonly limit: RequestLimit
   readonly #maxBytes: number
@@ -67,9 +80,9 @@ export class RequestQueue<Request extends Sized> {
     return running >= MAX_RUNNING || this.#runningBytes >= this.#maxBytes || this.limit.isFullFor(running)
   }
 
-  /** The number of running requests, not including those that began with `isCounted` false. */
-  get running(): number {
-    return this.#running
+  /** Whether no request runs or waits here besides this one. */
+  isAlone({ countsIn }: Running): boolean {
+    return countsIn !== 'none' && this.#running === 1 && !this.hasWaiting
   }
 
   get hasWaiting(): boolean {
@@ -90,19 +103,24 @@ export class RequestQueue<Request extends Sized> {
     return bytes < MAX_WAITING_BYTES && this.limit.waitingBytes + arrivedBytes < SHARED_WAITING_BYTES
   }
 
-  /**
-   * Records that a request has started.
-   *
-   * @param isCounted false if only its bytes count. That is used for `next`, which the limit on iterators bounds.
-   */
-  began(bytes: number, isCounted: boolean): void {
+  began({ bytes, countsIn }: Running): void {
     this.#runningBytes += bytes
-    if (isCounted) this.#running++
+    if (countsIn === 'none') return
+    this.#running++
+    this.limit.begin()
   }
 
-  ended(bytes: number, isCounted: boolean): void {
-    this.#runningBytes -= bytes
-    if (isCounted) this.#running--
+  /** Gives up the request's place in the limit that all clients share, if it has one. */
+  leaveSharedLimit(request: Running): void {
+    if (request.countsIn !== 'client-and-node') return
+    request.countsIn = 'client'
+    this.limit.end()
+  }
+
+  ended(request: Running): void {
+    this.#runningBytes -= request.bytes
+    if (request.countsIn !== 'none') this.#running--
+    this.leaveSharedLimit(request)
   }
 
   has(id: number): boolean {

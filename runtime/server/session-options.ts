@@ -1,4 +1,4 @@
-/** What the session of a client gets from its node, and what the parts of a session share. */
+/** What the session of a client gets from its node. */
 import type { CallOptions } from '../../core/api/types.ts'
 import type { Clock } from '../../engine/ports.ts'
 import type { ReadBudget } from '../../engine/calls/read-budget.ts'
@@ -6,10 +6,7 @@ import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
 import type { Tracer } from '../../core/tracing.ts'
 import type { NodeCluster, NodeHello, NodeProgress } from '../protocol/messages.ts'
 import type { Candidacy, NodeProfile } from '../protocol/standby.ts'
-import type { ClientCalls, InFlight } from './client-calls.ts'
-import type { ClientOutput } from './client-output.ts'
 import type { IteratorLimit } from './iterator-limit.ts'
-import type { Iterators } from './iterators.ts'
 import type { EndpointNode } from './methods.ts'
 import type { RequestLimit } from './request-limit.ts'
 
@@ -46,15 +43,4 @@ export interface ClientSessionOptions {
   readonly restartCause: () => Error | undefined
   /** Called once, when the session has ended; with a reason if the client has caused it. */
   readonly ended: (reason: string | undefined) => void
-}
-
-export interface SessionParts {
-  readonly options: ClientSessionOptions
-  readonly output: ClientOutput
-  readonly iterators: Iterators
-  readonly calls: ClientCalls
-  /** Called once for each request, when its answer or failure has been sent or dropped. */
-  readonly onAnswered: (request: InFlight) => void
-  /** Ends the session, and logs the error as the reason. */
-  readonly endWithError: (error: unknown) => void
 }
