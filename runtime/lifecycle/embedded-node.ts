@@ -108,7 +108,7 @@ export interface Concord extends Store, AsyncDisposable {
 }
 
 /** The components of a node, which open.ts has built. */
-export interface NodeParts extends Omit<ShutdownParts, 'calls' | 'onStopping' | 'onStopped'> {
+export interface NodeParts extends Omit<ShutdownParts, 'calls' | 'offerRestart' | 'onStopped'> {
   readonly id: string
   readonly rules: CallRules
   readonly reads: ReadBudget
@@ -211,7 +211,7 @@ export class OpenNode extends Kv implements Concord {
     const shutdown = new Shutdown({
       ...parts,
       calls,
-      onStopping: (ending) => this.#offerRestart(ending),
+      offerRestart: (ending) => this.#offerRestart(ending),
       onStopped: (ending) => listeners.emit('stopped', ending),
     })
     const storeParts = calls.storeParts(shutdown)

@@ -79,15 +79,10 @@ async function recordFailure({ identity }: NodeStorage, failure: Failure | undef
 async function withStepTimeout(clock: Clock, work: (stepDone: () => void) => Promise<void>): Promise<void> {
   const timeout = Promise.withResolvers<never>()
   let timer: Timer
+  const giveUp = (): void => timeout.reject(new ConcordError('STORAGE_FAILED', DISK_HANGS))
   const restartTimer = (): void => {
     clock.cancel(timer)
-    timer = clock.after(
-      STEP_TIMEOUT_MS,
-      () => timeout.reject(new ConcordError('STORAGE_FAILED', DISK_HANGS)),
-      {
-        keepAlive: true,
-      },
-    )
+    timer = clock.after(STEP_TIMEOUT_MS, giveUp, { keepAlive: true })
   }
   restartTimer()
   await Promise.race([work(restartTimer), timeout.promise]).finally(() => clock.cancel(timer))

@@ -1,11 +1,16 @@
 /**
  * Ends a node exactly once, whether the application closes it, it fails, or both happen at the same time.
  *
- * `close` first does what needs a working node, and then calls `stop`. A failure goes straight to `stop`, which refuses
- * new calls and runs the steps in stop-sequence.ts.
+ * There are two ways in, and each runs only once:
  *
- * Both abort signals before they return, and a listener of such a signal may call `close`. So both can be entered again
- * while their first call is still on the stack.
+ * - `close` does what needs a working node, and then calls `stop`. Its progress is in `Closing`.
+ * - `stop` refuses new calls, and runs the steps in stop-sequence.ts. Its progress is in `Stage`, which only moves
+ *   forward: `running`, `notifying`, `stopping`.
+ *
+ * The two are separate, because a failure calls `stop` directly, at any moment before or during a `close`. The first
+ * call of `stop` decides how the node has ended.
+ *
+ * Both abort signals, and an application's listener of such a signal may call `close` at once.
  */
 import type { Closed } from '../../core/api/status.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -16,6 +21,7 @@ import type { Sessions } from '../server/sessions.ts'
 import type { Endpoint } from '../server/socket-server.ts'
 import { Departure } from './managed/departure.ts'
 import type { Clients } from './release.ts'
+import { StopBudget } from './stop-budget.ts'
 import { type StopParts, StopSequence } from './stop-sequence.ts'
 
 export type ShutdownParts = Omit<StopParts, 'clients' | 'logError'>
@@ -27,6 +33,17 @@ type Stage =
   /** New calls are refused. The node stays in this stage after `finished` has resolved. */
   | { readonly name: 'stopping'; readonly sequence: StopSequence; readonly finished: Promise<void> }
 
+/** What the calls of `close` have in common. */
+interface Closing {
+  readonly beganAtMs: number
+  /** From the first call that has passed any. */
+  handleMethods?: MethodRunner | undefined
+  /** Several processes share the node, and a standby process will run it next. Known once the cleanups have run. */
+  hasSuccessor?: boolean
+  /** What every call returns. */
+  finished?: Promise<void>
+}
+
 export class Shutdown {
   /** Hands the node's vote to another member, if a plugin such as `autopilot` manages the members. */
   readonly departure: Departure
@@ -34,13 +51,8 @@ export class Shutdown {
   readonly #clients: Clients = {}
   readonly #closed = Promise.withResolvers<Closed>()
   #stage: Stage = { name: 'running' }
-  /** What the first call of `close` has returned. */
-  #closing: Promise<void> | undefined
-  /** When `close` or `stop` was first called. */
-  #beganAtMs: number | undefined
-  #handleMethods: MethodRunner | undefined
-  /** Several processes share the node, and `close` has found a standby process that will run it next. */
-  #hasSuccessor = false
+  /** Undefined until `close` is called. */
+  #closing: Closing | undefined
 
   constructor(parts: ShutdownParts) {
     const logError = (error: unknown): void => parts.nodeLog.log.error({ err: error }, 'while stopping')
@@ -88,24 +100,25 @@ export class Shutdown {
    *   These are closed together with the node's own methods.
    */
   close(handleMethods?: MethodRunner): Promise<void> {
-    this.#handleMethods ??= handleMethods
-    if (this.#closing !== undefined) return this.#closing
-    this.#beganAtMs ??= this.#parts.clock.monotonicMs()
+    this.#closing ??= { beganAtMs: this.#parts.clock.monotonicMs() }
+    const closing = this.#closing
+    closing.handleMethods ??= handleMethods
+    if (closing.finished !== undefined) return closing.finished
     const cleanups = [handleMethods?.close(), this.#parts.methods.close()].filter(
       (cleanup) => cleanup !== undefined,
     )
-    // Closing the methods has aborted their signals. If a listener has called `close`, `#closing` is set already.
-    this.#closing ??= this.#leaveAndStop(cleanups)
-    return this.#closing
+    // Closing the methods has aborted their signals. If a listener has called `close`, `finished` is set already.
+    closing.finished ??= this.#leaveAndStop(closing, cleanups)
+    return closing.finished
   }
 
   /** Awaits a step only if it has work to do. An idle node thus refuses new calls as soon as `close` returns. */
-  async #leaveAndStop(cleanups: readonly Promise<void>[]): Promise<void> {
+  async #leaveAndStop(closing: Closing, cleanups: readonly Promise<void>[]): Promise<void> {
     if (cleanups.length > 0) await Promise.all(cleanups)
 
     // A node that another process takes over stays in its cluster.
-    this.#hasSuccessor = this.#clients.sessions?.hasSuccessor === true
-    const voteHandover = this.#hasSuccessor ? undefined : this.departure.beforeClose()
+    closing.hasSuccessor = this.#clients.sessions?.hasSuccessor === true
+    const voteHandover = closing.hasSuccessor ? undefined : this.departure.beforeClose()
     const keptVote = voteHandover === undefined ? undefined : await voteHandover
 
     // Tell the standbys that the node closes, and let their writes finish before `stop` refuses new calls. A plugin's
@@ -119,21 +132,18 @@ export class Shutdown {
   /** Stops the node. Never rejects. A later call only waits, so a `close` cannot turn a failure into a normal end. */
   stop(ending: Closed): Promise<void> {
     if (this.#stage.name !== 'running') return this.closed.then(() => undefined)
-    this.#beganAtMs ??= this.#parts.clock.monotonicMs()
-    const sequence = new StopSequence(this.#parts, ending, {
-      beganAtMs: this.#beganAtMs,
-      budgetMs: this.#timeLeftAfterCleanupsMs(),
-      hasSuccessor: () => this.#hasSuccessor,
-    })
+    const hasSuccessor = (): boolean => this.#closing?.hasSuccessor === true
+    const sequence = new StopSequence(this.#parts, ending, this.#remainingBudget(), hasSuccessor)
     this.#stage = { name: 'notifying', sequence }
     const finished = sequence.run().then(this.#closed.resolve)
     this.#stage = { name: 'stopping', sequence, finished }
     return finished
   }
 
-  #timeLeftAfterCleanupsMs(): number {
-    const { methods } = this.#parts
-    if (this.#handleMethods === undefined) return methods.shutdownLeftMs
-    return Math.min(methods.shutdownLeftMs, this.#handleMethods.shutdownLeftMs)
+  /** Returns what the cleanups of `close` have left of the option `shutdownMs`. */
+  #remainingBudget(): StopBudget {
+    const { clock, methods } = this.#parts
+    const { beganAtMs = clock.monotonicMs(), handleMethods = methods } = this.#closing ?? {}
+    return new StopBudget(clock, beganAtMs, Math.min(methods.shutdownLeftMs, handleMethods.shutdownLeftMs))
   }
 }

@@ -3,13 +3,14 @@
  *
  * 1. Tell everyone that the node stops, and end the streams of the application and of clients.
  * 2. "Drain" the plugins and the log, that is, let them finish their work in progress. A clean stop first waits for the
- *    calls in progress, and afterwards saves the state. A failed node does neither.
- * 3. Close the plugins, and then the connections and the storage (release.ts).
+ *    calls in progress.
+ * 3. Save the state, unless the node has failed.
+ * 4. Close the plugins, and then the connections and the storage (release.ts).
  */
 import type { Closed } from '../../core/api/status.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
 import { stoppedError } from '../../engine/node/state-errors.ts'
-import { type MethodRunner, timeLeft } from '../../engine/plugin-host/client-methods.ts'
+import type { MethodRunner } from '../../engine/plugin-host/client-methods.ts'
 import type { PluginHost } from '../../engine/plugin-host/host.ts'
 import type { Failure } from '../../engine/ports.ts'
 import type { ResolvedConfig } from '../config/index.ts'
@@ -17,20 +18,7 @@ import { detachError } from './kept-error.ts'
 import type { AutopilotParts } from './managed/autopilot-parts.ts'
 import type { NodeLog } from './node-log.ts'
 import { type Resources, releaseResources } from './release.ts'
-
-/** The share of the remaining time in which another member may take over the leadership. */
-const YIELD_SHARE = 1 / 2
-/**
- * The share of the remaining time after which the closing snapshot is given up, unless its last fsyncs have begun.
- * Calls may be waiting for the process that runs the node next, so the snapshot must not hold them up for long.
- */
-const SNAPSHOT_SHARE = 1 / 4
-/**
- * The share of the budget that remains however long the calls in progress take. `timeLeft` caps it at 2 s. A larger
- * reserve could overrun `shutdownMs` by too much, because the budget may itself be the 2 s that the node grants after a
- * slow cleanup has used up `shutdownMs`.
- */
-const RESERVE_SHARE = 1 / 4
+import type { StopBudget } from './stop-budget.ts'
 
 const CLOSED_WHILE_READ =
   'the node was closed while this loop was reading from it. End the loop before close(), or catch this error'
@@ -41,32 +29,26 @@ export interface StopParts extends Resources {
   readonly methods: MethodRunner
   readonly nodeLog: NodeLog
   readonly autopilot?: AutopilotParts | undefined
-  /** Called when the node begins to stop. Returns true if the failure has been reported because a new node follows. */
-  readonly onStopping: (ending: Closed) => boolean
+  /** Offers the stopping node to the code that restarts nodes. Returns true if that code takes the failure over. */
+  readonly offerRestart: (ending: Closed) => boolean
   readonly onStopped: (ending: Closed) => void
-}
-
-interface Circumstances {
-  /** When the node began to close. */
-  readonly beganAtMs: number
-  /** What the cleanups of `close` have left of the option `shutdownMs`. */
-  readonly budgetMs: number
-  /** Whether another process will run the node next. */
-  readonly hasSuccessor: () => boolean
 }
 
 export class StopSequence {
   readonly ending: Closed
   readonly #parts: StopParts
-  readonly #circumstances: Circumstances
+  readonly #budget: StopBudget
+  /** Whether another process will run the node next. */
+  readonly #hasSuccessor: () => boolean
   #failure: Failure | undefined
   /** Why the cluster's last voter could not save the state. */
   #unsaved: Error | undefined
 
-  constructor(parts: StopParts, ending: Closed, circumstances: Circumstances) {
+  constructor(parts: StopParts, ending: Closed, budget: StopBudget, hasSuccessor: () => boolean) {
     this.#parts = parts
     this.ending = ending
-    this.#circumstances = circumstances
+    this.#budget = budget
+    this.#hasSuccessor = hasSuccessor
   }
 
   get failure(): Failure | undefined {
@@ -75,86 +57,71 @@ export class StopSequence {
 
   /** Runs all steps, and resolves with the value for `db.closed`. Errors are logged. */
   async run(): Promise<Closed> {
-    const { error } = this.ending
     try {
-      if (error === undefined) await this.#stopCleanly()
-      else await this.#stopAfterFailure(error)
+      await this.#runSteps()
     } catch (stepError) {
       this.#parts.logError(stepError)
     }
     // The next node and the application keep these errors. Detach them, so that they do not keep this node in memory.
-    detachError(error)
+    detachError(this.ending.error)
     detachError(this.#unsaved)
     return this.#result()
   }
 
-  async #stopCleanly(): Promise<void> {
-    const { autopilot, calls, clients, clock, host, logError, methods, replicatedLog } = this.#parts
-    const { beganAtMs, budgetMs } = this.#circumstances
-    methods.abort()
-    this.#parts.onStopping(this.ending)
-    void clients.sessions?.dismissStandbys()
-    // Plugins keep their own streams until they have drained.
-    calls.operations.close(new ConcordError('STOPPED', CLOSED_WHILE_READ), 'others')
+  async #runSteps(): Promise<void> {
+    const { autopilot, calls, clock, host, logError, methods, nodeLog, replicatedLog } = this.#parts
+    const { error } = this.ending
+    const isClean = error === undefined
+    const budget = this.#budget
+
+    // 1. Tell everyone. Plugins keep their own streams until they have drained.
+    methods.abort(error)
+    if (isClean) this.#announceClose()
+    else this.#announceFailure(error)
+    const stopped = stoppedError(error)
+    calls.operations.close(isClean ? new ConcordError('STOPPED', CLOSED_WHILE_READ) : stopped, 'others')
     autopilot?.stop()
 
-    // Finish the calls in progress before the plugins drain, because an operation's further steps need the plugins.
-    const callsInProgress = calls.unfinished.finish(clock, budgetMs)
-    const remainingMs = callsInProgress === undefined ? budgetMs : await this.#timeLeftAfter(callsInProgress)
+    // 2. Drain. The calls in progress come first, because an operation's further steps need the plugins.
+    const callsInProgress = isClean ? calls.unfinished.finish(clock, budget.leftMs) : undefined
+    if (callsInProgress !== undefined) await budget.spendOn(callsInProgress)
     await host.drain().catch(logError)
-    await replicatedLog.yieldLeadership(remainingMs * YIELD_SHARE).catch(logError)
-    const snapshotDeadlineMs = clock.monotonicMs() + remainingMs * SNAPSHOT_SHARE
-    await replicatedLog.drain(remainingMs).catch(logError)
+    await replicatedLog.yieldLeadership(budget.yieldMs).catch(logError)
+    const snapshotDeadlineMs = clock.monotonicMs() + budget.snapshotMs
+    await replicatedLog.drain(budget.leftMs).catch(logError)
 
-    if (this.#mayBeLastVoter()) this.#unsaved = await autopilot?.saveLast(clock.monotonicMs() - beganAtMs)
-    if (this.#mayOpenAgain()) {
+    // 3. Save the state.
+    if (isClean && this.#mayBeLastVoter()) this.#unsaved = await autopilot?.saveLast(budget.elapsedMs)
+    if (isClean && this.#mayOpenAgain()) {
       await replicatedLog.snapshotBeforeClose(snapshotDeadlineMs - clock.monotonicMs())
       // If the snapshot has failed, only log that. The log is complete without it, so the stop still counts as clean.
       if (replicatedLog.stopCause !== undefined) logError(replicatedLog.stopCause)
     }
-    await this.#closeComponents(stoppedError(undefined))
-  }
 
-  async #stopAfterFailure(error: Error): Promise<void> {
-    const { autopilot, calls, clients, clock, host, logError, methods, nodeLog, replicatedLog } = this.#parts
-    const { budgetMs } = this.#circumstances
-    methods.abort(error)
-    const code = ConcordError.is(error) ? error.code : error.name
-    this.#failure = { code, message: messageOf(error), at: clock.wallMs() }
-    const willRestart = this.#parts.onStopping(this.ending)
-    // Announce the restart before dismissing the standbys, because a dismissed standby leaves its connection.
-    if (willRestart) clients.sessions?.announceRestart(error)
-    void clients.sessions?.dismissStandbys()
-    if (!willRestart) nodeLog.log.fatal({ err: error }, 'the node has failed and stops')
-    const errorForCalls = stoppedError(error)
-    calls.operations.close(errorForCalls, 'others')
-    autopilot?.stop()
-
-    await host.drain().catch(logError)
-    await replicatedLog.yieldLeadership(budgetMs * YIELD_SHARE).catch(logError)
-    await replicatedLog.drain(budgetMs).catch(logError)
-    await this.#closeComponents(errorForCalls)
-  }
-
-  async #closeComponents(errorForCalls: ConcordError): Promise<void> {
-    const { calls, host, logError, nodeLog } = this.#parts
-    calls.operations.close(errorForCalls, 'all')
+    // 4. Close everything.
+    calls.operations.close(stopped, 'all')
     host.hooks.stopped.call(this.#result())
     await host.close().catch(logError)
-    await releaseResources(this.#parts, this.ending.error, this.#failure).catch(logError)
+    await releaseResources(this.#parts, error, this.#failure).catch(logError)
     this.#parts.onStopped(this.#result())
     await nodeLog.flush()
   }
 
-  /** Waits for `work`, and resolves with the ms that it has left of the budget. */
-  async #timeLeftAfter(work: Promise<unknown>): Promise<number> {
-    const { clock } = this.#parts
-    const { budgetMs } = this.#circumstances
-    const startedMs = clock.monotonicMs()
-    await work
-    const spentMs = Math.floor(clock.monotonicMs() - startedMs)
-    const reserveMs = timeLeft(Math.floor(budgetMs * RESERVE_SHARE), budgetMs)
-    return Math.max(budgetMs - spentMs, reserveMs)
+  #announceClose(): void {
+    // No restart follows a close, but the code that restarts nodes must learn that this one ends.
+    this.#parts.offerRestart(this.ending)
+    void this.#parts.clients.sessions?.dismissStandbys()
+  }
+
+  #announceFailure(error: Error): void {
+    const { clients, clock, nodeLog } = this.#parts
+    const code = ConcordError.is(error) ? error.code : error.name
+    this.#failure = { code, message: messageOf(error), at: clock.wallMs() }
+    const willRestart = this.#parts.offerRestart(this.ending)
+    // Announce the restart before dismissing the standbys, because a dismissed standby leaves its connection.
+    if (willRestart) clients.sessions?.announceRestart(error)
+    void clients.sessions?.dismissStandbys()
+    if (!willRestart) nodeLog.log.fatal({ err: error }, 'the node has failed and stops')
   }
 
   /**
@@ -162,7 +129,7 @@ export class StopSequence {
    * be the last voter, which saves the state outside the cluster before it ends.
    */
   #mayBeLastVoter(): boolean {
-    return !this.#circumstances.hasSuccessor() && this.#parts.replicatedLog.status().role === 'leader'
+    return !this.#hasSuccessor() && this.#parts.replicatedLog.status().role === 'leader'
   }
 
   /** Whether a node may start from this data again. False if the data is in memory, or the node leaves its cluster. */
