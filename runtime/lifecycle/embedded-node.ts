@@ -7,32 +7,27 @@
  * `ready`, events, the services of plugins, and `close`. What Concord's own code needs beyond that is in `NodeControl`,
  * which a symbol hides from applications.
  */
-import type { Socket } from 'node:net'
 import { type CallRules, OPTIONS, checkCall } from '../../engine/calls/call-options.ts'
 import { Listeners } from '../../engine/helpers/listeners.ts'
 import { describe } from '../../core/base/arguments.ts'
 import { type ResolvedConfig, postgresIn } from '../config/index.ts'
 import { restartReasonOf } from '../config/storage.ts'
-import type { OrderWarnings } from '../../engine/plugin-host/operations/order-warnings.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { NodeEvents } from '../../core/api/hook-events.ts'
 import { Kv } from '../../engine/calls/kv.ts'
 import type { ReadBudget } from '../../engine/calls/read-budget.ts'
 import type { FirstState } from './managed/first-state.ts'
-import { NodeCalls } from './node-calls.ts'
+import { NodeCalls, storePartsOf } from './node-calls.ts'
+import { NodeControl } from './node-control.ts'
 import type { NodeRun } from './node-run.ts'
 import { Shutdown, type ShutdownParts } from './shutdown.ts'
-import type { MethodRunner } from '../../engine/plugin-host/client-methods.ts'
 import type { PluginHost } from '../../engine/plugin-host/host.ts'
-import type { DeclaredMetric, Log, Plugin, PluginName, ServiceOf } from '../../engine/plugin.ts'
+import type { Log, Plugin, PluginName, ServiceOf } from '../../engine/plugin.ts'
 import type { LocalReads, Store } from '../../engine/api/store.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
 import type { CallOptions } from '../../core/api/types.ts'
 import type { Closed } from '../../core/api/status.ts'
-import type { EndpointNode } from '../server/methods.ts'
-import type { Endpoint } from '../server/socket-server.ts'
-import type { Sessions } from '../server/sessions.ts'
-import { CONTROL, CONTEXT } from '../../engine/calls/internal.ts'
+import { CONTROL } from '../../engine/calls/internal.ts'
 
 /** The events of `db.on`. */
 export interface ConcordEvents extends Omit<NodeEvents, 'started'> {
@@ -137,75 +132,16 @@ export function checkListener(event: keyof ConcordEvents, fn: unknown): void {
 export const nodeListeners = <Events>(log: Log): Listeners<Events> =>
   new Listeners((err, event) => log.error({ err, event }, 'a listener of db.on failed'))
 
-/** What the code that opens, shares or tests a node uses, and applications do not see. */
-export interface NodeControl {
-  /** The store for plugins. It still takes calls while the node closes, so that plugins can finish their work. */
-  readonly forPlugins: Kv
-  /**
-   * The store for plugins that make calls on behalf of the application, with only its permissions. In the application's
-   * own store, a write waits for the earlier calls of plugins' operations, so that it cannot overtake their writes. This
-   * store keeps no such order, because it serves many unrelated callers.
-   */
-  readonly asApplication: Kv
-  readonly orderWarnings: OrderWarnings
-  /** The store for clients in other processes. */
-  readonly forClients: EndpointNode
-  /**
-   * The error with which clients are refused because the config omits `auth`. It goes by the state that this node has
-   * applied so far, and is undefined if that state gives no reason to refuse them.
-   */
-  readonly refusalOfClients: ConcordError | undefined
-  /** The number of calls in progress. See `NodeFigures.calls.underWay` for which calls count. */
-  readonly callsUnderWay: number
-  /** The metrics of plugins. `testCluster` reads them here, because its nodes record them without an exporter. */
-  readonly pluginMetrics: readonly DeclaredMetric[]
-  /** The revision of the store, as applied on this node. */
-  readonly appliedRevision: number
-  /**
-   * The revision after which a stream begins that is called now. Undefined while a restarted node replays its log,
-   * because a stream from `appliedRevision` would then deliver old changes as new ones.
-   */
-  readonly streamRevision: number | undefined
-  /** The socket at which other processes reach this node. */
-  readonly socketPath: string | undefined
-  readonly clusterId: string
-  /** The defaults and rules by which the options of calls are checked. */
-  readonly rules: CallRules
-  readonly telemetry: Telemetry
-  /** Whether the operation of a plugin is a stream that can continue after a revision. */
-  isResumable(operation: string): boolean
-  /**
-   * Like `close`, but for a handle. Plugins add methods such as `db.lock` to a store, and a handle runs these in a
-   * `MethodRunner` of its own, which outlives each node. That runner is closed together with the node's.
-   */
-  closeWith(methods: MethodRunner | undefined): Promise<void>
-  /** Adds the sessions of clients, which close with the node. */
-  attach(sessions: Sessions): void
-  /** Adds the socket for other processes. It closes with the node, before the data directory is released. */
-  attachSocket(endpoint: Endpoint | undefined): void
-  /**
-   * Serves the application over this socket, if the node runs on a worker thread. Hooks see the calls on the socket as
-   * the application's, not as a client's.
-   */
-  acceptApplication(socket: Socket): void
-  /** Tells the open iterators that a restore, or a snapshot from the leader, has replaced the state. */
-  stateReplaced(): void
-  emitLeader(event: ConcordEvents['leader']): void
-  emitStall(event: ConcordEvents['stall']): void
-  /** Stops the node for this reason. Never rejects, and may be called again. */
-  stop(ending: Closed): Promise<void>
-}
-
 export class OpenNode extends Kv implements Concord {
   readonly closed: Promise<Closed>
   readonly #parts: NodeParts
-  readonly #calls: NodeCalls
   readonly #shutdown: Shutdown
   readonly #listeners: Listeners<ConcordEvents>
   readonly #control: NodeControl
 
   constructor(parts: NodeParts) {
     const { config, host, replicatedLog, firstState } = parts
+    // Each component uses only those above it: the path of calls, the shutdown that ends them, and then the stores.
     const listeners = nodeListeners<ConcordEvents>(parts.nodeLog.log)
     const calls = new NodeCalls(parts)
     const shutdown = new Shutdown({
@@ -214,17 +150,14 @@ export class OpenNode extends Kv implements Concord {
       offerRestart: (ending) => this.#offerRestart(ending),
       onStopped: (ending) => listeners.emit('stopped', ending),
     })
-    const storeParts = calls.storeParts(shutdown)
+    const storeParts = storePartsOf(parts, calls, shutdown)
     super(storeParts.application, calls.order)
     this.closed = shutdown.closed
     this.#parts = parts
-    this.#calls = calls
     this.#shutdown = shutdown
     this.#listeners = listeners
-    this.#control = this.#createControl({
-      forPlugins: new Kv(storeParts.plugins),
-      forClients: withVerbs(new Kv(storeParts.clients, calls.order.another()), host),
-    })
+    this.#control = new NodeControl({ ...parts, calls, shutdown, listeners }, this, storeParts)
+    // The log exists before the node, and is started after it. So it cannot become ready before this line.
     replicatedLog.readiness.owner = {
       awaitedState: () => firstState?.waitsFor ?? awaitedToken(config, host),
       onFirstReady: () => {
@@ -273,57 +206,6 @@ export class OpenNode extends Kv implements Concord {
     return this.#control
   }
 
-  #createControl(stores: Pick<NodeControl, 'forPlugins' | 'forClients'>): NodeControl {
-    const { host, rules, telemetry, replicatedLog, storage } = this.#parts
-    const calls = this.#calls
-    const shutdown = this.#shutdown
-    return {
-      ...stores,
-      asApplication: new Kv(this[CONTEXT].forAnotherCaller(false)),
-      orderWarnings: calls.orderWarnings,
-      rules,
-      telemetry,
-      get refusalOfClients() {
-        return calls.tokenGuard.refusal()
-      },
-      get callsUnderWay() {
-        return calls.events.underWay
-      },
-      get pluginMetrics() {
-        return host.metrics.all
-      },
-      get appliedRevision() {
-        return replicatedLog.machine.revision
-      },
-      get streamRevision() {
-        return replicatedLog.replay?.isOver === false ? undefined : this.appliedRevision
-      },
-      get socketPath() {
-        return shutdown.clients.endpoint?.path
-      },
-      get clusterId() {
-        return storage.identity.clusterId
-      },
-      isResumable: (name) => host.operations.get(name)?.operation.resumable === true,
-      closeWith: (methods) => shutdown.close(methods),
-      attach: (sessions) => shutdown.attach(sessions),
-      attachSocket: (endpoint) => shutdown.attachSocket(endpoint),
-      acceptApplication: (socket) => {
-        shutdown.clients.sessions!.accept(socket, true, withVerbs(this.with({}), host))
-      },
-      stateReplaced: () => calls.readers.replaced(),
-      emitLeader: (event) => {
-        host.hooks.leader.call(event)
-        this.#listeners.emit('leader', event)
-      },
-      emitStall: (event) => {
-        host.hooks.stall.call(event)
-        this.#listeners.emit('stall', event)
-      },
-      stop: (ending) => shutdown.stop(ending),
-    }
-  }
-
   /** Tells the code that restarts nodes that this one stops. Returns true if a new node follows. */
   #offerRestart(ending: Closed): boolean {
     const { config, run } = this.#parts
@@ -360,13 +242,3 @@ function awaitedToken({ tokenPlugin, plugins }: ResolvedConfig, host: PluginHost
     ? `the first token, from plugins.${tokenPlugin}.bootstrapToken`
     : undefined
 }
-
-/**
- * Adds the methods that list and run the plugins' commands of the command line ("verbs"). It modifies `store`, so pass
- * a store that only sessions use.
- */
-const withVerbs = (store: Kv, host: PluginHost): EndpointNode =>
-  Object.assign<Kv, Omit<EndpointNode, keyof Kv>>(store, {
-    runCommand: (name, call) => host.runCommand(name, call),
-    describeVerbs: () => host.describeVerbs(),
-  })

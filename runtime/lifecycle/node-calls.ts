@@ -1,8 +1,17 @@
 /**
  * Builds the components through which a call passes on its way to the replicated log. A node has a store (`Kv`) for
- * each kind of caller, and the stores share these components. All three refuse new calls if the `TokenGuard`
- * says so. Once the node stops, the stores of the application and of clients refuse them too. The store of plugins goes
- * on, so that plugins can finish their work.
+ * each kind of caller, and the stores share these components.
+ *
+ * A store asks at several points whether it must refuse a call:
+ *
+ * | field of `KvParts`   | asked                                | refuses if                                          |
+ * | -------------------- | ------------------------------------ | --------------------------------------------------- |
+ * | `refusal`            | when a call begins                   | the node stops (*), or the `TokenGuard` objects     |
+ * | `stepRefusal`        | for a further step of an operation   | the `TokenGuard` objects                            |
+ * | `localRefusal`       | for a read through `db.local`        | a new cluster has yet to restore its backup         |
+ * | `log`, `admission`   | once the node has caught up          | the `TokenGuard` objects to the newer state         |
+ *
+ * (*) Not in the store of plugins, which goes on so that they can finish their work.
  */
 import { type Machine, createBudget, find, openAt } from '../../core/machine/index.ts'
 import { AccessMonitor } from '../../engine/calls/access-monitor.ts'
@@ -35,15 +44,13 @@ export class NodeCalls {
   readonly readers: OpenReaders
   /** Keeps the application's writes in the order of its calls. */
   readonly order: CallOrder
-  readonly #parts: NodeParts
-  /** What the three stores have in common, apart from the calls that need the `Shutdown`. */
-  readonly #shared: Omit<KvParts, 'rules' | 'refusal' | 'status' | 'leave'>
+  /** What the three stores have in common, apart from what `storePartsOf` adds. */
+  readonly shared: Omit<KvParts, 'rules' | 'refusal' | 'status' | 'leave'>
 
   constructor(parts: NodeParts) {
     const { config, clock, host, nodeLog, replicatedLog, firstState } = parts
     const { queueBytes, iteratorBytes } = config.limits
     const machine = (): Machine => replicatedLog.machine
-    this.#parts = parts
     this.tokenGuard = new TokenGuard(parts)
     this.events = new CallEvents(parts.telemetry, parts.rules.nowMs)
     this.orderWarnings = new OrderWarnings(nodeLog.log)
@@ -57,7 +64,7 @@ export class NodeCalls {
     const iterators = createBudget(iteratorBytes)
     this.order = callOrderOf(parts, writeState)
     this.readers = new OpenReaders(clock, iterators, machine, memoryLimits(config, memoryOfProcess()))
-    this.#shared = {
+    this.shared = {
       log: this.catchUpLog ?? replicatedLog,
       clock,
       admission,
@@ -78,28 +85,33 @@ export class NodeCalls {
   /** Ends the iterators and streams that are still open. */
   closeReaders(): void {
     this.readers.close()
-    this.#shared.monitor.close()
+    this.shared.monitor.close()
   }
+}
 
-  /** Returns the parts for each of the three stores. */
-  storeParts(shutdown: Shutdown): Record<'application' | 'clients' | 'plugins', KvParts> {
-    const { rules, replicatedLog } = this.#parts
-    const { tokenGuard, unfinished } = this
-    const shared: Omit<KvParts, 'rules' | 'refusal'> = {
-      ...this.#shared,
-      status: (reader) => statusOf({ ...this.#parts, tokenGuard, failure: shutdown.failure }, reader),
-      leave: async (call) => {
-        const catchingUp = replicatedLog.autopilot && this.#shared.admission.gate?.tryToCatchUp(call)
-        if (catchingUp !== undefined) await catchingUp
-        return shutdown.departure.leave(call)
-      },
-    }
-    const refusal = (): Error | undefined => shutdown.refusal ?? tokenGuard.refusal()
-    return {
-      application: { ...shared, rules, unfinished, refusal },
-      clients: { ...shared, rules: { ...rules, caller: 'client' }, unfinished, refusal },
-      plugins: { ...shared, rules: { ...rules, caller: 'plugin' }, refusal: tokenGuard.refusal },
-    }
+export type StoreParts = Record<'application' | 'clients' | 'plugins', KvParts>
+
+/** Returns the parts for each of the three stores. */
+export function storePartsOf(
+  parts: NodeParts,
+  { shared, tokenGuard, unfinished }: NodeCalls,
+  shutdown: Pick<Shutdown, 'refusal' | 'failure' | 'departure'>,
+): StoreParts {
+  const { rules, replicatedLog } = parts
+  const common: Omit<KvParts, 'rules' | 'refusal'> = {
+    ...shared,
+    status: (reader) => statusOf({ ...parts, tokenGuard, failure: shutdown.failure }, reader),
+    leave: async (call) => {
+      const catchingUp = replicatedLog.autopilot && shared.admission.gate?.tryToCatchUp(call)
+      if (catchingUp !== undefined) await catchingUp
+      return shutdown.departure.leave(call)
+    },
+  }
+  const refusal = (): Error | undefined => shutdown.refusal ?? tokenGuard.refusal()
+  return {
+    application: { ...common, rules, unfinished, refusal },
+    clients: { ...common, rules: { ...rules, caller: 'client' }, unfinished, refusal },
+    plugins: { ...common, rules: { ...rules, caller: 'plugin' }, refusal: tokenGuard.refusal },
   }
 }
 

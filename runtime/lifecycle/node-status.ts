@@ -13,7 +13,8 @@ import type { TokenGuard } from './token-guard.ts'
 const FULL = 'the volume of storage.dir is full: new writes are refused until there is space for the log'
 const OUT_OF_FILES = 'too many files are open (ulimit -n): new writes are refused until some are closed'
 
-interface StatusSources extends NodeParts {
+interface StatusSources extends Pick<NodeParts, 'id' | 'config' | 'host' | 'replicatedLog' | 'storage'> {
+  readonly firstState?: NodeParts['firstState']
   readonly tokenGuard: TokenGuard
   /** The failure that has stopped this node, if any. */
   readonly failure: Failure | undefined

@@ -171,7 +171,7 @@ class NodeBuilder {
 
     // 6. Open the local socket for those clients.
     const endpoint = await this.#openEndpoint(storage, sessions)
-    node[CONTROL].attachSocket(endpoint ?? (await this.#openTemporaryEndpoint(sessions)))
+    node[CONTROL].shutdown.attachSocket(endpoint ?? (await this.#openTemporaryEndpoint(sessions)))
     this.#watchForDeletedFiles(storage, endpoint)
     return node
   }
@@ -334,7 +334,7 @@ class NodeBuilder {
       succession,
     })
     this.#late.sessions = sessions
-    node[CONTROL].attach(sessions)
+    node[CONTROL].shutdown.attach(sessions)
     return sessions
   }
 

@@ -10,18 +10,20 @@ import { pluginSpace } from '../../core/machine/index.ts'
 import { postgresIn } from '../config/index.ts'
 import type { NodeParts } from './embedded-node.ts'
 
+type GuardParts = Pick<NodeParts, 'config' | 'nodeLog' | 'replicatedLog'>
+
 export class TokenGuard {
   /**
    * True if `refusal` can be trusted only after the node has caught up with the log, because another node may have
    * created the first token.
    */
   readonly needsCatchUp: boolean
-  readonly #parts: NodeParts
+  readonly #parts: GuardParts
   /** The name of the plugin that holds the tokens, if the config turns it neither on nor off. */
   readonly #omittedPlugin: string | undefined
   #hasLoggedRefusal = false
 
-  constructor(parts: NodeParts) {
+  constructor(parts: GuardParts) {
     const { config } = parts
     const { tokenPlugin, plugins } = config
     const isOmitted = tokenPlugin !== undefined && plugins[tokenPlugin] === undefined

@@ -159,7 +159,7 @@ export class Restarter {
         this.#policy.holdProcess()
         this.#cleanup = methods?.close()
         this.#enter({ name: 'ended', result: { reason: 'closed' } })
-      } else if (this.#state.name === 'running') void this.node[CONTROL].closeWith(methods)
+      } else if (this.#state.name === 'running') void this.node[CONTROL].shutdown.close(methods)
     }
     await Promise.all([this.closed, this.#cleanup])
   }

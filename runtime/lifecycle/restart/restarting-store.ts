@@ -38,7 +38,7 @@ import type { ReadHooks } from '../../../engine/calls/read-hooks-of.ts'
 import { type PluginMethod, StoreMethods } from '../../../engine/calls/store-methods.ts'
 import type { StreamInput } from '../../protocol/stream-position.ts'
 import { DeferredStore, relayedEntries } from '../../waiting-calls/deferred-store.ts'
-import type { NodeControl } from '../embedded-node.ts'
+import type { NodeControl } from '../node-control.ts'
 import { continuedStream } from './continued-stream.ts'
 import type { RestartingHandleState } from './handle-state.ts'
 

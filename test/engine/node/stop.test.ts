@@ -100,7 +100,7 @@ test('the directory closes even if other parts fail to', async () => {
     closed++
     throw new Error('cannot close')
   })
-  node[CONTROL].attachSocket({
+  node[CONTROL].shutdown.attachSocket({
     path: 'socket',
     close: () => Promise.reject(new Error('cannot remove the socket')),
   })
