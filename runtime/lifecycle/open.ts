@@ -11,7 +11,12 @@ import { type StartAct, checkAct } from './accept-loss.ts'
 import { idOf } from '../../engine/helpers/address.ts'
 import { type ResolvedConfig, filesIn, postgresIn } from '../config/index.ts'
 import { withPackages } from '../config/packages/unmet.ts'
-import { type Endpoint, type RepairableEndpoint, openEndpoint } from '../server/socket-server.ts'
+import {
+  type Endpoint,
+  type EndpointOptions,
+  type RepairableEndpoint,
+  openEndpoint,
+} from '../server/socket-server.ts'
 import type { Sessions } from '../server/sessions.ts'
 import { NodeChangeLog } from '../../engine/change-log/change-log.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -118,15 +123,23 @@ interface Prepared {
   readonly autopilot: AutopilotParts
   /** The connections to the other nodes. Undefined for a single node, and on PostgreSQL. */
   readonly peers: Peers | undefined
+  /** The history of changes to keys. Undefined if no plugin has asked for one. */
+  readonly changeLog: NodeChangeLog | undefined
   /** If several processes share the node, chooses which of them runs it next. */
   readonly succession: Succession
 }
+
+/** What both kinds of local socket need. */
+type Serving = Pick<EndpointOptions, 'sessions' | 'from' | 'log'>
 
 class NodeBuilder {
   readonly #system: OpenPorts
   readonly #act: StartAct
   readonly #base: BaseParts
-  /** Plugins are set up before most components exist, and find them here later. Only this class adds to it. */
+  /**
+   * Plugins are set up before most components exist, and find them here later. Only `open` and `#createNode` add to it.
+   * The steps themselves get what earlier steps have built as arguments.
+   */
   readonly #late: LateParts = {}
   /** Kept for `abandon`. */
   #peers: Peers | undefined
@@ -140,12 +153,19 @@ class NodeBuilder {
   }
 
   async open(): Promise<OpenNode> {
-    const { config, host, nodeLog } = this.#base
-    for (const warning of config.warnings) nodeLog.log.warn(warning)
+    const { config, clock, host, telemetry } = this.#base
+    const logger = this.#base.nodeLog.log
+    const late = this.#late
+    for (const warning of config.warnings) logger.warn(warning)
 
     // 1. Open the storage, which locks the data directory.
-    const storage = await this.#openStorage()
+    const storage = await this.#system.openStorage(config, this.#system)
+    late.storage = storage
+    if (storage.warning !== undefined) logger.warn(storage.warning)
+    if (storage.unsafe !== undefined) logger.warn(storage.unsafe)
+    checkClusterName(storage.identity, config)
     const autopilot = this.#createAutopilot(storage)
+    late.firstState = autopilot.firstState
 
     // 2. Set up the plugins. A plugin may write files from its setup on, so the directory must be locked first.
     await withPackages(config, () => host.setup())
@@ -155,28 +175,40 @@ class NodeBuilder {
     const peers = await this.#openPeers(storage, autopilot)
 
     // 4. Recover the state, and start the replicated log.
-    this.#late.changeLog = this.#createChangeLog(storage)
-    const prepared = { id, storage, autopilot, peers, succession: this.#createSuccession() }
+    const changeLog = this.#createChangeLog(storage)
+    late.changeLog = changeLog
+    const prepared = { id, storage, autopilot, peers, changeLog, succession: this.#createSuccession() }
     const opened = await openLog(this.#logParts(prepared))
-    const node = this.#createNode(prepared, opened.log)
+    const replicatedLog = opened.log
+    const node = this.#createNode(prepared, replicatedLog)
     await opened.listen?.()
-    this.#startLog(opened.log, node)
+    replicatedLog.start()
+    autopilot.firstState?.start()
+    void node.closed.then(this.#stopRenewals)
+    emitStatus(replicatedLog, clock, telemetry, node.closed)
     await this.#join(opened, node)
 
     // 5. Tell the plugins that the node runs, and prepare to serve clients in other processes.
-    this.#callStartedHook(opened.log)
-    const sessions = this.#createSessions(prepared, opened.log, node)
+    this.#callStartedHook(replicatedLog)
+    const sessions = this.#createSessions(prepared, replicatedLog, node)
+    late.sessions = sessions
+    node[CONTROL].shutdown.attach(sessions)
     await host.ready()
-    if (peers === undefined) await this.#untilReady(opened.log)
+    if (peers === undefined) await this.#untilReady(replicatedLog)
 
     // 6. Open the local socket for those clients.
-    const endpoint = await this.#openEndpoint(storage, sessions)
-    node[CONTROL].shutdown.attachSocket(endpoint ?? (await this.#openTemporaryEndpoint(sessions)))
+    const from = { config: config.file ?? null, mode: config.mode ?? null }
+    const serving = { sessions, from, log: logger }
+    const endpoint = await this.#openEndpoint(storage, serving)
+    node[CONTROL].shutdown.attachSocket(endpoint ?? (await this.#openTemporaryEndpoint(serving)))
     this.#watchForDeletedFiles(storage, endpoint)
     return node
   }
 
-  /** Closes all components after a failed start. */
+  /**
+   * Closes all components after a failed start. Once the node exists, it owns them, and closes them itself. Before that,
+   * they close in the order of a normal stop: the plugins first, and last the storage, which locks the data directory.
+   */
   async abandon(): Promise<void> {
     const { host, nodeLog } = this.#base
     this.#stopRenewals?.()
@@ -187,19 +219,9 @@ class NodeBuilder {
     await nodeLog.flush()
   }
 
-  async #openStorage(): Promise<NodeStorage> {
-    const { config, nodeLog } = this.#base
-    const storage = await this.#system.openStorage(config, this.#system)
-    this.#late.storage = storage
-    if (storage.warning !== undefined) nodeLog.log.warn(storage.warning)
-    if (storage.unsafe !== undefined) nodeLog.log.warn(storage.unsafe)
-    checkClusterName(storage.identity, config)
-    return storage
-  }
-
   #createAutopilot(storage: NodeStorage): AutopilotParts {
     const { config, clock, nodeLog, rules } = this.#base
-    const autopilot = autopilotPartsOf({
+    return autopilotPartsOf({
       config,
       clock,
       stepClock: this.#system.stepClock ?? clock,
@@ -209,8 +231,6 @@ class NodeBuilder {
       deleteFormerData: () => storage.deleteFormerData?.(),
       log: () => present(this.#late.log),
     })
-    this.#late.firstState = autopilot.firstState
-    return autopilot
   }
 
   async #openPeers(storage: NodeStorage, autopilot: AutopilotParts): Promise<Peers | undefined> {
@@ -241,7 +261,7 @@ class NodeBuilder {
     return successionOf({ config, clock, host, machine, handOver, isTakeover })
   }
 
-  #logParts({ id, storage, autopilot, peers, succession }: Prepared): LogParts {
+  #logParts({ id, storage, autopilot, peers, changeLog, succession }: Prepared): LogParts {
     const { config, clock, telemetry, nodeLog, host, description } = this.#base
     return {
       id,
@@ -255,7 +275,7 @@ class NodeBuilder {
       dataDir: description.dataDir,
       peers,
       createEndWatch: autopilot.createEndWatch,
-      changeLog: this.#late.changeLog,
+      changeLog,
       slices: host.slices,
       sliceSettings: host.sliceSettings,
       objectionOfStandbys: (slice) => succession.objectionTo(slice, this.#late.sessions?.standbys ?? []),
@@ -278,23 +298,17 @@ class NodeBuilder {
   }
 
   #createNode(prepared: Prepared, replicatedLog: StartableLog): OpenNode {
+    const { storage, autopilot } = prepared
     const { config } = this.#base
     const { run } = this.#system
-    const { firstState } = prepared.autopilot
+    const { firstState } = autopilot
     this.#late.log = replicatedLog
-    this.#late.logOfPlugins = prepared.autopilot.firstStateLogOf(replicatedLog)
+    this.#late.logOfPlugins = autopilot.firstStateLogOf(replicatedLog)
     const node = new OpenNode({ ...this.#base, ...prepared, firstState, replicatedLog, run })
     this.#late.node = node
     run?.created(node)
-    if (config.cluster !== undefined) recordClusterName(prepared.storage.identity, config.cluster.name, node)
+    if (config.cluster !== undefined) recordClusterName(storage.identity, config.cluster.name, node)
     return node
-  }
-
-  #startLog(log: StartableLog, node: OpenNode): void {
-    log.start()
-    this.#late.firstState?.start()
-    void node.closed.then(this.#stopRenewals)
-    emitStatus(log, this.#base.clock, this.#base.telemetry, node.closed)
   }
 
   /**
@@ -320,33 +334,32 @@ class NodeBuilder {
     this.#base.host.hooks.started.call(restartedAfter === undefined ? event : { ...event, restartedAfter })
   }
 
-  #createSessions({ storage, autopilot, succession }: Prepared, log: StartableLog, node: OpenNode): Sessions {
-    const sessions = sessionsOf({
+  #createSessions(prepared: Prepared, replicatedLog: StartableLog, node: OpenNode): Sessions {
+    const { storage, autopilot, succession } = prepared
+    return sessionsOf({
       ...this.#base,
       methods: this.#base.methods.owners,
       log: this.#base.nodeLog.log,
       node,
-      machine: () => log.machine,
-      contactMs: () => log.contactMs(),
-      isReady: () => log.readiness.state === 'ready',
+      machine: () => replicatedLog.machine,
+      contactMs: () => replicatedLog.contactMs(),
+      isReady: () => replicatedLog.readiness.state === 'ready',
       clusterId: () => storage.identity.clusterId || undefined,
       firstState: autopilot.firstState,
       succession,
     })
-    this.#late.sessions = sessions
-    node[CONTROL].shutdown.attach(sessions)
-    return sessions
   }
 
   /**
    * Waits up to `READY_MS` for a node without peers to become ready. Its plugins, or PostgreSQL, may delay that. If it
    * takes longer, the start goes on, and the node's status says what it waits for.
    */
-  async #untilReady(log: StartableLog): Promise<void> {
+  async #untilReady(replicatedLog: StartableLog): Promise<void> {
+    const signal = this.#system.run?.signal
     try {
-      await log.readiness.wait({ deadlineMs: log.nowMs() + READY_MS, signal: this.#system.run?.signal })
+      await replicatedLog.readiness.wait({ deadlineMs: replicatedLog.nowMs() + READY_MS, signal })
     } catch (error) {
-      this.#system.run?.signal.throwIfAborted()
+      signal?.throwIfAborted()
       if (!ConcordError.is(error) || error.code !== 'NOT_READY') throw error
     }
   }
@@ -357,36 +370,27 @@ class NodeBuilder {
    */
   async #openEndpoint(
     { dir, verify }: NodeStorage,
-    sessions: Sessions,
+    serving: Serving,
   ): Promise<RepairableEndpoint | undefined> {
-    const { file, mode } = this.#base.config
     if (dir === undefined) return undefined
-    return this.#system.openEndpoint?.({
-      dir,
-      verify,
-      sessions,
-      from: { config: file ?? null, mode: mode ?? null },
-      log: this.#base.nodeLog.log,
-      clock: this.#system.clock,
-    })
+    return this.#system.openEndpoint?.({ ...serving, dir, verify, clock: this.#system.clock })
   }
 
   /** Opens the socket of a node on PostgreSQL, which has no data directory. The command line finds it by the config. */
-  async #openTemporaryEndpoint(sessions: Sessions): Promise<Endpoint | undefined> {
+  async #openTemporaryEndpoint(serving: Serving): Promise<Endpoint | undefined> {
     const postgres = postgresIn(this.#base.config)
     if (postgres === undefined || this.#system.openEndpoint === undefined) return undefined
     const { openTemporaryEndpoint } = await import('./temporary-endpoint.ts')
-    const { file = null, mode = null } = this.#base.config
-    const options = { sessions, from: { config: file, mode }, log: this.#base.nodeLog.log }
-    return openTemporaryEndpoint(postgres, options, this.#system.clock)
+    return openTemporaryEndpoint(postgres, serving, this.#system.clock)
   }
 
   /** Has the storage create the node's files and its socket again, if another process deletes them. */
   #watchForDeletedFiles(storage: NodeStorage, endpoint: RepairableEndpoint | undefined): void {
-    const { log } = this.#base.nodeLog
+    const logger = this.#base.nodeLog.log
     storage.watch?.(endpoint === undefined ? [] : [endpoint], (files, error) => {
-      if (error === undefined) log.warn(`another process deleted ${files}; the node has created them again`)
-      else log.error({ err: error }, `another process deleted ${files}; the node cannot create them again`)
+      if (error === undefined)
+        logger.warn(`another process deleted ${files}; the node has created them again`)
+      else logger.error({ err: error }, `another process deleted ${files}; the node cannot create them again`)
     })
   }
 }
