@@ -31,7 +31,7 @@ export function redactingPino(
   destination: DestinationStream,
   extraFields: ExtraFields,
 ): Logger {
-  const serializers = { err: (error: unknown) => redactField(loggedError(error), false) }
+  const serializers = { err: (error: unknown) => redactField(loggedError(error), 'reduced') }
   return wrap(pino({ ...options, serializers }, destination), [], extraFields)
 }
 
@@ -39,11 +39,11 @@ export function redactingPino(
 export function redactingChildOf(parent: Logger, bindings: object, extraFields: ExtraFields): Logger {
   const serializedFields = fieldsWithCustomSerializer(parent)
   const serializeError = errorSerializerOf(parent)
-  const keepsWholeError = serializedFields.includes('err')
+  const errorForm = serializedFields.includes('err') ? 'whole' : 'reduced'
   const formatLine = lineFormatterOf(parent)
   const child = parent.child(bindings, {
     serializers: {
-      err: (error: unknown) => redactField(loggedError(error, serializeError), keepsWholeError),
+      err: (error: unknown) => redactField(loggedError(error, serializeError), errorForm),
     },
     formatters: { log: (fields) => formatLine(redact(fields, serializedFields)) },
   })
@@ -72,6 +72,7 @@ function wrap(log: Logger, serializedFields: SerializedFields, extraFields: Extr
     }
   }
 
+  // The wrapper inherits from `log`, so that pino's other members, and those that the application has added, still work.
   const wrapper = Object.create(log, {
     level: {
       get: () => log.level,
@@ -94,7 +95,7 @@ function wrap(log: Logger, serializedFields: SerializedFields, extraFields: Extr
 /** The first argument of a log call is the message, an error, or an object of fields. */
 function redactFirstArgument(argument: unknown, serializedFields: SerializedFields): unknown {
   if (typeof argument !== 'object' || argument === null) return redactMessagePart(argument)
-  if (isError(argument)) return redactField(argument, serializedFields.includes('err'))
+  if (isError(argument)) return redactField(argument, serializedFields.includes('err') ? 'whole' : 'reduced')
   // pino logs a summary of an HTTP request or response, but would not recognize a copy of one.
   if (isHttpResponse(argument)) return redact(stdSerializers.mapHttpResponse(argument))
   if (isHttpRequest(argument)) return redact(stdSerializers.mapHttpRequest(argument))
@@ -107,13 +108,14 @@ const isHttpRequest = (object: object): object is IncomingMessage => 'socket' in
 /** Handles the message, or a value for one of its placeholders. */
 function redactMessagePart(argument: unknown): unknown {
   if (typeof argument === 'string') return boundMessage(argument)
-  return isError(argument) ? redactField(argument, false) : argument
+  return isError(argument) ? redactField(argument, 'reduced') : argument
 }
 
 /** Adds fields to the arguments of a log call. The call's own fields take precedence. */
 function withFields(fields: object, args: readonly unknown[]): unknown[] {
   const [first, ...rest] = args
   if (typeof first !== 'object' || first === null) return [fields, ...args]
+  // Not `isError`: this is the test by which pino itself moves a first argument into the field `err`.
   if (first instanceof Error) return [{ ...fields, err: first }, ...rest]
   return [{ ...fields, ...first }, ...rest]
 }

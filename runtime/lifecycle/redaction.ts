@@ -23,6 +23,8 @@ const MAX_CAUSES = 16
 
 /** The objects that contain the current field, outermost first. */
 type Path = readonly object[]
+/** What becomes of a foreign error. */
+type ErrorForm = 'whole' | 'reduced'
 
 /** Also true for an error of another realm, such as a `vm` context. */
 export const isError = (field: unknown): field is Error => field instanceof Error || isNativeError(field)
@@ -37,19 +39,20 @@ export const redact = (fields: object, whole: readonly string[] = []): Record<st
   copyFields(fields, (field, name) =>
     name === 'err' && !whole.includes(name) && !isPlainData(field)
       ? reduced(field, [fields], new Set())
-      : redactField(field, whole.includes(name), [fields]),
+      : redactField(field, whole.includes(name) ? 'whole' : 'reduced', [fields]),
   )
 
 const isPlainData = (field: unknown): boolean => isPlainObject(field) && !KEPT.some((name) => name in field)
 
-export function redactField(field: unknown, isWhole: boolean, path: Path = []): unknown {
+export function redactField(field: unknown, errors: ErrorForm, path: Path = []): unknown {
   if (typeof field === 'string') return boundMessage(field)
   if (typeof field !== 'object' || field === null || field instanceof Date) return field
   if (path.length >= DEPTH || path.includes(field)) return REDACTED
   if (ArrayBuffer.isView(field) || field instanceof Map || field instanceof Set) return REDACTED
-  const inner = (child: unknown): unknown => redactField(child, isWhole, [...path, field])
+  const inner = (child: unknown): unknown => redactField(child, errors, [...path, field])
   if (!isError(field)) return Array.isArray(field) ? field.map(inner) : copyFields(field, inner)
-  return isWhole || ConcordError.is(field) ? copyError(field, inner) : reduced(field, path, new Set())
+  if (errors === 'whole' || ConcordError.is(field)) return copyError(field, inner)
+  return reduced(field, path, new Set())
 }
 
 function copyFields(
@@ -87,10 +90,10 @@ function copyError(error: Error, inner: (field: unknown) => unknown): Error {
  * @param seen what has been copied for this error so far. It ends cycles, and bounds the size of the copy.
  */
 function reduced(error: unknown, path: Path, seen: Set<object>): unknown {
-  if (typeof error !== 'object' || error === null) return redactField(error, false)
+  if (typeof error !== 'object' || error === null) return redactField(error, 'reduced')
   if (path.length >= DEPTH || seen.has(error) || seen.size >= MAX_CAUSES) return REDACTED
   seen.add(error)
-  if (ConcordError.is(error)) return redactField(error, false, path)
+  if (ConcordError.is(error)) return redactField(error, 'reduced', path)
   const inner = (child: unknown): unknown => reduced(child, [...path, error], seen)
   if (Array.isArray(error)) return error.slice(0, MAX_CAUSES).map(inner)
   const fields = Object.fromEntries(KEPT.map((name) => [name, inner(Reflect.get(error, name))]))
