@@ -9,6 +9,14 @@
  * The node calls `count` for each entry that it applies, and Raft's main loop calls `maybeSnapshot`, which asks
  * snapshot-schedule.ts whether a snapshot is due. If writes outrun the snapshots, pacing.ts uses `lag` to slow them
  * down, and proposals.ts finally refuses them with `refusal`.
+ *
+ * | while                               | a snapshot that is due | `take`                   |
+ * | ----------------------------------- | ---------------------- | ------------------------ |
+ * | the machine is `in-doubt`, `behind` | waits                  | rejects with `NOT_READY` |
+ * | the machine is `restoring`          | waits                  | reports the last one     |
+ * | a snapshot is running               | waits                  | joins it                 |
+ * | `awaitsReplay`, or after a failure  | waits                  | begins one               |
+ * | the node stops                      | never begins           | begins one, which fails  |
  */
 import { CatchUpSlice } from '../../core/base/catch-up.ts'
 import { waitAtMost } from '../../core/base/time.ts'
@@ -89,9 +97,12 @@ export class Snapshots {
   /** Why the last snapshot has failed. Undefined after one has succeeded. */
   #lastError: Error | undefined
   #isStopping = false
-  /** Set while the members' states differ, and this node's state may be the wrong one. No snapshot begins meanwhile. */
+  /**
+   * True while the members' states differ, and this node's state may be the wrong one. The code that compares the states
+   * owns this field. Under Raft, that is raft-driver/divergence.ts.
+   */
   inDoubt = false
-  /** Set while a long log is replayed after a start. A snapshot that becomes due meanwhile begins afterwards. */
+  /** True while a long log is replayed after a start. apply.ts owns this field. */
   awaitsReplay = false
 
   constructor(ports: SnapshotPorts, limits: BacklogLimits, node: SnapshottingNode) {
@@ -120,64 +131,6 @@ export class Snapshots {
     this.#resumeWrites()
   }
 
-  // ------------------------------------------------------------------------------------- writes that outrun snapshots
-
-  /** Notes that a snapshot has made progress. On PostgreSQL, another process may be the one that takes it. */
-  advanced(): void {
-    this.#advancedAtMs = this.#ports.clock.monotonicMs()
-  }
-
-  /** Lets the writes go on that have waited for the snapshot that has just been taken or installed. */
-  #resumeWrites(): void {
-    this.#lastError = undefined
-    this.advanced()
-    this.#node.pacing.release()
-  }
-
-  /** Whether slower writes would let snapshots catch up: the last one has not failed, and is not stuck. */
-  get isAdvancing(): boolean {
-    if (this.inDoubt || this.#advancedAtMs === undefined) return false
-    return this.#ports.clock.monotonicMs() - this.#advancedAtMs < STUCK_MS
-  }
-
-  /**
-   * Returns how far writes are ahead of the snapshots, from 0 to 1. At 1, either the log is at its limit and writes are
-   * refused, or the old versions are at their limit and the running snapshot fails.
-   *
-   * @param spareBytes the memory that the data leaves free.
-   * @param queuedBytes the size of commands that are not applied yet, but should be counted as if they were.
-   */
-  lag(spareBytes: number, queuedBytes = 0): number {
-    const ofLog = this.backlog.shareOfLimit(spareBytes, queuedBytes)
-    const ofOldVersions = (this.#reading?.oldVersionsBytes ?? 0) / OLD_VERSIONS_BYTES
-    return Math.min(1, Math.max(ofLog, ofOldVersions))
-  }
-
-  /** Returns the error for new writes if the log is over its limit, and otherwise undefined. `spareBytes`: see `lag`. */
-  refusal(spareBytes: number): ConcordError | undefined {
-    if (!this.backlog.isOverLimit(spareBytes)) return undefined
-    const size = `the log since the last snapshot exceeds ${this.backlog.extendedLimitBytes(spareBytes)} bytes`
-    return new ConcordError('OVERLOADED', `${size}, and ${this.#whyBehind}; writes resume after a snapshot`)
-  }
-
-  get #whyBehind(): string {
-    if (this.inDoubt) return 'no snapshot is taken while the members have different states'
-    if (this.#lastError !== undefined) return `the last attempt has failed: ${this.#lastError.message}`
-    if (this.isAdvancing) return 'writes arrive faster than snapshots are taken'
-    return `no snapshot has advanced for ${STUCK_MS / 1000} s`
-  }
-
-  /** Returns how much log a leader may keep for members that catch up by a snapshot of `sizeBytes`. */
-  catchUpRoom(sizeBytes: number): CatchUpRoom {
-    const status = this.#node.memory.measureStatus()
-    const { spareBytes } = this.#node.memory
-    const freeBytes = Math.min(spareBytes, status.heapQuotaBytes - status.heapUsedBytes)
-    return {
-      logBytes: CATCH_UP.factor * (sizeBytes + this.backlog.thresholdBytes),
-      memoryBytes: freeBytes * CATCH_UP.ofSpareMemory,
-    }
-  }
-
   // ------------------------------------------------------------------------------------- taking a snapshot
 
   /** Begins a snapshot if one is due and may begin. Called in every round of Raft's main loop. */
@@ -190,36 +143,40 @@ export class Snapshots {
   }
 
   get mayBegin(): boolean {
-    if (this.isRunning || this.#isStopping || this.inDoubt || this.awaitsReplay) return false
-    if (this.#isBehind || this.#isRestoring) return false
+    if (this.isRunning || this.#isStopping || this.awaitsReplay || this.#machineState !== 'fit') return false
     return this.#retryAtMs === undefined || this.#ports.clock.monotonicMs() >= this.#retryAtMs
   }
 
-  /** Whether a restore has taken data out of the machine, which must not be saved in that state. */
-  get #isRestoring(): boolean {
-    return this.#node.machine.hashWithParts !== undefined
-  }
-
   /**
-   * Whether the newest stored snapshot is ahead of this node's machine. That happens if a snapshot arrives from the
-   * leader, but the log has delivered the same entries first, so the node applies these instead. If one of them
-   * restores a backup, applying them takes time.
+   * Whether the machine is fit to be saved, or why it is not.
+   *
+   * - `in-doubt`: see `inDoubt`.
+   * - `behind`: the newest stored snapshot is ahead of the machine. That happens if a snapshot arrives from the leader,
+   *   but the log has delivered the same entries first, so the node applies these instead. If one of them restores a
+   *   backup, applying them takes time. It does not concern a snapshot that is already running.
+   * - `restoring`: a restore has taken data out of the machine.
    */
-  get #isBehind(): boolean {
-    return this.#node.machine.appliedIndex < this.#node.snapshotIndex
+  get #machineState(): 'fit' | 'in-doubt' | 'behind' | 'restoring' {
+    const { machine, snapshotIndex } = this.#node
+    if (this.inDoubt) return 'in-doubt'
+    if (!this.isRunning && machine.appliedIndex < snapshotIndex) return 'behind'
+    const isRestoring = machine.hashWithParts !== undefined
+    return isRestoring ? 'restoring' : 'fit'
   }
 
   /** Takes a snapshot now. If one is being written already, waits for that one instead. */
   async take(): Promise<{ readonly index: number; readonly revision: number }> {
-    if (this.inDoubt) throw new ConcordError('NOT_READY', 'no snapshot: the voters have different states')
-    if (!this.isRunning && this.#isBehind) {
+    const state = this.#machineState
+    if (state === 'in-doubt')
+      throw new ConcordError('NOT_READY', 'no snapshot: the voters have different states')
+    if (state === 'behind') {
       const message =
         'no snapshot yet: this node has a newer snapshot, and is still loading it or applying a restore'
       throw new ConcordError('NOT_READY', message, { retryable: true })
     }
     const { machine } = this.#node
     // The node took a snapshot just before the restore (restore-steps.ts), and has applied nothing since. Report that.
-    if (this.#isRestoring) return { index: machine.appliedIndex, revision: machine.revision }
+    if (state === 'restoring') return { index: machine.appliedIndex, revision: machine.revision }
     const { meta, revision } = await (this.#running ?? this.#start())
     return { index: meta.index, revision }
   }
@@ -332,6 +289,64 @@ export class Snapshots {
     }
     await store.prune()
     return { meta, revision, sizeBytes, dropThrough, durationMs: clock.monotonicMs() - startedMs }
+  }
+
+  // ------------------------------------------------------------------------------------- writes that outrun snapshots
+
+  /** Notes that a snapshot has made progress. On PostgreSQL, another process may be the one that takes it. */
+  advanced(): void {
+    this.#advancedAtMs = this.#ports.clock.monotonicMs()
+  }
+
+  /** Lets the writes go on that have waited for the snapshot that has just been taken or installed. */
+  #resumeWrites(): void {
+    this.#lastError = undefined
+    this.advanced()
+    this.#node.pacing.release()
+  }
+
+  /** Whether slower writes would let snapshots catch up: the last one has not failed, and is not stuck. */
+  get isAdvancing(): boolean {
+    if (this.inDoubt || this.#advancedAtMs === undefined) return false
+    return this.#ports.clock.monotonicMs() - this.#advancedAtMs < STUCK_MS
+  }
+
+  /**
+   * Returns how far writes are ahead of the snapshots, from 0 to 1. At 1, either the log is at its limit and writes are
+   * refused, or the old versions are at their limit and the running snapshot fails.
+   *
+   * @param spareBytes the memory that the data leaves free.
+   * @param queuedBytes the size of commands that are not applied yet, but should be counted as if they were.
+   */
+  lag(spareBytes: number, queuedBytes = 0): number {
+    const ofLog = this.backlog.shareOfLimit(spareBytes, queuedBytes)
+    const ofOldVersions = (this.#reading?.oldVersionsBytes ?? 0) / OLD_VERSIONS_BYTES
+    return Math.min(1, Math.max(ofLog, ofOldVersions))
+  }
+
+  /** Returns the error for new writes if the log is over its limit, and otherwise undefined. `spareBytes`: see `lag`. */
+  refusal(spareBytes: number): ConcordError | undefined {
+    if (!this.backlog.isOverLimit(spareBytes)) return undefined
+    const size = `the log since the last snapshot exceeds ${this.backlog.extendedLimitBytes(spareBytes)} bytes`
+    return new ConcordError('OVERLOADED', `${size}, and ${this.#whyBehind}; writes resume after a snapshot`)
+  }
+
+  get #whyBehind(): string {
+    if (this.inDoubt) return 'no snapshot is taken while the members have different states'
+    if (this.#lastError !== undefined) return `the last attempt has failed: ${this.#lastError.message}`
+    if (this.isAdvancing) return 'writes arrive faster than snapshots are taken'
+    return `no snapshot has advanced for ${STUCK_MS / 1000} s`
+  }
+
+  /** Returns how much log a leader may keep for members that catch up by a snapshot of `sizeBytes`. */
+  catchUpRoom(sizeBytes: number): CatchUpRoom {
+    const status = this.#node.memory.measureStatus()
+    const { spareBytes } = this.#node.memory
+    const freeBytes = Math.min(spareBytes, status.heapQuotaBytes - status.heapUsedBytes)
+    return {
+      logBytes: CATCH_UP.factor * (sizeBytes + this.backlog.thresholdBytes),
+      memoryBytes: freeBytes * CATCH_UP.ofSpareMemory,
+    }
   }
 }
 
