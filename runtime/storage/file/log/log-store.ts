@@ -110,7 +110,7 @@ export class FileLog implements LogStore {
   #positions = new EntryPositions()
   #hardState: HardState = { term: 0, votedFor: null }
   #nextIndex: Index = 1
-  /** The `append` or `reset` in progress. Only one may run at a time. Meaningless once the log has failed. */
+  /** The `append` or `reset` in progress. Only one may run at a time. */
   #busy: Promise<void> | undefined
   #hasClosingMark = false
   #failure: ConcordError | undefined
@@ -187,14 +187,20 @@ export class FileLog implements LogStore {
     if (this.#failure !== undefined) return Promise.reject(this.#failure)
     assert(this.#current !== undefined && this.#busy === undefined, 'one call in flight, after recovery')
     const { idleWrite } = this.#marks
-    this.#busy = idleWrite === undefined ? this.#append(batch) : idleWrite.then(() => this.#append(batch))
+    this.#busy =
+      idleWrite === undefined ? this.#append(batch) : idleWrite.then(() => this.#appendAfterMark(batch))
     return this.#busy
+  }
+
+  /** The idle mark for which this batch has waited may have failed. */
+  #appendAfterMark(batch: LogBatch): Promise<void> {
+    if (this.#failure === undefined) return this.#append(batch)
+    this.#busy = undefined
+    return Promise.reject(this.#failure)
   }
 
   /** Every write passes through here. It is not `async`, so that the usual batch costs no further promise. */
   #append(batch: LogBatch): Promise<void> {
-    // The idle mark for which this batch has waited may have failed.
-    if (this.#failure !== undefined) return Promise.reject(this.#failure)
     const current = this.#current!
     this.#batchBuffer.encodeBatch(current, batch)
     const batchBytes = this.#batchBuffer.bytes
@@ -424,7 +430,6 @@ export class FileLog implements LogStore {
   }
 
   async reset(meta: SnapshotMeta, hardState: HardState): Promise<void> {
-    if (this.#failure !== undefined) throw this.#failure
     assert(this.#current !== undefined && this.#busy === undefined, 'one call in flight, after recovery')
     this.#busy = this.#guarded('reset', async () => {
       await this.#beginAfresh(meta.index + 1, hardState)
