@@ -10,6 +10,8 @@ import { temporary } from './layout.ts'
 
 /** Files are written and synced in pieces of this size, so that an fsync of the log never waits long. */
 const PIECE_BYTES = 1024 * 1024
+/** Allocated at the first use, and shared by all files. */
+let zeros: Buffer | undefined
 
 /** Durably creates a file of zeros. Resolves with false, and leaves only a temporary file, if it is cancelled. */
 export async function createZeroFile(
@@ -21,7 +23,7 @@ export async function createZeroFile(
   const temp = temporary(path)
   const file = await disk.open(temp, 'create', { durable: true })
   try {
-    const zeros = Buffer.alloc(PIECE_BYTES)
+    zeros ??= Buffer.alloc(PIECE_BYTES)
     for (let at = 0; at < bytes && !isCancelled(); at += PIECE_BYTES)
       await writeAll(file, zeros.subarray(0, Math.min(PIECE_BYTES, bytes - at)), at)
   } catch (error) {
