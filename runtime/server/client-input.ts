@@ -129,6 +129,7 @@ export class ClientInput {
 
   readonly #sendSignOfLife = (): void => {
     this.#signOfLifeTimer = undefined
+    this.#parts.requests.forgetReadCancellations()
     if (this.#hasHello && this.#isBlocked) this.#parts.output.sendSignOfLife()
     // Other clients may have made room for requests to wait.
     if (!this.#parts.output.hasEnded) this.pump()
