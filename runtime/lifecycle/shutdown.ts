@@ -133,7 +133,9 @@ export class Shutdown {
   stop(ending: Closed): Promise<void> {
     if (this.#stage.name !== 'running') return this.closed.then(() => undefined)
     const hasSuccessor = (): boolean => this.#closing?.hasSuccessor === true
-    const sequence = new StopSequence(this.#parts, ending, this.#remainingBudget(), hasSuccessor)
+    const beganAtMs = this.#closing?.beganAtMs ?? this.#parts.clock.monotonicMs()
+    const remainingBudget = (): StopBudget => this.#remainingBudget(beganAtMs)
+    const sequence = new StopSequence(this.#parts, ending, remainingBudget, hasSuccessor)
     this.#stage = { name: 'notifying', sequence }
     const finished = sequence.run().then(this.#closed.resolve)
     this.#stage = { name: 'stopping', sequence, finished }
@@ -141,9 +143,9 @@ export class Shutdown {
   }
 
   /** Returns what the cleanups of `close` have left of the option `shutdownMs`. */
-  #remainingBudget(): StopBudget {
+  #remainingBudget(beganAtMs: number): StopBudget {
     const { clock, methods } = this.#parts
-    const { beganAtMs = clock.monotonicMs(), handleMethods = methods } = this.#closing ?? {}
+    const handleMethods = this.#closing?.handleMethods ?? methods
     return new StopBudget(clock, beganAtMs, Math.min(methods.shutdownLeftMs, handleMethods.shutdownLeftMs))
   }
 }

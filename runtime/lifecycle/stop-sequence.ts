@@ -37,17 +37,23 @@ export interface StopParts extends Resources {
 export class StopSequence {
   readonly ending: Closed
   readonly #parts: StopParts
-  readonly #budget: StopBudget
+  /** Called only after step 1, in which a listener may call `close` and so change what is left. */
+  readonly #remainingBudget: () => StopBudget
   /** Whether another process will run the node next. */
   readonly #hasSuccessor: () => boolean
   #failure: Failure | undefined
   /** Why the cluster's last voter could not save the state. */
   #unsaved: Error | undefined
 
-  constructor(parts: StopParts, ending: Closed, budget: StopBudget, hasSuccessor: () => boolean) {
+  constructor(
+    parts: StopParts,
+    ending: Closed,
+    remainingBudget: () => StopBudget,
+    hasSuccessor: () => boolean,
+  ) {
     this.#parts = parts
     this.ending = ending
-    this.#budget = budget
+    this.#remainingBudget = remainingBudget
     this.#hasSuccessor = hasSuccessor
   }
 
@@ -72,7 +78,6 @@ export class StopSequence {
     const { autopilot, calls, clock, host, logError, methods, nodeLog, replicatedLog } = this.#parts
     const { error } = this.ending
     const isClean = error === undefined
-    const budget = this.#budget
 
     // 1. Tell everyone. Plugins keep their own streams until they have drained.
     methods.abort(error)
@@ -83,6 +88,7 @@ export class StopSequence {
     autopilot?.stop()
 
     // 2. Drain. The calls in progress come first, because an operation's further steps need the plugins.
+    const budget = this.#remainingBudget()
     const callsInProgress = isClean ? calls.unfinished.finish(clock, budget.leftMs) : undefined
     if (callsInProgress !== undefined) await budget.spendOn(callsInProgress)
     await host.drain().catch(logError)
