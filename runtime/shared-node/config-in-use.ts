@@ -1,26 +1,24 @@
 /**
  * Holds the config with which this process asks for a node and would start one. A later call of `open` may bring a new
- * config. That one is "on trial": it is in use at once, because this process may have to start a node with it, but the
- * previous config returns if it does not fit.
+ * config. The switch to it works like a transaction: the new config is in use at once, because this process may have to
+ * start a node with it, and is rolled back if it does not fit.
  *
- * | state             | event        | next state                          |
- * |-------------------|--------------|-------------------------------------|
- * | joining, on-trial | `accept`     | accepted                            |
- * | accepted          | `beginTrial` | on-trial                            |
- * | on-trial          | `failTrial`  | accepted, with the previous config  |
+ * | state              | event         | next state                          |
+ * |--------------------|---------------|-------------------------------------|
+ * | joining, switching | `commit`      | committed                           |
+ * | committed          | `beginSwitch` | switching                           |
+ * | switching          | `rollBack`    | committed, with the previous config |
  */
 import type { ProcessConfig } from './process-config.ts'
 
 type State =
-  | { readonly name: 'joining' | 'accepted'; readonly config: ProcessConfig }
-  | { readonly name: 'on-trial'; readonly config: ProcessConfig; readonly trial: Trial }
-
-type Trial = { readonly previous: ProcessConfig; readonly failure: AbortController }
+  | { name: 'joining' | 'committed'; config: ProcessConfig }
+  | { name: 'switching'; config: ProcessConfig; previous: ProcessConfig; rollback: AbortController }
 
 export class ConfigInUse {
-  #state: State
+  #state: Readonly<State>
 
-  constructor(config: ProcessConfig, name: 'joining' | 'accepted') {
+  constructor(config: ProcessConfig, name: 'joining' | 'committed') {
     this.#state = { name, config }
   }
 
@@ -30,25 +28,25 @@ export class ConfigInUse {
 
   /** Whether a call of `open` waits for a node that serves the current config. */
   get isOpening(): boolean {
-    return this.#state.name !== 'accepted'
+    return this.#state.name !== 'committed'
   }
 
-  accept(config: ProcessConfig): void {
-    this.#state = { name: 'accepted', config }
+  commit(config: ProcessConfig): void {
+    this.#state = { name: 'committed', config }
   }
 
-  /** Returns a signal that aborts, with the cause, if this trial fails. */
-  beginTrial(config: ProcessConfig): AbortSignal {
-    const trial = { previous: this.current, failure: new AbortController() }
-    this.#state = { name: 'on-trial', config, trial }
-    return trial.failure.signal
+  /** Returns a signal that aborts, with the cause, if this switch is rolled back. */
+  beginSwitch(config: ProcessConfig): AbortSignal {
+    const rollback = new AbortController()
+    this.#state = { name: 'switching', config, previous: this.current, rollback }
+    return rollback.signal
   }
 
-  /** Returns false, and does nothing, if no config is on trial. */
-  failTrial(cause: unknown): boolean {
-    if (this.#state.name !== 'on-trial') return false
-    this.#state.trial.failure.abort(cause)
-    this.accept(this.#state.trial.previous)
+  /** Returns false, and does nothing, unless a switch is in progress. */
+  rollBack(cause: unknown): boolean {
+    if (this.#state.name !== 'switching') return false
+    this.#state.rollback.abort(cause)
+    this.commit(this.#state.previous)
     return true
   }
 }

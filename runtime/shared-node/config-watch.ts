@@ -9,7 +9,7 @@ import type { NodeLink } from './node-link.ts'
 import { takesCandidacy } from './process-config.ts'
 
 /** How often a process that lacks a plugin of the node asks whether the data needs that plugin by now. */
-const FIT_POLL_MS = 1000
+const POLL_MS = 1000
 
 export interface ConfigWatch {
   /** Call this whenever the config has changed, or the client has connected. */
@@ -20,7 +20,7 @@ export interface ConfigWatch {
 export function watchConfig(link: NodeLink, config: ConfigInUse, candidacy: () => Candidacy): ConfigWatch {
   const { client, log } = link
   let lastDifferences: string | undefined
-  let lastUnfitMessage: string | undefined
+  let lastErrorMessage: string | undefined
   let pollTimer: Timer | undefined
 
   /** Warns of differences between the configs, and begins or ends the polls. */
@@ -43,28 +43,28 @@ export function watchConfig(link: NodeLink, config: ConfigInUse, candidacy: () =
   function schedulePoll(): void {
     client.clock.cancel(pollTimer)
     if (client.isClosed || !takesCandidacy(link.hello) || !config.current.lacksPluginOf(link.hello)) return
-    pollTimer = client.clock.after(FIT_POLL_MS, () => {
+    pollTimer = client.clock.after(POLL_MS, () => {
       // The next connection leads to a `check`, which resumes the polls.
       if (!client.isConnected) return
-      void reportIfUnfit()
+      void reportIfCannotTakeOver()
         .catch(() => undefined)
         .then(() => schedulePoll())
     })
   }
 
-  async function reportIfUnfit(): Promise<void> {
-    const deadlineMs = client.nowMs() + FIT_POLL_MS
+  async function reportIfCannotTakeOver(): Promise<void> {
+    const deadlineMs = client.nowMs() + POLL_MS
     const connection = await client.link({ deadlineMs })
     const head = { method: 'candidacy', candidacy: candidacy() }
     const reply = await connection.send({ head, values: [], isWrite: false, deadlineMs })
     if (!reply.head) return
-    const err = config.current.whyUnfit(reply.head)
-    if (err !== undefined && err.message !== lastUnfitMessage)
+    const err = config.current.takeoverError(reply.head)
+    if (err !== undefined && err.message !== lastErrorMessage)
       log.error(
         { err },
         `there will be no store once the processes with more plugins have ended: ${err.message}`,
       )
-    lastUnfitMessage = err?.message
+    lastErrorMessage = err?.message
   }
 
   return { check, stop: () => client.clock.cancel(pollTimer) }

@@ -3,9 +3,6 @@
  * to do if they do not fit. Their configs may differ, for example during a deployment. The node describes itself in a
  * `NodeProfile`: its config, and the plugins that its data needs.
  *
- * - The process is "unfit" if it could never take over, for example because it lacks a plugin that the data needs.
- * - It is "unserved" if the node lacks one of its plugins, or its settings, even after it has asked to take over.
- *
  * A plugin's "slice" is its part of the replicated state, and has a version. Its "settings" are the values that the
  * plugin derives from its options and stores with the slice, so that all members of a cluster use the same ones.
  */
@@ -21,12 +18,6 @@ import { unmetPlugins } from '../protocol/standby.ts'
 
 /** A config is compared by one hash ("digest") for each section. A plugin's section is this prefix plus its name. */
 const SECTION = 'plugins.'
-
-/**
- * The name of a plugin that cannot exist. A node of an earlier version grants a claim only to a process with more
- * plugins. So a process that differs only in its settings adds this name to its plugins. COMPAT(wire, e996b295)
- */
-const OTHER_SETTINGS = '$settings'
 
 /** One config, with what is derived from it. It never changes. */
 export class ProcessConfig {
@@ -61,13 +52,13 @@ export class ProcessConfig {
     return config === undefined ? [] : differences(config, this.#digests)
   }
 
-  whyUnfit(profile: NodeProfile): ConcordError | undefined {
-    const dir = this.#dir
+  /** Returns an error if this process could never take over, such as for lack of a plugin that the data needs. */
+  takeoverError(profile: NodeProfile): ConcordError | undefined {
     const { required = {} } = profile
     const [name] = unmetPlugins(this.plugins, required)
-    if (name === undefined) return this.#whyUnfitForTokens(profile)
-    const text = `this process could never take over the shared node: the data needs the plugin "${name}" (version ${required[name]} of its data), and this config has it off, or in an earlier version. Turn it on, in that version or a later one: plugins: { '${name}': true }. To remove the plugin, stop using it, run "${retireCommand(name, dir)}" while the node still runs, and start this process again`
-    return new ConcordError('SLICE_MISSING', text, { details: { plugin: name, dir } })
+    if (name === undefined) return this.#tokensError(profile)
+    const text = `this process could never take over the shared node: the data needs the plugin "${name}" (version ${required[name]} of its data), and this config has it off, or in an earlier version. Turn it on, in that version or a later one: plugins: { '${name}': true }. To remove the plugin, stop using it, run "${retireCommand(name, this.#dir)}" while the node still runs, and start this process again`
+    return new ConcordError('SLICE_MISSING', text, { details: { plugin: name, dir: this.#dir } })
   }
 
   /**
@@ -78,7 +69,7 @@ export class ProcessConfig {
    * COMPAT(wire, e996b295): a node of an earlier version does not send `hasTokens`. Its store is assumed to have tokens
    * if the node runs that plugin.
    */
-  #whyUnfitForTokens(profile: NodeProfile): ConcordError | undefined {
+  #tokensError(profile: NodeProfile): ConcordError | undefined {
     const { tokenPlugin: name, plugins } = this.resolved
     if (name === undefined || plugins[name] !== undefined) return undefined
     if (!(profile.hasTokens ?? pluginsOfNode(profile).includes(name))) return undefined
@@ -86,20 +77,21 @@ export class ProcessConfig {
     return new ConcordError('SLICE_MISSING', text, { details: { plugin: name, dir: this.#dir } })
   }
 
-  whyUnserved(profile: NodeProfile): Error | undefined {
+  /** Returns an error if the node lacks a plugin of this config, or has other settings for one. */
+  mismatchError(profile: NodeProfile): ConcordError | undefined {
     const ofNode = pluginsOfNode(profile)
     const lacking = Object.keys(this.plugins).filter((name) => !ofNode.includes(name))
     if (profile.config !== undefined && lacking.length > 0) {
       const problem = `this config turns on ${listed(lacking)}, which the shared node runs without`
-      return this.#unservedError('PLUGIN_NOT_ENABLED', problem, lacking, profile)
+      return this.#refusal('PLUGIN_NOT_ENABLED', problem, lacking, profile)
     }
-    const differing = profile.unserved ?? this.#guessUnserved(profile)
+    const differing = profile.unserved ?? this.#guessOtherSettings(profile)
     if (differing.length === 0) return undefined
     const problem = `this config has other options for ${listed(differing)} than the shared node`
-    return this.#unservedError('SLICE_MISSING', problem, differing, profile)
+    return this.#refusal('SLICE_MISSING', problem, differing, profile)
   }
 
-  #unservedError(code: ErrorCode, problem: string, plugins: readonly string[], node: NodeProfile): Error {
+  #refusal(code: ErrorCode, problem: string, plugins: readonly string[], node: NodeProfile): ConcordError {
     const text = `${problem}, and this process cannot take the node over: ${this.#whyNoHandover(node)}`
     return new ConcordError(code, text, { details: { plugin: plugins[0], plugins, dir: this.#dir } })
   }
@@ -118,13 +110,16 @@ export class ProcessConfig {
 
   /** Whether the claim in the hello has been too weak for this node, and must be repeated with `adaptClaim`. */
   needsSecondClaim(profile: NodeProfile): boolean {
-    return this.#doubtedPlugins(profile).length > 0
+    return this.#pluginsWithOtherOptions(profile).length > 0
   }
 
-  /** Returns a claim that the node grants even if only the settings differ. For a current node, that is `claim` itself. */
+  /**
+   * Such a node hands over only to a process with more plugins. So if only the settings differ, this adds a name that no
+   * plugin can have. For a current node, it returns `claim` itself.
+   */
   adaptClaim(claim: Candidacy, profile: NodeProfile): Candidacy {
-    const needsExtraPlugin = this.needsSecondClaim(profile) && !this.lacksPluginOf(profile)
-    return needsExtraPlugin ? { ...claim, plugins: { ...this.plugins, [OTHER_SETTINGS]: 0 } } : claim
+    if (!this.needsSecondClaim(profile) || this.lacksPluginOf(profile)) return claim
+    return { ...claim, plugins: { ...this.plugins, $settings: 0 } }
   }
 
   /**
@@ -132,13 +127,13 @@ export class ProcessConfig {
    * plugins. So it counts only for a plugin that must run on every member of the cluster, such as one that transforms
    * values.
    */
-  #guessUnserved(profile: NodeProfile): string[] {
-    const names = this.#doubtedPlugins(profile)
+  #guessOtherSettings(profile: NodeProfile): string[] {
+    const names = this.#pluginsWithOtherOptions(profile)
     return names.filter((name) => this.resolved.definitions[name]?.everyMember === true)
   }
 
   /** The plugins that have settings, and are configured differently on such a node. Empty for any other node. */
-  #doubtedPlugins({ config = {}, unserved }: NodeProfile): string[] {
+  #pluginsWithOtherOptions({ config = {}, unserved }: NodeProfile): string[] {
     if (unserved !== undefined) return []
     const differs = (section: string) => section in config && config[section] !== this.#digests[section]
     return Object.keys(this.settings).filter((name) => differs(SECTION + name))
