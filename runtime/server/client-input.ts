@@ -25,7 +25,7 @@ const NO_TIMEOUT = 0
 interface InputParts {
   readonly clock: Clock
   readonly output: ClientOutput
-  readonly requests: Pick<ClientRequests, 'startWaiting' | 'blocksReading' | 'forgetReadCancellations'>
+  readonly requests: ClientRequests
   /** Handles a message. `bytes` is its size on the wire. If it throws, the session ends. */
   readonly onMessage: (message: Message, bytes: number) => void
   readonly endWithError: (error: unknown) => void
@@ -52,9 +52,10 @@ export class ClientInput {
       this.pump()
       output.countReceived(chunk.length)
     })
+    socket.on('drain', () => this.pump())
     socket.on('timeout', () => {
       if (!this.#hasHello) return endWithError('it sent no hello')
-      requests.forgetReadCancellations()
+      requests.resetCancellationsIfCaughtUp()
       if (!this.#isBlocked && this.#reader.heldBytes > 0) endWithError('it stopped in the middle of a frame')
     })
   }
@@ -67,7 +68,15 @@ export class ClientInput {
 
   /**
    * Makes all the progress that the limits allow: starts waiting requests, handles the frames that have arrived, and
-   * then pauses or resumes the socket. Called when data arrives, and when there may be new room.
+   * then pauses or resumes the socket. Each event that can end a stall must lead here:
+   *
+   * | the session waits for                   | event                                             |
+   * | --------------------------------------- | ------------------------------------------------- |
+   * | the next frame                          | `data`                                            |
+   * | the client to read its answers          | `drain`, or a receipt or cancellation             |
+   * | room in the limits of this client       | one of its requests is answered (`pumpIfStalled`) |
+   * | room in the limit of all clients        | `RequestLimit` calls back (`onSharedRoom`)        |
+   * | other clients' queues to free up memory | none, so the timer for the sign of life polls     |
    */
   pump(): void {
     // A cancellation or a receipt can end a request, which calls this method. Thousands of them must not recurse.
@@ -82,6 +91,11 @@ export class ClientInput {
     this.#pumping = 'no'
   }
 
+  /** Skips the work if nothing waits, because this is called for every answer. */
+  pumpIfStalled(): void {
+    if (this.#parts.requests.hasWaiting || this.#socket.isPaused()) this.pump()
+  }
+
   stop(): void {
     this.#parts.clock.cancel(this.#signOfLifeTimer)
   }
@@ -91,7 +105,7 @@ export class ClientInput {
     try {
       requests.startWaiting()
       while (!output.hasEnded) {
-        requests.forgetReadCancellations()
+        requests.resetCancellationsIfCaughtUp()
         const frame = this.#isBlocked ? undefined : this.#reader.next()
         if (frame === undefined) return
         onMessage(readMessage(frame), frame.length)
@@ -129,7 +143,7 @@ export class ClientInput {
 
   readonly #sendSignOfLife = (): void => {
     this.#signOfLifeTimer = undefined
-    this.#parts.requests.forgetReadCancellations()
+    this.#parts.requests.resetCancellationsIfCaughtUp()
     if (this.#hasHello && this.#isBlocked) this.#parts.output.sendSignOfLife()
     // Other clients may have made room for requests to wait.
     if (!this.#parts.output.hasEnded) this.pump()

@@ -48,7 +48,7 @@ interface RequestParts extends Omit<AnswerParts, 'onAnswered'> {
 }
 
 export class ClientRequests {
-  readonly #session: RequestParts & AnswerParts
+  readonly #parts: RequestParts & AnswerParts
   readonly #running = new RequestTable<InFlight>()
   readonly #normal: Queue
   readonly #urgent: Queue
@@ -63,12 +63,13 @@ export class ClientRequests {
    * queues, but their failures still take memory, so they need a limit of their own.
    */
   #unreadCancellations = 0
-  /** The promises of `writesAnswered` and `allAnswered`, once they have been asked for. */
-  readonly #waits: Partial<Record<'writes' | 'all', PromiseWithResolvers<void>>> = {}
+  /** These two exist only while the session closes, once `writesAnswered` or `allAnswered` has had to wait. */
+  #writesAnswered: PromiseWithResolvers<void> | undefined
+  #allAnswered: PromiseWithResolvers<void> | undefined
 
   constructor(parts: RequestParts) {
     const { requestLimit, urgentLimit, hello } = parts.options
-    this.#session = { ...parts, onAnswered: (request) => this.#onAnswered(request) }
+    this.#parts = { ...parts, onAnswered: (request) => this.#onAnswered(request) }
     this.#normal = new RequestQueue(requestLimit, hello.frameBytes, parts.onSharedRoom)
     this.#urgent = new RequestQueue(urgentLimit, hello.frameBytes, parts.onSharedRoom)
   }
@@ -79,7 +80,7 @@ export class ClientRequests {
 
   /** Starts or queues a request that has arrived. `bytes` is its size on the wire. */
   add({ id, head, values }: Message, bytes: number): void {
-    const { options, output, calls } = this.#session
+    const { options, output, calls } = this.#parts
     if (id > this.#highestId) this.#highestId = id
     else if (this.#running.get(id) !== undefined || this.#normal.has(id) || this.#urgent.has(id))
       throw new MalformedError(`request ${id} is already in flight`, 1)
@@ -105,7 +106,7 @@ export class ClientRequests {
   }
 
   #startWaitingIn(queue: Queue): void {
-    while (queue.hasWaiting && this.#mayStartFrom(queue) && !this.#session.output.hasEnded) {
+    while (queue.hasWaiting && this.#mayStartFrom(queue) && !this.#parts.output.hasEnded) {
       const request = queue.shift()
       this.#waitingWrites.delete(request.id)
       this.#start(request, queue)
@@ -114,12 +115,12 @@ export class ClientRequests {
   }
 
   #mayStartFrom(queue: Queue): boolean {
-    return !queue.isFull && !this.#session.output.blocksRequests
+    return !queue.isFull && !this.#parts.output.blocksRequests
   }
 
   /** Starts a request, and counts it against the limits of `queue`. */
   #start({ id, head, values, bytes }: Received, queue: Queue): void {
-    const { options, output, calls } = this.#session
+    const { options, output, calls } = this.#parts
     const abort = options.spareAborts?.pop() ?? reusableAbort()
     const countsIn = head.method === 'next' ? 'none' : 'client-and-node'
     // The node compares the field `expected` with the decoded value. Other requests need not decode what they read.
@@ -132,9 +133,9 @@ export class ClientRequests {
     this.#running.add(request)
     queue.began(request)
 
-    const onError = (error: unknown): void => fail(this.#session, request, error)
+    const onError = (error: unknown): void => fail(this.#parts, request, error)
     try {
-      calls.run(request, values).then((answer) => deliver(this.#session, request, answer), onError)
+      calls.run(request, values).then((answer) => deliver(this.#parts, request, answer), onError)
     } catch (error) {
       // Fail in a microtask. The end of a request starts the next one, so a series of failures would otherwise recurse.
       inMicrotask(() => onError(error))
@@ -143,20 +144,20 @@ export class ClientRequests {
 
   /** Releases what an answered request held. */
   #onAnswered(request: InFlight): void {
-    const { output, iterators } = this.#session
+    const { output, iterators } = this.#parts
     this.#running.remove(request)
     // The request may have opened an iterator after the connection had ended, which nothing else would close.
     if (output.hasEnded) iterators.closeAll()
     iterators.answered(request.memory)
     this.#recycleAbort(request)
     request.queue.ended(request)
-    this.#session.onOwnRoom()
-    if (this.#running.size === 0) this.#waits.all?.resolve()
-    if (this.#waits.writes !== undefined && !this.#hasRunningWrites) this.#waits.writes.resolve()
+    this.#parts.onOwnRoom()
+    if (this.#running.size === 0) this.#allAnswered?.resolve()
+    if (this.#writesAnswered !== undefined && !this.#hasRunningWrites) this.#writesAnswered.resolve()
   }
 
   #recycleAbort({ abort, head }: InFlight): void {
-    const { spareAborts, hello } = this.#session.options
+    const { spareAborts, hello } = this.#parts.options
     if (spareAborts === undefined || spareAborts.length >= MAX_SPARE_ABORTS) return
     if (releasesSignal(head, hello) && !abort.signal.aborted) spareAborts.push(abort)
   }
@@ -164,19 +165,19 @@ export class ClientRequests {
   /** Cancels a request, whether it is running, has an answer that waits, or has not started. */
   cancel(id: number): void {
     this.#running.get(id)?.abort.abort(GAVE_UP)
-    this.#session.output.withdraw(id)
+    this.#parts.output.withdraw(id)
     this.#waitingWrites.delete(id)
     const wasWaiting = this.#normal.remove(id) || this.#urgent.remove(id)
     if (!wasWaiting) return
     this.#unreadCancellations++
-    this.#session.output.sendFailure(id, new AbortError(GAVE_UP, 'not-applied'))
+    this.#parts.output.sendFailure(id, new AbortError(GAVE_UP, 'not-applied'))
   }
 
   // ------------------------------------------------------------------------------------- backpressure
 
   /** Starts the count of cancellations anew, if the client has caught up with its answers. */
-  forgetReadCancellations(): void {
-    if (this.#unreadCancellations > 0 && !this.#session.output.blocksRequests) this.#unreadCancellations = 0
+  resetCancellationsIfCaughtUp(): void {
+    if (this.#unreadCancellations > 0 && !this.#parts.output.blocksRequests) this.#unreadCancellations = 0
   }
 
   /**
@@ -186,7 +187,7 @@ export class ClientRequests {
    * @param unparsedBytes what has arrived, but has not been parsed yet.
    */
   blocksReading(unparsedBytes: number): boolean {
-    const { output } = this.#session
+    const { output } = this.#parts
     if (this.#unreadCancellations >= MAX_UNREAD_CANCELLATIONS && output.blocksRequests) return true
     const waitingBytes = this.#normal.waitingBytes + this.#urgent.waitingBytes + unparsedBytes
     if (waitingBytes < OWN_WAITING_BYTES) return false
@@ -204,7 +205,7 @@ export class ClientRequests {
    * overtaken request 7, `lastId` is 9, and the client expects an answer to 7 too. So overtaken requests start now,
    * regardless of the limits. The other waiting requests are dropped.
    */
-  close(): { readonly lastId: number; readonly lastOrderedId: number } {
+  closeQueues(): { readonly lastId: number; readonly lastOrderedId: number } {
     for (const queue of [this.#urgent, this.#normal]) {
       while (queue.firstId < this.#closingIds.lastId) this.#start(queue.shift(), queue)
     }
@@ -222,21 +223,21 @@ export class ClientRequests {
 
   /** Resolves when the running writes are answered, or at `end`. Undefined if there are none. Call it only once. */
   writesAnswered(): Promise<void> | undefined {
-    if (this.#hasRunningWrites) this.#waits.writes = Promise.withResolvers()
-    return this.#waits.writes?.promise
+    if (this.#hasRunningWrites) this.#writesAnswered = Promise.withResolvers()
+    return this.#writesAnswered?.promise
   }
 
   /** Resolves when the running requests are answered, or at `end`. Undefined if there are none. */
   allAnswered(): Promise<void> | undefined {
     if (this.#running.size === 0) return undefined
-    this.#waits.all = Promise.withResolvers()
-    return this.#waits.all.promise
+    this.#allAnswered = Promise.withResolvers()
+    return this.#allAnswered.promise
   }
 
   /** The session has ended, so no answer can follow. Drops the waiting requests, and aborts the running ones. */
   end(): void {
-    this.#waits.all?.resolve()
-    this.#waits.writes?.resolve()
+    this.#allAnswered?.resolve()
+    this.#writesAnswered?.resolve()
     this.#dropWaiting()
     this.abortAll(GAVE_UP)
   }
