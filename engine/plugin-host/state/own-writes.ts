@@ -16,9 +16,13 @@ type Prerequisite = 'space' | number
 export class OwnWrites {
   /** The end of each queue that is not empty. It resolves when all writes in the queue have stopped waiting. */
   readonly #tails = new Map<Prerequisite, Promise<void>>()
+  /** How many writes were enqueued less than a microtask ago. */
   #newWrites = 0
 
-  /** Whether `enqueue` was called less than a microtask ago. That write cannot have been proposed yet. */
+  /**
+   * Whether a write was enqueued, and has had no chance yet to be proposed. Even a write with nothing to wait for awaits
+   * its turn, which takes one microtask. Meanwhile it is in no queue, so a synchronous write has to check this instead.
+   */
   get hasNewWrites(): boolean {
     return this.#newWrites > 0
   }
@@ -35,6 +39,7 @@ export class OwnWrites {
     create: () => Promise<number>,
   ): Promise<number> {
     this.#newWrites++
+    // Scheduled before the write awaits its turn, so this runs before the write resumes.
     void Promise.resolve().then(() => this.#newWrites--)
 
     const space = readySpace === undefined ? create() : Promise.resolve(readySpace)

@@ -13,7 +13,7 @@
  * that the leader records in each entry of the log, so that all nodes see the same time for a command.
  *
  * Begin with `Slice`, at the end of this file. Plugins import these types from `concord-kv/plugin`, so the docstrings
- * address the author of a plugin. core/machine/slices/slice.ts runs the slices, and slice-proposal.ts sends commands.
+ * address the author of a plugin. core/machine/slices/slice.ts runs the slices, and space-writer.ts sends commands.
  */
 import type { Key, Revision, Value } from '../../../core/api/types.ts'
 import type { IndexRange } from '../../../core/api/operations.ts'

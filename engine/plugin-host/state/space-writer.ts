@@ -2,28 +2,35 @@
  * Proposes a plugin's writes in the order in which they were made, even if nobody awaits them. A writer acts either for
  * the plugin itself, or for one call of an operation (a method that the plugin adds to the store).
  *
- * The plugin's "space" is its own set of keys, and its "slice" is its part of the state machine. The first write that
- * needs one of them creates it.
+ * A write goes to the plugin's "space", its own set of keys, or to its "slice", its part of the state machine. The first
+ * write that needs one of them creates it. Both kinds of write take the same steps:
  *
- * | A write of | is proposed synchronously | otherwise it waits for                                                |
- * |------------|---------------------------|-----------------------------------------------------------------------|
- * | the plugin | never                     | its space or slice, and the plugin's queued writes                    |
- * | a call     | if `canProposeNow`        | the same, and the earlier calls of its caller                         |
+ *   1. Check the arguments.
+ *   2. Unless the space or slice is ready and `#canSkipWait` holds, wait for the write's turn.
+ *   3. Propose the command.
+ *
+ * | A write of | skips the wait | otherwise it waits for                             | and later writes wait for it in |
+ * |------------|----------------|----------------------------------------------------|---------------------------------|
+ * | the plugin | never          | its space or slice, and the plugin's queued writes | `OwnWrites`                     |
+ * | a call     | usually        | the same, and the earlier calls of its caller      | the call's `steps`              |
  *
  * Invariants:
  * - The plugin's own writes never wait for a call, because that call may be waiting for one of them.
  * - Once a write of a call has waited, all later writes of that call wait too, so that they cannot overtake it.
- * - A write that has waited is proposed directly after the `await` for its turn. Only `write` and `whenSliceIsReady`
- *   have such an `await`, so all kinds of write resume in the order of their turns.
+ * - Nothing is awaited between steps 2 and 3, or a write with a later turn could be proposed first. These places are
+ *   marked TURN. No other file awaits a turn.
  */
 import type { Writer } from '../../../core/codec/bytes.ts'
-import type { CommandResult, Header, SpaceDone } from '../../../core/machine/index.ts'
-import { USERS, encodeSliceRegister, encodeSpace } from '../../../core/machine/index.ts'
+import { copyArgument } from '../../../core/codec/copy-argument.ts'
+import type { CommandResult, Header, SliceDone, SpaceDone } from '../../../core/machine/index.ts'
+import { USERS, encodeSlice, encodeSliceRegister, encodeSpace } from '../../../core/machine/index.ts'
 import { type Call, checkCall } from '../../calls/call-options.ts'
 import type { WriteStep } from '../../calls/order/steps.ts'
 import { relay } from '../../node/waiters.ts'
+import type { ProposeOptions } from '../context-types.ts'
+import { checkSliceOptions, explainIfRetired } from './slice-command.ts'
 import { type SpaceParts, spaceOfActiveSlice } from './space-parts.ts'
-import { SpaceProposals, type WriteAuthority, headerOf } from './space-proposals.ts'
+import { type EncodeCommand, SpaceProposals, type WriteAuthority, headerOf } from './space-proposals.ts'
 
 /** A `put`, `delete` or `txn` whose arguments are valid. */
 interface KeyWrite<Done, Result> {
@@ -35,28 +42,35 @@ interface KeyWrite<Done, Result> {
 }
 
 export class SpaceWriter extends SpaceProposals {
-  readonly parts: SpaceParts
+  readonly #parts: SpaceParts
   /** Whether a write of this writer's call has had to wait. Never reset. */
   #hasCallWaited = false
 
   constructor(parts: SpaceParts, authority?: WriteAuthority) {
     super(parts.log, parts.host?.isTransient === true ? parts.plugin : undefined, authority)
-    this.parts = parts
+    this.#parts = parts
+  }
+
+  checkOptions(options: object | undefined, allowed: ReadonlySet<string>): Call {
+    return checkCall(this.#parts.rules, this.authority?.defaults() ?? {}, options, allowed)
   }
 
   /** Carries out a `put`, `delete` or `txn`. `check` runs at once. If it throws, the returned promise rejects. */
-  write<Done extends CommandResult, Result = Done>(check: () => KeyWrite<Done, Result>): Promise<Result> {
-    const step = this.beginStep()
-    const result = relay(this.#write(check, step), step)
+  writeKeys<Done extends CommandResult, Result = Done>(check: () => KeyWrite<Done, Result>): Promise<Result> {
+    const step = this.authority?.steps?.beginWrite(false)
+    const result = relay(this.#writeKeys(check, step), step)
     step?.returnedAs(result)
     return result
   }
 
-  async #write<Done extends CommandResult, Result>(check: () => KeyWrite<Done, Result>, step?: WriteStep) {
+  async #writeKeys<Done extends CommandResult, Result>(
+    check: () => KeyWrite<Done, Result>,
+    step?: WriteStep,
+  ) {
     const { call, encode, toResult, hasChangedKeys } = check()
-    const readySpace = this.parts.reads.keyspace()?.id
-    const isNow = readySpace !== undefined && this.canProposeNow()
-    const space = isNow ? readySpace : await this.#waitForSpace(readySpace, call)
+    const readySpace = this.#parts.reads.keyspace()?.id
+    const skipsWait = readySpace !== undefined && this.#canSkipWait()
+    const space = skipsWait ? readySpace : await this.#waitForSpace(readySpace, call) // TURN
     const done = await this.propose<Done>(call, step, (bytes, origin, maxBytes) =>
       encode(bytes, headerOf(space, call, origin), maxBytes),
     )
@@ -65,41 +79,70 @@ export class SpaceWriter extends SpaceProposals {
     return result
   }
 
-  checkOptions(options: object | undefined, allowed: ReadonlySet<string>): Call {
-    return checkCall(this.parts.rules, this.authority?.defaults() ?? {}, options, allowed)
-  }
-
-  /** Registers a write with its call, so that the caller's later writes can wait for it. Undefined if none need to. */
-  beginStep(): WriteStep | undefined {
-    return this.authority?.steps?.beginWrite(false)
+  /**
+   * Sends a command to the slice, and resolves with what the slice's `apply` returned. Never throws.
+   *
+   * The promise is settled by hand. Passed through async functions, the answer of a command that has waited would take
+   * extra microtasks, and later commands in the same log entry would be answered first.
+   */
+  writeToSlice(body: unknown, options?: ProposeOptions): Promise<unknown> {
+    const step = this.authority?.steps?.beginWrite(false)
+    const { promise, resolve, reject } = Promise.withResolvers<unknown>()
+    const succeed = ({ answer }: SliceDone): void => {
+      this.authority?.proposed()
+      step?.done()
+      resolve(answer)
+    }
+    const fail = (error: unknown): void => {
+      step?.failed()
+      reject(error)
+    }
+    try {
+      const { version, call } = checkSliceOptions(this.#parts, options, this.authority)
+      const readySpace = spaceOfActiveSlice(this.#parts, version)
+      const skipsWait = readySpace !== undefined && this.#canSkipWait()
+      const skipsChecks = this.#canSkipChecks(call)
+      // The plugin may change the object after this call, so copy it unless it is encoded before the call returns.
+      const command = skipsWait && skipsChecks ? body : copyArgument(body)
+      const proposeTo = (space: number): void => {
+        const encode: EncodeCommand = (bytes, origin, maxBytes) =>
+          encodeSlice(bytes, headerOf(space, call, origin), version, command, maxBytes)
+        const result = skipsChecks
+          ? this.proposeAs<SliceDone>(undefined, call, step, encode)
+          : this.propose<SliceDone>(call, step, encode)
+        result.then(succeed, (error: unknown) => fail(explainIfRetired(this.#parts, error)))
+      }
+      if (skipsWait) proposeTo(readySpace)
+      else this.#waitForSlice(version, call, proposeTo).catch(fail)
+    } catch (error) {
+      fail(error)
+    }
+    step?.returnedAs(promise)
+    return promise
   }
 
   /** Whether a write whose space or slice is ready may be proposed synchronously. */
-  canProposeNow(): boolean {
+  #canSkipWait(): boolean {
     // The plugin itself may be writing while the node is in the middle of applying an entry.
     if (this.authority === undefined) return false
-    if (this.#hasCallWaited || this.parts.ownWrites.hasNewWrites) return false
+    if (this.#hasCallWaited || this.#parts.ownWrites.hasNewWrites) return false
     return this.authority.steps?.waitToWrite() === undefined
   }
 
-  /** Calls `propose` with the id of the space when it is the turn of a command to the slice. Registers it if needed. */
-  async whenSliceIsReady(version: number, call: Call, propose: (space: number) => void): Promise<void> {
-    const { parts, authority } = this
-    const register = (): Promise<number> => this.#registerSlice(version, call)
-    if (authority === undefined)
-      return propose(await parts.ownWrites.enqueue(version, spaceOfActiveSlice(parts, version), register))
-
-    this.#hasCallWaited = true
-    const earlierCalls = authority.steps?.waitToWrite()
-    if (earlierCalls !== undefined) await earlierCalls
-    const readySpace = spaceOfActiveSlice(parts, version)
-    const space = readySpace === undefined ? register() : Promise.resolve(readySpace)
-    propose(await parts.ownWrites.afterQueued(version, space))
+  /**
+   * Whether `propose` would have nothing to check, so that `proposeAs` can encode the command at once, and only once.
+   * Rate limits and cached values depend on that for their speed. Only these can delay or repeat the encoding: a request
+   * id, a guard (a condition that the caller attaches to its writes), a check of permissions, or a postponed write.
+   */
+  #canSkipChecks({ requestId, guard }: Call): boolean {
+    if (this.authority === undefined || requestId !== undefined || guard !== undefined) return false
+    const { admission, writeState } = this.authority.backend
+    return !admission.authorizes && writeState.postponedWrites.isIdle
   }
 
   /** Resolves with the id of the space when it is the turn of a `put`, `delete` or `txn`. */
   #waitForSpace(readySpace: number | undefined, call: Call): Promise<number> {
-    const { ownWrites } = this.parts
+    const { ownWrites } = this.#parts
     if (this.authority === undefined)
       return ownWrites.enqueue('space', readySpace, () => this.#findOrCreateSpace(call))
 
@@ -111,19 +154,34 @@ export class SpaceWriter extends SpaceProposals {
     // Wait before looking for the space, because an earlier call may create it.
     const earlierCalls = this.authority?.steps?.waitToWrite()
     if (earlierCalls !== undefined) await earlierCalls
-    const keyspace = this.parts.reads.keyspace()
+    const keyspace = this.#parts.reads.keyspace()
     if (keyspace !== undefined) return keyspace.id
     const done = await this.propose<SpaceDone>(call, undefined, (bytes, origin) =>
-      encodeSpace(bytes, { space: USERS, ...origin }, this.parts.plugin),
+      encodeSpace(bytes, { space: USERS, ...origin }, this.#parts.plugin),
     )
     return done.space
   }
 
+  /** Calls `propose` with the id of the space when it is the turn of a command to the slice. Registers it if needed. */
+  async #waitForSlice(version: number, call: Call, propose: (space: number) => void): Promise<void> {
+    const { ownWrites } = this.#parts
+    const register = (): Promise<number> => this.#registerSlice(version, call)
+    if (this.authority === undefined)
+      return propose(await ownWrites.enqueue(version, spaceOfActiveSlice(this.#parts, version), register)) // TURN
+
+    this.#hasCallWaited = true
+    const earlierCalls = this.authority.steps?.waitToWrite()
+    if (earlierCalls !== undefined) await earlierCalls
+    const readySpace = spaceOfActiveSlice(this.#parts, version)
+    const space = readySpace === undefined ? register() : Promise.resolve(readySpace)
+    propose(await ownWrites.afterQueued(version, space)) // TURN
+  }
+
   /** Asks the members whether they have this version of the slice, and activates it unless that happened meanwhile. */
   async #registerSlice(version: number, call: Call): Promise<number> {
-    const { plugin, log } = this.parts
+    const { plugin, log } = this.#parts
     await this.askMembers(log().confirmSlice(plugin, version, call))
-    const activeSpace = spaceOfActiveSlice(this.parts, version)
+    const activeSpace = spaceOfActiveSlice(this.#parts, version)
     if (activeSpace !== undefined) return activeSpace
     const done = await this.propose<SpaceDone>(call, undefined, (bytes, origin) =>
       encodeSliceRegister(bytes, { space: USERS, ...origin }, plugin, version),

@@ -36,7 +36,6 @@ import type { PluginSpace, ProposeOptions } from '../context-types.ts'
 import { OwnWrites } from './own-writes.ts'
 import { checkRange } from './scan-options.ts'
 import type { ScanOptions } from './slice.ts'
-import { proposeToSlice } from './slice-proposal.ts'
 import { type SpaceParts, spaceOfActiveSlice } from './space-parts.ts'
 import type { WriteAuthority } from './space-proposals.ts'
 import { SpaceReads } from './space-reads.ts'
@@ -95,7 +94,7 @@ export class PluginState implements PluginSpace {
     request: Pick<TxnRequest, 'compare' | 'success'>,
     options?: WriteOptions,
   ): Promise<{ readonly succeeded: boolean; readonly revision: Revision }> {
-    return this.#writer.write<TxnDone, Pick<TxnDone, 'succeeded' | 'revision'>>(() => {
+    return this.#writer.writeKeys<TxnDone, Pick<TxnDone, 'succeeded' | 'revision'>>(() => {
       const call = this.#writer.checkOptions(options, OPTIONS.write)
       const txn = checkTxn(copyArgument(request), this.#parts.log().machine.settings.batch)
       return {
@@ -111,7 +110,7 @@ export class PluginState implements PluginSpace {
   }
 
   put(key: Key, rawValue: Value, options?: PutOptions): Promise<PutResult> {
-    return this.#writer.write<PutResult>(() => {
+    return this.#writer.writeKeys<PutResult>(() => {
       const value = copyArgument(rawValue)
       const call = this.#writer.checkOptions(options, OPTIONS.put)
       checkKey(key)
@@ -126,7 +125,7 @@ export class PluginState implements PluginSpace {
   }
 
   delete(key: Key, options?: WriteOptions): Promise<DeleteResult> {
-    return this.#writer.write<DeleteResult>(() => {
+    return this.#writer.writeKeys<DeleteResult>(() => {
       const call = this.#writer.checkOptions(options, OPTIONS.write)
       checkKey(key)
       return {
@@ -173,7 +172,7 @@ export class PluginState implements PluginSpace {
    * first registers the slice, which makes the slice part of the replicated state.
    */
   proposeSlice(command: unknown, options?: ProposeOptions): Promise<unknown> {
-    return proposeToSlice(this.#writer, command, options)
+    return this.#writer.writeToSlice(command, options)
   }
 
   /** Looks up the result of an earlier attempt with the same request id. See `OperationCall.firstResult`. */
