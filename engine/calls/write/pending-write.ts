@@ -32,14 +32,21 @@ export function mustWait<R>(backend: Backend, call: Call, requested: RequestedWr
 }
 
 /** Postpones a write until its command is ready. Later writes of its caller that touch its keys wait for it. */
-export function proposeWhenReady<R>(
+export function postponeUntilEncoded<R>(
   backend: Backend,
-  pending: PendingWrite,
+  call: Call,
+  requested: RequestedWrite<R>,
   { bytes, ready }: PendingCommand,
-  proposeReady: (bare: BareCommand) => Promise<R>,
+  propose: (bare: BareCommand) => Promise<R>,
 ): Promise<R> {
-  const { postponedWrites } = backend.writeState
+  const pending = pendingOf(call, requested)
   return asPromise(() =>
-    postponedWrites.inOrder(backend, pending, HELD_CALL_BYTES + bytes, () => ready, proposeReady),
+    backend.writeState.postponedWrites.inOrder(
+      backend,
+      pending,
+      HELD_CALL_BYTES + bytes,
+      () => ready,
+      propose,
+    ),
   )
 }

@@ -1,7 +1,7 @@
 /**
  * Prepares a write that may have to wait, and proposes it when its turn has come (postponed-writes.ts). The order is:
  *
- *   copy the values -> await the authorization -> `runHooks` -> `encodeIfSlow` -> await the turn -> `proposePrepared`
+ *   copy the values -> await the authorization -> `runHooks` -> `encodeIfSlow` -> await the turn -> `propose`
  *
  * The steps are joined by `andThen`, not by `await`, which would always yield. So a write whose hooks are synchronous is
  * normally proposed before `writeInOrder` returns.
@@ -15,7 +15,7 @@ import { type BareCommand, encodeBare, whenEncoded } from './bare-command.ts'
 import { copyWrites, fingerprintOf } from './copied-values.ts'
 import { pendingOf } from './pending-write.ts'
 import { HELD_CALL_BYTES } from './postponed-writes.ts'
-import { propose, proposeBare } from './propose-write.ts'
+import { proposeBare, proposeWrites } from './propose-write.ts'
 import type { RequestedWrite } from './requested-write.ts'
 
 /** Memory of each write of a waiting call, besides its key and value. */
@@ -58,14 +58,14 @@ export function writeInOrder<R>(
     return whenEncoded(encoding, (bare): Prepared => ({ kind: 'encoded', admitted, bare }))
   }
 
-  function proposePrepared(prepared: Prepared): Promise<R> {
+  function propose(prepared: Prepared): Promise<R> {
     if (prepared.kind === 'encoded')
       return proposeBare(backend, prepared.bare, requested.map, prepared.admitted)
-    return propose(backend, call, { ...requested, writes: prepared.writes }, prepared.admitted)
+    return proposeWrites(backend, call, { ...requested, writes: prepared.writes }, prepared.admitted)
   }
 
   const prepare = () => andThen(admitting, runHooks)
-  return writeState.postponedWrites.inOrder(backend, pending, bytes, prepare, proposePrepared)
+  return writeState.postponedWrites.inOrder(backend, pending, bytes, prepare, propose)
 }
 
 /**
@@ -78,7 +78,7 @@ function withFingerprint(call: Call, operation: string, writes: readonly Write[]
 
 /**
  * Whether encoding may have to wait, for compression or for the members' answer about a `Buffer`. Such a write is
- * encoded before its turn. If only `propose` found out, the write would be postponed again, and lose its place among
+ * encoded before its turn. If only `proposeWrites` found out, the write would be postponed again, and lose its place among
  * the other postponed writes.
  */
 function mayEncodeSlowly({ admission, writeState, buffers }: Backend): boolean {

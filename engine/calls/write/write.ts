@@ -17,19 +17,22 @@
  */
 import type { Access } from '../../../core/api/hook-events.ts'
 import type { Key, PutResult } from '../../../core/api/types.ts'
+import type { Writer } from '../../../core/codec/bytes.ts'
 import { checkKey } from '../../../core/codec/index.ts'
+import { encodePut } from '../../../core/machine/index.ts'
 import { type Observer, observe, relay } from '../../node/waiters.ts'
 import type { Admitted } from '../admission.ts'
 import { recordTtl } from '../call-events.ts'
 import type { Call } from '../call-options.ts'
 import { checkTtl } from '../ttl.ts'
 import type { Backend } from '../operation.ts'
+import { isFinal, reviseDraft } from './draft-command.ts'
 import { enableGuards, mustEnableGuards, withGuardAccess } from './guard.ts'
 import { mustWait } from './pending-write.ts'
-import { proposePut } from './propose-once.ts'
-import { propose } from './propose-write.ts'
+import { proposeWrites } from './propose-write.ts'
 import { NO_ACCESS, type RequestedWrite, accessOf, singleWrite } from './requested-write.ts'
 import { orFirstResult } from './retried-write.ts'
+import { headerOf } from './revocable-write.ts'
 import { writeInOrder } from './write-in-order.ts'
 
 /** Authorizes the writes of a call, and proposes them as one command. Throws or rejects if the call is refused. */
@@ -64,7 +67,7 @@ function attempt<R>(
   const needsHooks = admission.values.needsWriteHooks(requested.writes)
   if (needsHooks || admitting instanceof Promise || mustWait(backend, call, requested))
     return writeInOrder(backend, call, requested, admitting)
-  return propose(backend, call, requested, admitting)
+  return proposeWrites(backend, call, requested, admitting)
 }
 
 /**
@@ -95,7 +98,7 @@ export function put(
 ): Promise<PutResult> {
   const ttlMs = checkTtl(call.options.ttl)
   checkKey(key)
-  if (needsOnlyProposal(backend, call)) return proposePut(backend, call, key, value, ttlMs, observer)
+  if (needsOnlyProposal(backend, call)) return fastPut(backend, call, key, value, ttlMs, observer)
   const result = write<PutResult>(backend, call, singleWrite({ op: 'put', key, value, ttlMs }))
   return call.record === undefined ? relay(result, observer) : observe(result, observer)
 }
@@ -105,4 +108,31 @@ function needsOnlyProposal({ log, admission, writeState }: Backend, call: Call):
   if (admission.authorizes || admission.values.hasWriteHooks) return false
   if (call.requestId !== undefined) return false
   return writeState.postponedWrites.isIdle && !mustEnableGuards(log, call.guard)
+}
+
+/**
+ * Step 4 for a put that `needsOnlyProposal`. It does the same as the first case of `proposeWrites`. This is the store's
+ * hottest write, so it creates no `RequestedWrite` and no `CallRequest`, and its arguments are not bundled.
+ */
+function fastPut(
+  backend: Backend,
+  call: Call,
+  key: Key,
+  value: unknown,
+  ttlMs: number | undefined,
+  observer: Observer | undefined,
+): Promise<PutResult> {
+  const { log, admission, buffers } = backend
+  if (ttlMs !== undefined && call.record !== undefined) call.record.ttl = ttlMs / 1000
+  const header = headerOf(call, admission.values.traceOf('put', call))
+  const compressor = admission.values.compressorOf(call)
+  const encodeDraft = (writer: Writer): void => {
+    const start = writer.length
+    buffers.prepare(writer)
+    encodePut(writer, header, key, value, ttlMs, log.machine.settings.valueBytes)
+    if (isFinal(backend, call, writer, start, compressor)) return
+    const requested = singleWrite({ op: 'put', key, value, ttlMs })
+    reviseDraft(backend, call, requested, { writer, start, header, compressor })
+  }
+  return log.propose<PutResult>(encodeDraft, call, undefined, observer)
 }
