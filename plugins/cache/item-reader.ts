@@ -2,8 +2,9 @@
  * Answers the cache's reads from this node's copy of the records. A read never writes, not even to remove an expired
  * value. So a stored item may have expired, or have been invalidated and still await its removal (a "sweep").
  *
- * A key can have both an ordinary item and a wide item, which has too many tags to index (see wide-items.ts). The
- * ordinary item is preferred. The lookups are synchronous, so what they read belongs to one revision of the store.
+ * A key can have both an ordinary item and a wide item, which has too many tags to index (see wide-items.ts). Of the
+ * "stored" items of a key, some are "valid", and one of those is "served": the ordinary item, or else the wide one.
+ * The lookups are synchronous, so what they read belongs to one revision of the store.
  *
  * Each answer to `get` has a ticket, which names the store's current revision. After a miss, the caller loads the value
  * and passes the ticket to its set. That set is refused if the key was invalidated meanwhile.
@@ -65,8 +66,8 @@ export const NO_TAGS: readonly string[] = []
 export const tagIds = (tags = NO_TAGS): readonly string[] =>
   tags.length === 0 ? tags : [...new Set(tags)].map(idOf)
 
-/** An item that a read may return, because it is valid and has not expired. */
-interface Servable {
+/** A stored item that has neither been invalidated nor expired. */
+interface ValidItem {
   readonly item: Item
   /** The key of the record that has its value. */
   readonly valueKey: string
@@ -112,27 +113,17 @@ export class ItemReader {
     return catchingUp.then(() => this.#read(call, input, 'wait-for-memory'))
   }
 
-  /** Decides at the current revision which kind of answer the read gets. */
   #read(call: Call, input: Input<'get'>, ifLarge: IfLarge): Read | Promise<Read> {
     const { name, key } = input
-    const readTags = tagIds(input.tags)
-    if (!this.#budget.isActive || readTags.length > MAX_CACHED_TAGS) return this.#bypass(name)
-    if (key === HISTORY_KEY && readTags[0] === key) return this.#readHistory(name, readTags.slice(1))
-    return this.#readItem(call, input, readTags, ifLarge)
-  }
+    const tags = tagIds(input.tags)
+    if (!this.#budget.isActive || tags.length > MAX_CACHED_TAGS) return this.#missWithoutLookup(name)
+    if (key === HISTORY_KEY && tags[0] === key) return this.#readHistory(name, tags.slice(1))
 
-  #readItem(
-    call: Call,
-    input: Input<'get'>,
-    tags: readonly string[],
-    ifLarge: IfLarge,
-  ): Read | Promise<Read> {
-    const { name, key } = input
     const id = idOf(key)
     const smallValue = tags.length === 0 ? this.#smallValue(name, id) : undefined
     if (smallValue !== undefined) return this.#hit(name, smallValue)
 
-    const match = this.find(name, key, tags)
+    const match = this.servedItem(name, key, tags)
     if (match === undefined) return this.#miss(name, id, tags)
     const bytes = match.item[ITEM.bytes]
     const isLarge = bytes > SMALL_BYTES
@@ -151,26 +142,25 @@ export class ItemReader {
 
   #hit(name: string, value: unknown): Read {
     this.#hits.add(1, { cache: name })
-    return { ticket: this.view().ticket, value }
+    return { ticket: this.currentTicket(), value }
   }
 
   /** `getOrSet` uses the `changedAt` of a miss to decide whether a load that is already running can be shared. */
   #miss(name: string, id: string, readTags: readonly string[]): Read {
     this.#misses.add(1, { cache: name })
-    const { state, ticket } = this.view()
+    const { state, ticket } = this.#view()
     if (state === undefined) return { ticket }
     return { ticket, changedAt: this.#changedAt(state, name, id, readTags) }
   }
 
-  /** Answers with a miss, without looking for the item. */
-  #bypass(name: string): Read {
+  #missWithoutLookup(name: string): Read {
     this.#misses.add(1, { cache: name })
-    return { ticket: this.#budget.isActive ? this.view().ticket : NO_TICKET }
+    return { ticket: this.#budget.isActive ? this.currentTicket() : NO_TICKET }
   }
 
   /** Answers a read of the reserved key `HISTORY_KEY`, which asks when these tags were last invalidated. */
   #readHistory(name: string, tags: readonly string[]): Read {
-    const { state, ticket } = this.view()
+    const { state, ticket } = this.#view()
     if (state === undefined || this.#budget.isOutdated) return { ticket }
     return { ticket, value: readTagHistory(new SliceView(this.#ctx, state), name, tags) }
   }
@@ -191,7 +181,7 @@ export class ItemReader {
     for (const { key: recordKey, value: item } of records) {
       const id = recordKey.slice(start.length)
       const key = item[ITEM.key] ?? id
-      const isServed = this.find(name, key)?.item[ITEM.serial] === item[ITEM.serial]
+      const isServed = this.servedItem(name, key)?.item[ITEM.serial] === item[ITEM.serial]
       if (isServed && key.startsWith(prefix)) keys.push(key)
       // Checking a wide item reads its whole value, so count the item's size towards the end of the page.
       const isWide = id !== idOf(key)
@@ -212,15 +202,29 @@ export class ItemReader {
     return { caches, bytes: this.#budget.usedBytes, maxBytes: this.#budget.bytes }
   }
 
-  view(): View {
-    const revision = this.#local.storeRevision()
-    if (this.#lastView?.revision === revision) return this.#lastView
-    const isMarkedOutdated = this.#local.revision(OUTDATED_KEY) > 0
-    const state = isMarkedOutdated ? undefined : this.#local.get<State>(STATE_KEY)
-    const ticket = state === undefined ? NO_TICKET : `${state[STATE.epoch]}.${revision}`
-    this.#lastView = { revision, state, ticket, generations: new Map() }
-    return this.#lastView
+  // ------------------------------------------------------------------ what the writer asks, too
+
+  currentTicket(): string {
+    return this.#view().ticket
   }
+
+  /** Returns the item that a read of the key would serve. `readTags` are the tags that the read has passed. */
+  servedItem(name: string, key: string, readTags = NO_TAGS): ValidItem | undefined {
+    return this.#validItem(name, idOf(key), readTags) ?? this.#validWideItem(name, key, readTags)
+  }
+
+  /** True even if an ordinary item hides the wide one. */
+  hasValidWideItem(name: string, key: string): boolean {
+    return this.#validWideItem(name, key, NO_TAGS) !== undefined
+  }
+
+  /** Returns the item with this id, even if it is invalid or has expired. */
+  storedItem(name: string, id: string): Item | undefined {
+    const generation = this.#generationOf(name)
+    return generation === undefined ? undefined : this.#local.get<Item>(PREFIX.item + refOf(generation, id))
+  }
+
+  // ------------------------------------------------------------------ which items are valid
 
   /**
    * The fast path for most hits: reads a small value from its own record, without the `Item` that describes it. That is
@@ -229,24 +233,14 @@ export class ItemReader {
    */
   #smallValue(name: string, id: string): unknown {
     const generation = this.#generationOf(name)
-    if (generation === undefined || this.view().state?.[STATE.sweeps] !== 0) return undefined
+    if (generation === undefined || this.#view().state?.[STATE.sweeps] !== 0) return undefined
     return this.#local.get(PREFIX.smallValue + refOf(generation, id))
   }
 
-  /** Returns the stored item, which may be invalid or have expired. */
-  stored(name: string, id: string): Item | undefined {
-    const generation = this.#generationOf(name)
-    return generation === undefined ? undefined : this.#local.get<Item>(PREFIX.item + refOf(generation, id))
-  }
-
-  /** Returns the item that a read of the key would serve. `readTags` are the tags that the reader has passed. */
-  find(name: string, key: string, readTags = NO_TAGS): Servable | undefined {
-    return this.findById(name, idOf(key), readTags) ?? this.findWide(name, key, readTags)
-  }
-
-  findById(name: string, id: string, readTags = NO_TAGS): Servable | undefined {
+  /** Returns the item with this id, unless it has expired, awaits a sweep, or is outdated by one of `readTags`. */
+  #validItem(name: string, id: string, readTags: readonly string[]): ValidItem | undefined {
     const local = this.#local
-    const { state } = this.view()
+    const { state } = this.#view()
     const generation = this.#generationOf(name)
     if (state === undefined || generation === undefined) return undefined
     const ref = refOf(generation, id)
@@ -260,9 +254,9 @@ export class ItemReader {
   }
 
   /** Returns the key's wide item, unless its key, one of its tags or its cache has changed since it was loaded. */
-  findWide(name: string, key: string, readTags = NO_TAGS): Servable | undefined {
-    const { state } = this.view()
-    const match = this.findById(name, wideIdOf(key), readTags)
+  #validWideItem(name: string, key: string, readTags: readonly string[]): ValidItem | undefined {
+    const { state } = this.#view()
+    const match = this.#validItem(name, wideIdOf(key), readTags)
     if (state === undefined || match?.item[ITEM.key] !== key) return undefined
     const stored = this.#local.get<WideValue>(match.valueKey)
     if (stored === undefined) return undefined
@@ -289,7 +283,7 @@ export class ItemReader {
    * stored item counts even if it has expired.
    */
   #changedAt(state: State, name: string, id: string, tags: readonly string[]): Revision {
-    const floor = Math.max(state[STATE.floor], this.stored(name, id)?.[ITEM.loadedAt] ?? 0)
+    const floor = Math.max(state[STATE.floor], this.storedItem(name, id)?.[ITEM.loadedAt] ?? 0)
     return latestOf(this.#local, floor, invalidationsOf(name, id, tags))
   }
 
@@ -298,11 +292,21 @@ export class ItemReader {
    * undefined if the cache has no item to serve.
    */
   #generationOf(name: string): number | undefined {
-    const { state, generations } = this.view()
+    const { state, generations } = this.#view()
     if (state === undefined || this.#budget.isOutdated) return undefined
     const generation =
       generations.get(name) ?? this.#local.get<Totals>(PREFIX.totals + name)?.[TOTALS.generation]
     if (generation !== undefined) generations.set(name, generation)
     return generation
+  }
+
+  #view(): View {
+    const revision = this.#local.storeRevision()
+    if (this.#lastView?.revision === revision) return this.#lastView
+    const isMarkedOutdated = this.#local.revision(OUTDATED_KEY) > 0
+    const state = isMarkedOutdated ? undefined : this.#local.get<State>(STATE_KEY)
+    const ticket = state === undefined ? NO_TICKET : `${state[STATE.epoch]}.${revision}`
+    this.#lastView = { revision, state, ticket, generations: new Map() }
+    return this.#lastView
   }
 }

@@ -1,29 +1,30 @@
 /**
  * Stores and deletes items, by proposing changes to the slice, the cache's part of the state machine (slice.ts).
  *
- * A key can have two items: an ordinary one, and a wide one with more tags than the slice indexes (see wide-items.ts).
- * The slice does not know that the two belong to one key, and reads prefer the ordinary item. So each way to store an
- * item has to make sure that the older of the two is not served. A "loaded" item is one whose set has a ticket, which
- * names the revision at which the load of its value began.
+ * A set is one command, unless wide items are involved. A wide item has more tags than the slice indexes, and is stored
+ * beside the key's ordinary item (see wide-items.ts). The slice does not know that the two belong to one key.
  *
- * Invariant: once a set has ended, a read finds the newer of the two items or nothing. Other sets may be applied while
- * a set waits for its command, so the loaded cases look again afterwards.
+ * Invariant: once a set has ended, a read finds the newer of the key's two items or nothing. Reads prefer the ordinary
+ * item, so the writer has to delete whichever item is older. Which one that is depends on the set:
+ * - A set without a ticket is newer than all that came before it.
+ * - A set with a ticket is only as new as its ticket, which names the revision at which the load of its value began.
+ *   A newer item may arrive while the set waits for its command, so such a set looks again after its write.
  *
- *   ordinary           Nothing to do. The slice records the set, which makes any wide item invalid.
- *   ordinary, loaded   Gives way to a newer wide item, and deletes an older one.
- *   wide               Deletes the ordinary item.
- *   wide, loaded       Counts as stored only if it is valid after the write, and the key has no valid ordinary item.
+ * Example: a load begins at revision 10, and proposes an ordinary item. A wide item is set at revision 11, just before
+ * the slice stores the ordinary one at 12. Reads would prefer the older value, so the writer deletes the key.
  */
+import { whenCurrent } from '../../engine/private-interfaces/when-current.ts'
+import { type Value, encodeBody, invalidArgument } from '../../engine/plugin.ts'
 import type { Budget } from './budget.ts'
+import { byteKindsOf } from './buffers.ts'
 import { hasCode } from './error-kinds.ts'
-import type { Call, Input, ItemReader } from './item-reader.ts'
-import { type UncachedReason, weightOf } from './limits.ts'
+import { type Call, type Input, type ItemReader, NO_TAGS, tagIds } from './item-reader.ts'
+import { MAX_CACHED_TAGS, MAX_INDEXED_TAGS, MAX_PENDING, type UncachedReason, weightOf } from './limits.ts'
 import { ITEM, OUTDATED_KEY, STATE_KEY, idOf } from './records.ts'
 import { type Change, type Outcome, type SetChange, TICKET, type Ticket } from './slice.ts'
-import { wideIdOf } from './wide-items.ts'
+import { type WideValue, wideIdOf } from './wide-items.ts'
 
-export type ItemKind = 'ordinary' | 'wide'
-export type SetResult = 'stored' | UncachedReason
+type SetResult = 'stored' | UncachedReason
 
 /**
  * How often a set is proposed at most. One command evicts only a limited number of items, so a large value may need
@@ -37,6 +38,7 @@ const isRetryTicket = (outcome: Outcome): outcome is Ticket => typeof outcome ==
 export class ItemWriter {
   readonly #budget: Budget
   readonly #reader: ItemReader
+  /** The total weight of the sets that are proposed and not finished. It is about their size: see `weightOf`. */
   #pendingWeight = 0
 
   constructor(budget: Budget, reader: ItemReader) {
@@ -44,60 +46,93 @@ export class ItemWriter {
     this.#reader = reader
   }
 
-  /** The total weight of the sets that are proposed and not finished. It is about their size: see `weightOf`. */
-  get pendingWeight(): number {
-    return this.#pendingWeight
+  /**
+   * Stores a value. If the value is too large, has too many tags, or meets an overloaded or full node, the key's
+   * earlier value is deleted instead.
+   */
+  async storeOrDelete(call: Call, input: Input<'set'>): Promise<SetResult> {
+    const { name, key } = input
+    const tags = tagIds(input.tags)
+    let refusal: UncachedReason | undefined
+    try {
+      const change = setChangeOf(input, tags)
+      refusal = this.#refusalOf(change, tags)
+      if (refusal === undefined) return await this.#store(call, key, change, tags)
+    } catch (error) {
+      refusal = refusalOfError(error)
+      if (refusal === undefined) throw error
+    }
+    if (input.ticket !== undefined) {
+      // A set with a ticket normally follows a miss, so there is nothing to delete. A needless delete would record an
+      // invalidation, which keeps other callers from sharing the running loads of this key.
+      await whenCurrent(call.space)
+      if (this.#reader.servedItem(name, key) === undefined) return refusal
+    }
+    await this.delete(call, { name, key })
+    return refusal
   }
 
-  /** Stores an item in one of the four ways that the table above lists. */
-  store(call: Call, key: string, change: SetChange, kind: ItemKind): Promise<SetResult> {
+  /** Returns the reason not to propose a set, if there is one. */
+  #refusalOf(change: SetChange, tags: readonly string[]): UncachedReason | undefined {
+    if (tags.length > MAX_CACHED_TAGS) return 'too_many_tags'
+    if (change.valueBytes > this.#budget.bytes / 2) return 'too_large'
+    if (this.#pendingWeight >= MAX_PENDING.node) return 'burst'
+    return undefined
+  }
+
+  #store(call: Call, key: string, change: SetChange, tags: readonly string[]): Promise<SetResult> {
     const { ticket } = change
-    if (kind === 'wide')
-      return ticket === null ? this.#storeWide(call, key, change) : this.#storeLoadedWide(call, key, change)
+    if (needsWideItem(tags))
+      return ticket === null ? this.#storeWide(call, key, change) : this.#storeWideIfNewest(call, key, change)
+    // The slice records a set without a ticket, which makes any wide item of the key invalid.
     if (ticket === null) return this.#proposeSet(call, change)
-    return this.#storeLoadedOrdinary(call, key, change, ticket)
+    return this.#storeOrdinaryIfNewest(call, key, change, ticket)
   }
 
-  async #storeLoadedOrdinary(call: Call, key: string, change: SetChange, ticket: Ticket): Promise<SetResult> {
+  /** Gives way to a newer wide item, and deletes an older one. */
+  async #storeOrdinaryIfNewest(
+    call: Call,
+    key: string,
+    change: SetChange,
+    ticket: Ticket,
+  ): Promise<SetResult> {
     const { name, id } = change
     const hasNewerWide = (): boolean =>
-      (this.#reader.stored(name, wideIdOf(key))?.[ITEM.loadedAt] ?? 0) > ticket[TICKET.revision]
+      (this.#reader.storedItem(name, wideIdOf(key))?.[ITEM.loadedAt] ?? 0) > ticket[TICKET.revision]
     if (hasNewerWide()) return 'outdated'
     const result = await this.#proposeSet(call, change)
     if (result !== 'stored') return result
     if (hasNewerWide()) {
-      // A newer wide item was stored during the write. Reads would prefer the older, ordinary item, so delete the key.
-      if (this.#reader.stored(name, id) !== undefined) await this.delete(call, { name, key })
+      // This is the example at the top of the file.
+      if (this.#reader.storedItem(name, id) !== undefined) await this.delete(call, { name, key })
       return 'outdated'
     }
-    // A loaded item leaves no invalidation behind when it expires or is evicted, so an older wide item would then be
-    // served again.
+    // An item with a ticket leaves no invalidation behind when it expires or is evicted, so an older wide item would
+    // then be served again.
     await this.#deleteWide(call, name, key)
     return 'stored'
   }
 
+  /** Deletes the ordinary item, which is older. */
   async #storeWide(call: Call, key: string, change: SetChange): Promise<SetResult> {
     const deletion = this.#deleteById(call, change.name, idOf(key))
     const [, result] = await Promise.all([deletion, this.#proposeSet(call, change)])
     return result
   }
 
-  /** The slice does not see the tags of a wide item, so only a check after the write shows whether it is outdated. */
-  async #storeLoadedWide(call: Call, key: string, change: SetChange): Promise<SetResult> {
+  /** The slice does not see the tags of a wide item, so the item counts as stored only if a read then serves it. */
+  async #storeWideIfNewest(call: Call, key: string, change: SetChange): Promise<SetResult> {
     const { name } = change
-    const ordinaryId = idOf(key)
     const result = await this.#proposeSet(call, change)
     if (result !== 'stored') return result
-    if (this.#reader.findWide(name, key) === undefined) {
-      // The new item is outdated. If a newer ordinary item is the reason, the wide item would look valid once that item
-      // is gone, so delete the wide item now.
-      if (this.#reader.stored(name, ordinaryId) !== undefined) await this.#deleteWide(call, name, key)
-      return 'outdated'
+    if (this.#reader.servedItem(name, key)?.wide !== undefined) return 'stored'
+    if (this.#reader.hasValidWideItem(name, key)) {
+      // An older, ordinary item hides the new one. Deleting it invalidates the key, and so the wide item too.
+      await this.delete(call, { name, key })
+    } else if (this.#reader.storedItem(name, idOf(key)) !== undefined) {
+      // The wide item is invalid. If a newer, ordinary item is the reason, it would look valid once that item is gone.
+      await this.#deleteWide(call, name, key)
     }
-    if (this.#reader.findById(name, ordinaryId) === undefined) return 'stored'
-    // The key still has an older, ordinary item, which reads would prefer. Deleting it invalidates the key, and so the
-    // new wide item too.
-    await this.delete(call, { name, key })
     return 'outdated'
   }
 
@@ -120,7 +155,7 @@ export class ItemWriter {
 
   /** Deletes both the ordinary and the wide item of a key. Resolves with whether the key had a value. */
   async delete(call: Call, { name, key, writeId }: Input<'delete'>): Promise<boolean> {
-    const hadWide = this.#reader.findWide(name, key) !== undefined
+    const hadWide = this.#reader.hasValidWideItem(name, key)
     const [deleted, deletedWide] = await Promise.all([
       this.#deleteById(call, name, idOf(key), writeId === undefined ? null : idOf(writeId)),
       this.#deleteWide(call, name, key),
@@ -135,7 +170,7 @@ export class ItemWriter {
   /** Deletes the wide item of a key; returns undefined if this node has none. */
   #deleteWide(call: Call, name: string, key: string): Promise<Outcome> | undefined {
     const id = wideIdOf(key)
-    return this.#reader.stored(name, id) === undefined ? undefined : this.#deleteById(call, name, id)
+    return this.#reader.storedItem(name, id) === undefined ? undefined : this.#deleteById(call, name, id)
   }
 
   /**
@@ -156,5 +191,51 @@ export class ItemWriter {
     if (invalidates && (await call.space.get(STATE_KEY)) !== undefined)
       await call.space.put(OUTDATED_KEY, true)
     return false
+  }
+}
+
+/** Returns why a value was not cached; undefined for an error that the caller must get. */
+function refusalOfError(error: unknown): UncachedReason | undefined {
+  if (hasCode(error, 'VALUE_TOO_LARGE')) return 'too_large'
+  if (hasCode(error, 'OVERLOADED')) return 'burst'
+  if (hasCode(error, 'STORAGE_FULL')) return 'no_room'
+  return undefined
+}
+
+const needsWideItem = (tags: readonly string[]): boolean => tags.length > MAX_INDEXED_TAGS
+
+function parseTicket(text: string): Ticket {
+  const [, epoch, revision] = /^(\d+)\.(\d+)$/.exec(text) ?? []
+  if (revision === undefined) throw invalidArgument('ticket', text, 'the ticket of a lookup')
+  return [Number(epoch), Number(revision)]
+}
+
+/** Returns an upper bound of the encoded size of a value. Throws like `encodeBody`. */
+const encodedBytes = (value: unknown): number =>
+  typeof value === 'string' && value.isWellFormed() ? 6 + Buffer.byteLength(value) : encodeBody(value).length
+
+/**
+ * Builds the change that the slice needs for a set.
+ *
+ * @param tags the ids of the input's tags.
+ * @throws like `encodeBody`.
+ */
+function setChangeOf(input: Input<'set'>, tags: readonly string[]): SetChange {
+  const { name, key, value, ttl, ticket, writeId } = input
+  const isWide = needsWideItem(tags)
+  const id = isWide ? wideIdOf(key) : idOf(key)
+  const stored = isWide ? ([tags, value as Value] satisfies WideValue) : (value as Value)
+  return {
+    op: 'set',
+    name,
+    id,
+    key: key === id ? null : key,
+    value: stored,
+    valueBytes: encodedBytes(stored),
+    byteKinds: byteKindsOf(value),
+    ttlMs: Math.ceil((ttl ?? 0) * 1000),
+    tags: isWide ? NO_TAGS : tags,
+    ticket: ticket === undefined ? null : parseTicket(ticket),
+    writeId: writeId === undefined ? null : idOf(writeId),
   }
 }
