@@ -12,14 +12,19 @@
  * 2. If this node is the last voter, resume.
  * 3. If there has been no leader for some seconds, claim.
  *
- * `CheckSchedule` says when a check is due, and `ElectionHold` whether the node may vote and campaign meanwhile. Neither
- * calls anything here.
+ * `CheckSchedule` holds the times at which a check and a claim are due. `ElectionHold` says whether the node may vote
+ * and campaign meanwhile. Neither calls anything here.
  *
- * Invariants:
- * - At most one check runs at a time, and never while former data is being deleted (`#runIfIdle`).
- * - Only the keeper's answer makes the node give up its data, and `restartEmpty` merely sets that data aside.
- * - A leader may appear during any `await` of a check. If there is one when the check ends, the node keeps its data,
- *   and the next poll clears the verdict and the obstacle that the check has left.
+ * Each danger has its own guard:
+ * - The node elects a leader on outdated data. `hold` keeps it out of elections until it has a verdict or finds a survivor.
+ * - The cluster reuses revisions. `floor` holds back writes. A node that finds a leader before it knows the floor does
+ *   not campaign until `#confirmFloor` or a check has succeeded.
+ * - Another cluster of this name still writes. While `#mayHaveRival`, the node neither resumes nor keeps a verdict in
+ *   favor of its data.
+ * - The node loses data. It gives up its data only on the keeper's answer, and `restartEmpty` merely sets it aside.
+ * - Two checks overlap, or a check and the deletion of former data. All go through `#runIfIdle`.
+ * - A leader appears during an `await` of a check. `#checkAndAct` looks for one before it acts, and the node then keeps
+ *   its data. The next poll clears the verdict and the obstacle that the check has left.
  */
 import { messageOf } from '../../../core/errors.ts'
 import type { DiskCall, DiskVerdict, EndKeeper } from '../../../engine/plugin.ts'
@@ -55,6 +60,11 @@ export class EndWatch {
   readonly #node: RaftNode
   readonly #schedule: CheckSchedule
   #timer: Timer
+  /**
+   * Why the node is waiting, as a text for operators. It is set when a check begins, and lasts until a check finds
+   * nothing in the way or a leader appears.
+   */
+  #obstacle: string | undefined
   /** Belongs to `#runIfIdle`. */
   #isBusy = false
   /** The earliest time of the next search for a survivor. */
@@ -86,14 +96,14 @@ export class EndWatch {
   start(): void {
     this.#searchAtMs = this.#parts.clock.monotonicMs() + FIRST_SEARCH_MS
     this.#schedule.postponeClaim()
-    if (!this.hold.abstains) this.#schedule.idleUntilClaim()
+    if (!this.hold.abstains) this.#schedule.skipChecksUntilClaim()
     this.#poll()
   }
 
   #poll(): void {
     const { clock, identity, signal } = this.#parts
     if (signal.aborted || this.#node.isStopped) return
-    const isUrgent = this.hold.abstains && this.#schedule.state.name === 'idle'
+    const isUrgent = this.hold.abstains && this.#obstacle === undefined
     this.#timer = clock.after(isUrgent ? URGENT_POLL_MS : POLL_MS, () => this.#poll())
     const clusterId = identity.clusterId || identity.formerClusterId
     if (this.#node.hasLeader || clusterId === undefined) this.#pollWithLeader()
@@ -104,7 +114,9 @@ export class EndWatch {
   #pollWithLeader(): void {
     this.hold.leaderFound()
     if (this.hold.phase === 'floorUnknown') void this.#confirmFloor()
-    this.#schedule.startOver()
+    if (this.#obstacle !== undefined) this.#schedule.resetBackOff()
+    this.#schedule.postponeClaim()
+    this.#restUntilClaim()
     if (this.#parts.identity.endedClusterId !== undefined && this.#node.readiness.wasReady)
       this.#runIfIdle(() => releaseFormerData(this.#parts))
   }
@@ -112,21 +124,24 @@ export class EndWatch {
   #pollWithoutLeader(clusterId: string): void {
     const { firstState, otherClusters, signal } = this.#parts
     if (this.hold.phase === 'restarted' && this.hold.awaitsVerdict) void this.#searchForSurvivorIfDue()
-    const isLookingForOtherClusters = otherClusters?.abstains === true && otherClusters.problem === undefined
-    if (isLookingForOtherClusters || !this.#schedule.isCheckDue) return
+    const isLookingForRival = this.#mayHaveRival && otherClusters?.problem === undefined
+    if (isLookingForRival || !this.#schedule.isCheckDue) return
     const keeper = firstState.keeper?.end
-    if (keeper === undefined) return this.#schedule.block('this node restores none at founding')
+    if (keeper === undefined) {
+      this.#obstacle = 'this node restores none at founding'
+      return
+    }
     const { durable, lastTimes } = this.#node.consensus
     this.#runIfIdle(() => this.#checkAndAct(keeper, { clusterId, term: durable.term, ...lastTimes, signal }))
   }
 
   /** Runs one check, and schedules the next. If the cluster has ended, this restarts the node without data. */
   async #checkAndAct(keeper: EndKeeper, call: DiskCall): Promise<void> {
-    const formerObstacle = this.#obstacleText
-    this.#schedule.beginCheck()
-    const outcome = await this.#check(keeper, call).catch((error: unknown) => blocked(messageOf(error)))
-    if (outcome.kind === 'blocked') this.#schedule.block(outcome.obstacle)
-    if (outcome.kind === 'clear') this.#schedule.idleUntilClaim()
+    this.#obstacle ??= NO_ANSWER
+    const formerObstacle = this.#obstacle
+    const outcome = await this.#check(keeper, call).catch(blocked)
+    if (outcome.kind === 'blocked') this.#obstacle = outcome.obstacle
+    if (outcome.kind === 'clear') this.#restUntilClaim()
 
     if (call.signal.aborted || this.#node.hasLeader) return
     this.#schedule.backOff()
@@ -136,7 +151,7 @@ export class EndWatch {
   }
 
   async #check(keeper: EndKeeper, call: DiskCall): Promise<Outcome> {
-    const { identity, otherClusters } = this.#parts
+    const { identity } = this.#parts
     const { hold, floor } = this
     const wasHeldBack = hold.abstains || hold.staysFollower
 
@@ -153,9 +168,8 @@ export class EndWatch {
       hold.judged(verdict)
       return blocked(verdict.reason)
     }
-    // While another cluster of this name may be running, do not keep a verdict of "current" or "behind", and do not
-    // resume. That cluster can still write, and may be about to restore the last backup.
-    const isOnlyCluster = otherClusters?.abstains !== true
+    // A rival can still write, and may be about to restore the last backup.
+    const isOnlyCluster = !this.#mayHaveRival
     hold.judged(isOnlyCluster ? verdict : undefined)
     if (verdict?.highest !== undefined) floor.set(verdict.highest, call.signal)
     hold.floorKnown()
@@ -175,6 +189,16 @@ export class EndWatch {
     const hasClaimed = await keeper.claim({ ...call, mayClaim: objection === undefined })
     if (hasClaimed) return { kind: 'ended' }
     return blocked(`the cluster has stopped in order, but ${objection ?? 'its last voter has returned'}`)
+  }
+
+  /** Whether a "rival", another cluster of this name, has been found or is still being looked for. */
+  get #mayHaveRival(): boolean {
+    return this.#parts.otherClusters?.abstains === true
+  }
+
+  #restUntilClaim(): void {
+    this.#obstacle = undefined
+    this.#schedule.skipChecksUntilClaim()
   }
 
   /** Tries a read through the leader. A leader that is below its floor would refuse that read. */
@@ -221,23 +245,19 @@ export class EndWatch {
    */
   get waitsFor(): string | undefined {
     const { phase, verdict, awaitsVerdict } = this.hold
-    const obstacle = this.#obstacleText
+    const obstacle = this.#obstacle
     if (verdict?.data === 'outdated') return `an operator, because ${verdict.reason}`
     if (phase === 'lastVoter')
-      return `the backup destination to record that this last voter continues its cluster: ${obstacle}. If no other instance has run since it stopped, ${WITHOUT_KEEPER} lets it continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
-    if (this.#schedule.state.name === 'idle' || this.#node.hasLeader) return this.floor.waitsFor
+      return `the backup destination to record that this last voter continues its cluster: ${obstacle ?? NO_ANSWER}. If no other instance has run since it stopped, ${WITHOUT_KEEPER} lets it continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
+    if (obstacle === undefined || this.#node.hasLeader) return this.floor.waitsFor
     if (awaitsVerdict || phase === 'floorUnknown')
       return `the backup destination to show that its data is current: ${obstacle}. If it is, ${WITHOUT_KEEPER} lets the node continue anyway. Afterwards remove the setting and restart, or the node makes no last backup`
     return `${missingVotersText(this.#node)}. It founds no new cluster from a backup: ${obstacle}. ${LOST_MAJORITY}`
   }
-
-  get #obstacleText(): string {
-    const { state } = this.#schedule
-    return state.name === 'blocked' ? state.obstacle : NO_ANSWER
-  }
 }
 
-const blocked = (obstacle: string): Outcome => ({ kind: 'blocked', obstacle })
+/** @param cause a text or an error. */
+const blocked = (cause: unknown): Outcome => ({ kind: 'blocked', obstacle: messageOf(cause) })
 
 function missingVotersText({ membership }: RaftNode): string {
   const voters = [...new Set([...membership.voters, ...membership.outgoing])]
