@@ -1,18 +1,12 @@
 /**
  * Loads the config of a command, and keeps an env file from leading the command to the wrong store.
  *
- * A config file can be a script, and the script may load an env file such as `.env`. So there are two environments:
- * `shell()` has the variables with which the command started, and `process.env` also has those of the env file. Nothing
- * in this file writes to either. Each load states the variables that it overrides.
- *
- *                       as the config is   with the node's name from its data directory
- *   only reads          `loadConfig`       `loadNodeConfig`
- *   will use the store  `configOfStore`    `configOfNode`
- *
- * A "mode" is a name such as `production` that selects a section of the config.
+ * A config file can be a script, and the script may load an env file such as `.env`. Afterwards `process.env` has the
+ * variables of that file, while `shell()` still has only those with which the command started. The variables of an env
+ * file count, as they do when an application calls `open()`. But they cannot choose the mode or the config file, and
+ * cannot override `--data`.
  */
 import { existsSync } from 'node:fs'
-import { readFile } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { inShell } from '../../core/base/hints.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -20,28 +14,36 @@ import type { LocalCommandCall } from '../../engine/plugin.ts'
 import { builtins } from '../../plugins/index.ts'
 import type { Environment, ResolvedConfig } from '../config/index.ts'
 import { filesIn, postgresIn } from '../config/storage.ts'
-import { decodeIdentity } from '../storage/file/identity.ts'
 import { identityPath } from '../storage/file/layout.ts'
 import type { Cli } from './cli.ts'
 import { shell } from './dotenv.ts'
 import { CliError } from './failure.ts'
-import { withNodeName } from './node-name.ts'
+import { type Load, storedNameIn, withNodeName } from './node-name.ts'
 
-/** The variables that say where the store is. If the config changes both, a message names the first. */
-const PLACE_VARIABLES = ['CONCORD_STORAGE', 'CONCORD_DATA_DIR']
+interface LoadOptions {
+  /** Selects a section of the config, such as `production`. Default: the command's mode. */
+  readonly mode?: string | undefined
+  /** These override the variables of the environment. */
+  readonly variables?: Environment
+  /** A data directory. If the config needs the node's name, it gets the name that is stored there. */
+  readonly nameFromDir?: string | undefined
+  /** The command goes on to use the store, so `checkStoreOfEnvFile` must accept that store. */
+  readonly willUseStore?: boolean
+}
 
-/**
- * Loads the config that the flags select, and applies the `CONCORD_*` environment variables to it. Variables from an
- * env file that the config loads count too, as they do when an application calls `open()`. But an env file cannot
- * choose the mode or the config file, and cannot override `--data`.
- *
- * @param variables these override the variables of the environment.
- */
-export async function loadConfig(
-  cli: Cli,
-  mode = cli.mode,
-  variables: Environment = {},
-): Promise<ResolvedConfig> {
+/** Loads the config that the flags select, and applies the `CONCORD_*` environment variables to it. */
+export async function loadConfig(cli: Cli, options: LoadOptions = {}): Promise<ResolvedConfig> {
+  const { mode = cli.mode, variables, nameFromDir, willUseStore } = options
+  return withNodeName(await storedNameIn(nameFromDir), async (nameVariable) => {
+    const load: Load = (overrides) => readOnce(cli, mode, { ...variables, ...nameVariable, ...overrides })
+    const config = await load({})
+    if (willUseStore) await checkStoreOfEnvFile(cli, config, load)
+    return config
+  })
+}
+
+/** One pass of the config loader, without any check. */
+async function readOnce(cli: Cli, mode: string | undefined, overrides: Environment): Promise<ResolvedConfig> {
   const { NODE_ENV, CONCORD_CONFIG, CONCORD_STORAGE } = shell()
   const config = await import('../config/index.ts')
   // Pin these variables to their values in the shell, so that an env file cannot change them. `CONCORD_ENV` is hidden,
@@ -49,12 +51,15 @@ export async function loadConfig(
   const pinned: Record<string, string | undefined> = { NODE_ENV, CONCORD_CONFIG, CONCORD_ENV: undefined }
   if (cli.isDataTyped) pinned['CONCORD_STORAGE'] = CONCORD_STORAGE
   if (cli.data !== undefined) pinned['CONCORD_DATA_DIR'] = resolve(cli.data)
-  return config.loadConfig({ file: cli.config, mode, overrides: { ...pinned, ...variables }, builtins })
+  return config.loadConfig({ file: cli.config, mode, overrides: { ...pinned, ...overrides }, builtins })
 }
 
+// ------------------------------------------------------------------------------------ guards against the wrong store
+
+/** The variables that say where the store is. If the config changes both, a message names the first. */
+const PLACE_VARIABLES = ['CONCORD_STORAGE', 'CONCORD_DATA_DIR']
+
 /**
- * Loads the config for a command that goes on to use the store, and guards against using the wrong store.
- *
  * An env file that the config loads can select another place for the data. Suppose that `./data` holds a store. What
  * happens depends on the place that `.env` selects instead:
  * - Memory, or a directory without a store: the command is refused. A node would start empty, and the data would seem
@@ -64,15 +69,19 @@ export async function loadConfig(
  *
  * @throws `USAGE` - the env file leads from a store to memory, or to a directory without a store.
  */
-export async function configOfStore(cli: Cli, variables: Environment = {}): Promise<ResolvedConfig> {
-  const config = await loadConfig(cli, cli.mode, variables)
+async function checkStoreOfEnvFile(cli: Cli, config: ResolvedConfig, load: Load): Promise<void> {
   const changedVariable = PLACE_VARIABLES.find((name) => process.env[name] !== shell()[name])
-  if (changedVariable === undefined || cli.isDataTyped) return config
+  if (changedVariable === undefined || cli.isDataTyped) return
   const dir = filesIn(config)?.dir
   if (dir !== undefined) warnIfOpenUsesAnother(cli, dir)
 
-  const formerDir = await directoryWithoutEnvFile(cli, variables)
-  if (formerDir === undefined || formerDir === dir || !holdsStore(formerDir)) return config
+  // COMPAT(data, 9ecd9075): in that build, commands ignored `PLACE_VARIABLES` if they came from an env file. So
+  // `concord start` may have stored its data in the directory that the shell's values select.
+  const { CONCORD_DATA_DIR, CONCORD_STORAGE } = shell()
+  const formerConfig = await load({ CONCORD_DATA_DIR, CONCORD_STORAGE }).catch(() => undefined)
+  const formerDir = formerConfig && filesIn(formerConfig)?.dir
+  if (formerDir === undefined || formerDir === dir || !holdsStore(formerDir)) return
+
   const isPostgres = postgresIn(config) !== undefined
   const place = dir ?? (isPostgres ? 'PostgreSQL' : 'memory')
   const selects = `the config loads ${changedVariable}, which selects ${place}`
@@ -83,7 +92,6 @@ export async function configOfStore(cli: Cli, variables: Environment = {}): Prom
       `--data ${inShell(formerDir)}. For good, move that directory or remove the variable from the env file`,
     )
   cli.hint(`${selects}. The other store, in ${formerDir}, is not used`)
-  return config
 }
 
 /**
@@ -100,19 +108,6 @@ function warnIfOpenUsesAnother(cli: Cli, dirOfCommands: string): void {
   )
 }
 
-/**
- * Returns the data directory that the config selects with the shell's values of `PLACE_VARIABLES`, if any.
- *
- * COMPAT(data, 9ecd9075): in that build, commands ignored the two variables if they came from an env file, so
- * `concord start` may have stored its data in this directory.
- */
-async function directoryWithoutEnvFile(cli: Cli, variables: Environment): Promise<string | undefined> {
-  const { CONCORD_DATA_DIR, CONCORD_STORAGE } = shell()
-  const overrides = { ...variables, CONCORD_DATA_DIR, CONCORD_STORAGE }
-  const config = await loadConfig(cli, cli.mode, overrides).catch(() => undefined)
-  return config && filesIn(config)?.dir
-}
-
 const holdsStore = (dir: string | undefined): boolean => dir !== undefined && existsSync(identityPath(dir))
 
 /**
@@ -127,7 +122,7 @@ export function refuseDataWithPostgres(cli: Cli, config: ResolvedConfig): void {
   )
 }
 
-// ------------------------------------------------------------------------------------ the name of the node
+// ------------------------------------------------------------------------------------ for the verbs of plugins
 
 /**
  * Returns the name and the data directory of the selected node, and the options that its config has for `plugin`. Does
@@ -138,42 +133,12 @@ export async function localNode(
   plugin: string,
 ): Promise<Pick<LocalCommandCall, 'config' | 'node'>> {
   try {
-    const config = await configOfNode(cli)
+    const config = await loadConfig(cli, { nameFromDir: cli.data, willUseStore: true })
     const node = { id: config.node.id, dataDir: filesIn(config)?.dir }
     return { config: config.plugins[plugin] || undefined, node }
   } catch (error) {
     if (!ConcordError.is(error) || error.code !== 'CONFIG_NOT_FOUND') throw error
     const dataDir = resolve(cli.data ?? 'data')
     return { config: undefined, node: { id: (await storedNameIn(dataDir)) ?? '', dataDir } }
-  }
-}
-
-/**
- * Loads the config for a command that will use the store, with the checks of `configOfStore`. If the config needs a
- * node's name, it gets the name stored in the directory `--data`.
- *
- * @param variables these override the variables of the environment.
- */
-export async function configOfNode(
-  cli: Cli,
-  variables: Readonly<Record<string, string>> = {},
-): Promise<ResolvedConfig> {
-  const storedName = await storedNameIn(cli.data)
-  return withNodeName(storedName, (overrides) => configOfStore(cli, { ...variables, ...overrides }))
-}
-
-/** Like `configOfNode`, but without the checks of `configOfStore`, and with the node's name taken from `dir`. */
-export async function loadNodeConfig(cli: Cli, mode = cli.mode, dir = cli.data): Promise<ResolvedConfig> {
-  return withNodeName(await storedNameIn(dir), (overrides) => loadConfig(cli, mode, overrides))
-}
-
-/** Returns the node's name from the identity file of a data directory. Undefined if that file cannot be read. */
-async function storedNameIn(dir: string | undefined): Promise<string | undefined> {
-  if (dir === undefined) return undefined
-  const path = identityPath(resolve(dir))
-  try {
-    return decodeIdentity(await readFile(path), path).identity.name
-  } catch {
-    return undefined
   }
 }

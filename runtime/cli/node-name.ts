@@ -11,14 +11,18 @@
  * A config can be a script, so only running it shows which of these apply. But the script may itself read the variable,
  * for example to choose an address. So it gets a trial run, during which the variable holds the stored name.
  */
+import { readFile } from 'node:fs/promises'
+import { resolve } from 'node:path'
 import type { Environment, ResolvedConfig } from '../config/index.ts'
+import { decodeIdentity } from '../storage/file/identity.ts'
+import { identityPath } from '../storage/file/layout.ts'
 import { shell, variablesIn, withFallback } from './dotenv.ts'
 import { lacksName } from './failure.ts'
 
 const NODE_ID = 'CONCORD_NODE_ID'
 
 /** Loads the config. `overrides` replace environment variables for the loader, and a value of undefined hides one. */
-type Load = (overrides: Environment) => Promise<ResolvedConfig>
+export type Load = (overrides: Environment) => Promise<ResolvedConfig>
 
 /** What the config itself says about the node's name. */
 type Trial =
@@ -29,19 +33,19 @@ type Trial =
 export async function withNodeName(storedName: string | undefined, load: Load): Promise<ResolvedConfig> {
   if (storedName === undefined || process.env[NODE_ID]) return load({})
   const trial = await withFallback(NODE_ID, storedName, () => loadOnTrial(load))
+  // Set the variable as dotenv would have done without the trial. No other write to the environment outlasts the trial.
   if (!process.env[NODE_ID] && (await hasDotenvSkipped(storedName, trial))) process.env[NODE_ID] = storedName
-  // An env file has named the node.
-  if (process.env[NODE_ID]) return load({})
 
+  if (process.env[NODE_ID]) return load({}) // Rule 1, by an env file.
   if (trial.outcome === 'fails') throw trial.error
-  if (trial.outcome === 'statesName') return trial.config
+  if (trial.outcome === 'statesName') return trial.config // Rule 2.
   if (trial.outcome === 'usesDefaultName') {
     // If the config has loaded any env file, dotenv may have skipped a name there. The stored name is then more likely
     // to be right than the default.
     const hasLoadedEnvFile = Object.keys(process.env).some(isSetByConfig)
-    if (!hasLoadedEnvFile || trial.config.node.id === storedName) return trial.config
+    if (!hasLoadedEnvFile || trial.config.node.id === storedName) return trial.config // Rule 4.
   }
-  return load({ [NODE_ID]: storedName })
+  return load({ [NODE_ID]: storedName }) // Rule 3.
 }
 
 /** Hides the variable from the loader, so that it does not override a `node.id` that the config states itself. */
@@ -67,3 +71,14 @@ async function hasDotenvSkipped(storedName: string, { outcome }: Trial): Promise
 }
 
 const isSetByConfig = (variable: string): boolean => variable in process.env && !(variable in shell())
+
+/** Returns the node's name from the identity file of a data directory. Undefined if that file cannot be read. */
+export async function storedNameIn(dir: string | undefined): Promise<string | undefined> {
+  if (dir === undefined) return undefined
+  const path = identityPath(resolve(dir))
+  try {
+    return decodeIdentity(await readFile(path), path).identity.name
+  } catch {
+    return undefined
+  }
+}

@@ -20,7 +20,7 @@ import { packageRoot } from '../package-root.ts'
 import { readCertificates } from '../../transport/certificates.ts'
 import type { Cli } from '../cli.ts'
 import { CliError, COMMAND, EXIT } from '../failure.ts'
-import { loadNodeConfig } from '../load-config.ts'
+import { loadConfig } from '../load-config.ts'
 import { missingPackages, textOf } from '../missing-packages.ts'
 import { facts, inCell } from '../text.ts'
 
@@ -38,7 +38,7 @@ export async function validate(cli: Cli): Promise<void> {
   const check = async (mode: string | undefined): Promise<ResolvedConfig | undefined> => {
     let loaded: ResolvedConfig | undefined
     try {
-      loaded = await loadNodeConfig(cli, mode)
+      loaded = await loadConfig(cli, { mode, nameFromDir: cli.data })
       return await checkFiles(loaded)
     } catch (error) {
       if (!ConcordError.is(error)) throw error
@@ -118,13 +118,13 @@ function pathsOf({ details }: ConcordError): string[] {
 }
 
 export async function print(cli: Cli): Promise<void> {
-  const config = plain(printable(await loadNodeConfig(cli)))
+  const config = plain(printable(await loadConfig(cli, { nameFromDir: cli.data })))
   if (cli.output === 'table') cli.line(JSON.stringify(config, undefined, 2))
   else cli.json(config)
 }
 
 export async function explainOption(cli: Cli, path: string): Promise<void> {
-  const explanation = plain(explain(await loadNodeConfig(cli), path))
+  const explanation = plain(explain(await loadConfig(cli, { nameFromDir: cli.data }), path))
   const shown = (value: unknown): string => (value === undefined ? 'not set' : inCell(value))
   cli.show(explanation, () =>
     facts([

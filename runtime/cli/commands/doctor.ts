@@ -37,7 +37,7 @@ import { type Advice, type Running, adviceFor } from './doctor-advice.ts'
 import { WITH_TOKEN, checkPlugins, checkReports, checkValuePlugins } from './doctor-plugins.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { dataDirectory, runsWithoutConfigFile, withNode } from '../connection.ts'
-import { configOfNode, loadConfig } from '../load-config.ts'
+import { loadConfig } from '../load-config.ts'
 import { missingPackages } from '../missing-packages.ts'
 import { bold } from '../text.ts'
 import { wrap } from '../wrap.ts'
@@ -147,10 +147,10 @@ async function checksOf(cli: Cli): Promise<Check[]> {
  */
 async function configToCheck(cli: Cli): Promise<ResolvedConfig> {
   try {
-    return await configOfNode(cli)
+    return await loadConfig(cli, { nameFromDir: cli.data, willUseStore: true })
   } catch (error) {
     const isMissing = ConcordError.is(error) && error.code === 'CONFIG_NOT_FOUND' && cli.config === undefined
-    if (isMissing && (await runsWithoutConfigFile(cli))) return loadConfig(cli, 'development')
+    if (isMissing && (await runsWithoutConfigFile(cli))) return loadConfig(cli, { mode: 'development' })
     throw error
   }
 }

@@ -22,7 +22,7 @@ import { builtins } from '../../../plugins/index.ts'
 import type { Store } from '../../../engine/api/store.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { withNode } from '../connection.ts'
-import { loadNodeConfig } from '../load-config.ts'
+import { loadConfig } from '../load-config.ts'
 import { installCommand, installOwnCopyCommand } from '../install-command.ts'
 import { scaffold } from './scaffold.ts'
 import type { Column } from '../text.ts'
@@ -53,7 +53,7 @@ export async function list(cli: Cli): Promise<void> {
     `${COMMAND} status${cli.targetFlags}, which lists the plugins of the node`,
   )
   // `known` names all available plugins. `definitions` has only the plugins that are on.
-  const { known, use, definitions } = await loadNodeConfig(cli)
+  const { known, use, definitions } = await loadConfig(cli, { nameFromDir: cli.data })
   const rows = known.map((name): Listed => {
     const definition = definitions[name]
     return {

@@ -20,7 +20,7 @@ import { type Identity, mayHaveLost } from '../../storage/file/identity.ts'
 import { identityPath } from '../../storage/file/layout.ts'
 import type { ReadLog } from '../../storage/file/log/recovery.ts'
 import type { Cli } from '../cli.ts'
-import { loadNodeConfig } from '../load-config.ts'
+import { loadConfig } from '../load-config.ts'
 import { storageError } from './directory-command.ts'
 import { CliError } from '../failure.ts'
 import { type Loaded, loadState } from './stored-state.ts'
@@ -28,7 +28,7 @@ import { type Loaded, loadState } from './stored-state.ts'
 /** Returns the slices of the config's plugins. If the config cannot be loaded, prints why and returns no slices. */
 export async function slicesAt(cli: Cli, dir: string): Promise<readonly Slice[]> {
   try {
-    const { definitions } = await loadNodeConfig(cli, cli.mode, dir)
+    const { definitions } = await loadConfig(cli, { nameFromDir: dir })
     return slicesOf(Object.values(definitions))
   } catch (error) {
     cli.hint(

@@ -26,7 +26,7 @@ import { type Identity, decodeIdentity } from '../../storage/file/identity.ts'
 import { identityPath } from '../../storage/file/layout.ts'
 import { lockDirectory } from '../../storage/file/lock/lock.ts'
 import type { Cli } from '../cli.ts'
-import { configOfNode, refuseDataWithPostgres } from '../load-config.ts'
+import { loadConfig, refuseDataWithPostgres } from '../load-config.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { storageError } from './directory-command.ts'
 import { endOfLog } from './recover-directory.ts'
@@ -112,13 +112,13 @@ async function run(config: ResolvedConfig, plugin: string, cleanUp: () => Promis
  * `CONCORD_PLUGINS_HTTP=false` that turn plugins on or off.
  */
 async function configFor(cli: Cli, plugin: string): Promise<ResolvedConfig> {
-  const { definitions } = await configOfNode(cli)
+  const { definitions } = await loadConfig(cli, { nameFromDir: cli.data, willUseStore: true })
   const others = Object.values(definitions).filter(({ name }) => !SERVERS.includes(name))
   const needed = new Set([plugin, ...others.flatMap(({ requires = [] }) => requires)])
   const off = SERVERS.filter((name) => !needed.has(name))
   const switches = Object.fromEntries(off.map((name) => [pluginSwitch(name).variable!, 'false']))
   if (definitions[plugin] === undefined) switches[pluginSwitch(plugin).variable!] = 'true'
-  const config = await configOfNode(cli, switches)
+  const config = await loadConfig(cli, { nameFromDir: cli.data, willUseStore: true, variables: switches })
   const { backup } = config.plugins
   if (!backup) return config
   // Turn off the options with which the plugin `backup` makes backups by itself. During a restore, such a backup would
