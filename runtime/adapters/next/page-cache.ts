@@ -16,10 +16,10 @@
  */
 import { type Build, readBuiltPage } from './build.ts'
 import type { Freshness } from './freshness.ts'
-import { type ReadPage, needsPlaceholder, pathOf, placeholder, publishLifetimes } from './page-protocol.ts'
+import { needsPlaceholder, pathOf, placeholder, publishLifetimes } from './page-protocol.ts'
 import type { RequestCache } from './request-cache.ts'
 import { type CallContext, type Entry, type Value, tagsOf, withoutData } from './response-values.ts'
-import type { Found, NewItem } from './shared-cache.ts'
+import type { Found, NewItem, SharedCache } from './shared-cache.ts'
 
 /** The result of a lookup. `isBuilt404` means that the store has no item, and the build's result was a 404. */
 type FoundPage = Found<Entry> & { readonly isBuilt404?: boolean }
@@ -34,93 +34,107 @@ const itemOf = (key: string, tags: readonly string[]): Pick<NewItem, 'tags' | 'l
 
 export class PageCache {
   readonly #request: RequestCache
-  // Next.js does not tell `set` why it was called. So `get` leaves it these two notes, which only `set` reads.
-  /** The keys for which only the build's result was found. Storing a render for such a key retires the built page. */
-  readonly #foundOnlyBuilt = new Set<string>()
-  /** The stored `lastModified` of each value that was served. If `set` gets such a value, its render has failed. */
+  readonly #shared: SharedCache
+  /** The keys whose built page no render has replaced yet. `#find` adds a key, and `#retireBuilt` removes it. */
+  readonly #stillBuilt = new Set<string>()
+  /** The values that `get` has served, each with its stored `lastModified`. By these, `set` detects a failed render. */
   readonly #served = new WeakMap<Value, number>()
 
   constructor(request: RequestCache) {
     this.#request = request
+    this.#shared = request.shared
   }
 
-  get #build(): Build {
-    return this.#request.build!
-  }
-
+  /** Resolves with the page to serve, or with an answer that makes Next.js render it. */
   async get(key: string, context: CallContext): Promise<Entry | null> {
-    const readBuilt: ReadPage = () => readBuiltPage(this.#request.server, this.#build, key, context)
-    let lookup = await this.#find(key, readBuilt)
-    if (context.isFallback && lookup.freshness === 'expired') {
-      const shell = lookup.value ?? (await readBuilt())
-      if (shell?.value?.html === '' && shell.value.postponed) lookup = this.#reuseEmptyShell(key, shell)
-    }
-    const page = this.#request.entryFor(lookup, context)
-    if (lookup.value === undefined || page === null) {
-      // For `res.revalidate()`, expire the page now instead of waiting for `set`. After a miss Next.js may render
-      // nothing. Also, Next.js tells the caller about an outage only if the error comes from `get`.
-      if (this.#request.isOnDemand) await this.#expire(key)
-      if (!needsPlaceholder(this.#build, key, context)) return null
-      return placeholder(this.#build, async () => lookup.value ?? readBuilt())
-    }
-    // After a miss, Next.js answers with the 404 of the build and stores it, which begins the lifetime of that 404.
-    if (lookup.isBuilt404 && lookup.freshness === 'fresh' && !this.#request.isOnDemand) return null
-    publishLifetimes(this.#build, key, page)
-    if (page.value !== null) this.#served.set(page.value, lookup.value.lastModified)
-    return page
+    let page = await this.#find(key, context)
+    if (context.isFallback && page.freshness === 'expired')
+      page = await this.#keepEmptyShell(key, context, page)
+    // After null, Next.js answers with the 404 of the build and stores it, which begins the lifetime of that 404.
+    if (page.isBuilt404 && page.freshness === 'fresh' && !this.#request.isOnDemand) return null
+
+    const entry = this.#request.entryFor(page, context)
+    if (page.value === undefined || entry === null) return this.#miss(key, context, page)
+    publishLifetimes(this.#build, key, entry)
+    if (entry.value !== null) this.#served.set(entry.value, page.value.lastModified)
+    return entry
   }
+
+  /**
+   * Next.js does not say why it calls `set`, but the value shows it:
+   *
+   *   a `placeholder` from `get`          Next.js only passes it back. Nothing is stored.
+   *   a value that `get` has served       The render has failed, and this is the old page.
+   *   any other value, or null for 404    The result of a render.
+   */
+  async set(key: string, value: Value | null, context: CallContext): Promise<void> {
+    if (value?.isExpired) return
+    if (value !== null && this.#served.has(value)) await this.#storeOldPage(key, value, context)
+    else await this.#storeRender(key, value, context)
+  }
+
+  // ---------------------------------------------------------------------------------- reading
 
   /** Looks the page up in the store, and falls back to the built page. */
-  async #find(key: string, readBuilt: ReadPage): Promise<FoundPage> {
+  async #find(key: string, context: CallContext): Promise<FoundPage> {
     const isBuilt404 = this.#build.notFound.has(pathOf(key))
-    const lookup = await this.#request.lookup(this.#itemKey(key))
-    if (isBuilt404 && lookup.value?.value === null) this.#foundOnlyBuilt.add(key)
-    if (lookup.freshness !== undefined) {
-      this.#request.shared.revalidations.outagePages.delete(this.#itemKey(key))
-      return lookup
+    const stored = await this.#request.lookup(this.#itemKey(key))
+    // A stored 404 (an entry whose value is null) only repeats the 404 of the build, and has not replaced it.
+    if (isBuilt404 && stored.value?.value === null) this.#stillBuilt.add(key)
+    if (stored.freshness !== undefined) {
+      // The store has an item, so the built page must not be served in a later outage.
+      this.#shared.revalidations.outagePages.delete(this.#itemKey(key))
+      return stored
     }
-    const built = isBuilt404 ? { value: null, lastModified: 0 } : await readBuilt()
+    const built = isBuilt404 ? { value: null, lastModified: 0 } : await this.#readBuilt(key, context)
     if (built === null) return {}
-    this.#foundOnlyBuilt.add(key)
-    return { value: built, freshness: await this.#freshnessOfBuilt(key, built, lookup.ticket), isBuilt404 }
+    this.#stillBuilt.add(key)
+    return { value: built, freshness: await this.#freshnessOfBuilt(key, built, stored.ticket), isBuilt404 }
+  }
+
+  #readBuilt(key: string, context: CallContext): Promise<Entry | null> {
+    return readBuiltPage(this.#request.server, this.#build, key, context)
   }
 
   /** @param ticket the ticket of the page's lookup; undefined in an outage. */
   async #freshnessOfBuilt(key: string, built: Entry, ticket: string | undefined): Promise<Freshness> {
     const itemKey = this.#itemKey(key)
     const { tags } = itemOf(key, tagsOf(built.value))
-    const freshness = await this.#request.shared.revalidations.outagePages.check(itemKey, tags, async () =>
-      ticket ? (await this.#request.checkBuilt(itemKey, built, tags, ticket)).freshness : undefined,
-    )
+    const askStore = async (): Promise<Freshness | undefined> =>
+      ticket ? (await this.#request.checkBuilt(itemKey, built, tags, ticket)).freshness : undefined
+    const freshness = await this.#shared.revalidations.outagePages.check(itemKey, tags, askStore)
     if (freshness !== 'in-grace') return freshness
     return this.#request.isOnDemand ? 'expired' : 'fresh'
   }
 
   /**
    * If an empty shell has expired and its render fails, Next.js answers 500. So keep serving the old shell. Report it
-   * as stale once, which makes Next.js try one render in the background, and as fresh after that.
+   * as stale once, which makes Next.js try one render in the background, and as fresh after that. Any other page stays
+   * expired.
    */
-  #reuseEmptyShell(key: string, shell: Entry): FoundPage {
-    const { ticket, shared } = this.#request
-    return {
-      value: withoutData(shell),
-      freshness: ticket && shared.claimShellRender(key) ? 'stale' : 'fresh',
-    }
+  async #keepEmptyShell(key: string, context: CallContext, expired: FoundPage): Promise<FoundPage> {
+    const shell = expired.value ?? (await this.#readBuilt(key, context))
+    if (shell?.value?.html !== '' || !shell.value.postponed) return expired
+    const value = withoutData(shell)
+    const triesRender = this.#request.ticket && this.#shared.claimShellRender(key)
+    return { value, freshness: triesRender ? 'stale' : 'fresh' }
   }
 
-  async set(key: string, value: Value | null, context: CallContext): Promise<void> {
-    // This value is a `placeholder` that Next.js has passed back. It must not be stored.
-    if (value?.isExpired) return
-    const hasRenderFailed = value !== null && this.#served.has(value)
-    if (hasRenderFailed) await this.#storeOldPage(key, value, context)
-    else await this.#storeRender(key, value, context)
+  async #miss(key: string, context: CallContext, oldPage: FoundPage): Promise<Entry | null> {
+    // For `res.revalidate()`, expire the page now instead of waiting for `set`. After a miss Next.js may render
+    // nothing. Also, Next.js tells the caller about an outage only if the error comes from `get`.
+    if (this.#request.isOnDemand) await this.#expire(key)
+    if (!needsPlaceholder(this.#build, key, context)) return null
+    return placeholder(this.#build, async () => oldPage.value ?? this.#readBuilt(key, context))
   }
+
+  // ---------------------------------------------------------------------------------- writing
 
   /** @param value null for a 404. */
   async #storeRender(key: string, value: Value | null, context: CallContext): Promise<void> {
     const tags = tagsOf(value)
     if (this.#request.isOnDemand && !(await this.#supersedeOthers(key, tags))) return
-    this.#request.shared.releaseShellRender(key)
+    this.#shared.releaseShellRender(key)
     await this.#request.set(this.#itemKey(key), value, context, itemOf(key, tags))
     const isStillNotFound = value === null && this.#build.notFound.has(pathOf(key))
     if (!isStillNotFound) await this.#retireBuilt(key)
@@ -140,8 +154,8 @@ export class PageCache {
    * request without a ticket has stored nothing, and leaves the built page.
    */
   async #retireBuilt(key: string): Promise<void> {
-    const { ticket, shared } = this.#request
-    if (ticket && this.#foundOnlyBuilt.delete(key)) await shared.replaceBuilt(this.#build, this.#itemKey(key))
+    if (!this.#request.ticket) return
+    if (this.#stillBuilt.delete(key)) await this.#shared.replaceBuilt(this.#build, this.#itemKey(key))
   }
 
   /**
@@ -152,17 +166,22 @@ export class PageCache {
    * Resolves with false if another revalidation has made this render outdated, or if an outage leaves that unknown.
    */
   async #supersedeOthers(key: string, tags: readonly string[]): Promise<boolean> {
-    const { shared, ticket, written } = this.#request
+    const { ticket, written } = this.#request
     await written
-    const isLatest = await shared.isFresh([pageTag(key)], ticket)
+    const isLatest = await this.#shared.isFresh([pageTag(key)], ticket)
     await this.#expire(key)
-    return isLatest && shared.isFresh(tags, ticket)
+    return isLatest && this.#shared.isFresh(tags, ticket)
   }
 
   /** Expires the page in all builds. Then takes a new ticket, so that what this request stores is not expired too. */
   async #expire(key: string): Promise<void> {
-    await this.#request.shared.revalidations.add([pageTag(key)])
+    await this.#shared.revalidations.add([pageTag(key)])
     await this.#request.renewTicket()
+  }
+
+  /** Next.js caches pages only in production, where each request has a build. */
+  get #build(): Build {
+    return this.#request.build!
   }
 
   #itemKey(key: string): string {

@@ -8,8 +8,6 @@
 import type { Build } from './build.ts'
 import type { CallContext, Entry } from './response-values.ts'
 
-export type ReadPage = () => Promise<Entry | null>
-
 /** Next.js renders a page again if its entry has this `lastModified`. */
 const RENDER_AGAIN = -1
 
@@ -30,11 +28,11 @@ export function needsPlaceholder(build: Build, key: string, { kind }: CallContex
 }
 
 /** Returns an entry that makes Next.js render the page. It has `isExpired`, because Next.js may pass it back to `set`. */
-export async function placeholder({ modules }: Build, readOldPage: ReadPage): Promise<Entry> {
+export async function placeholder({ modules }: Build, readOld: () => Promise<Entry | null>): Promise<Entry> {
   if (!modules.isBefore(16, 3)) return { value: { isExpired: true }, lastModified: RENDER_AGAIN }
   modules.warnOnce(
     'Next.js before 16.3 serves an expired page once more if it has dynamicParams = false, or was not found by the build. Upgrade Next.js',
   )
-  const oldValue = (await readOldPage())?.value
+  const oldValue = (await readOld())?.value
   return { value: oldValue ? { ...oldValue, isExpired: true } : null, lastModified: RENDER_AGAIN }
 }
