@@ -6,8 +6,8 @@
  *
  * So a call that cannot propose at once takes a turn, which is a place in a queue (turn-queue.ts). This applies to most
  * operations that write, to a method whose code is loading, and to every write behind one of these. Plain reads take no
- * turn. A slow call does not hold up the queue for long (slow-calls.ts). A write that waits for compression or a hook
- * counts as proposed, because write/postponed-writes.ts keeps its order from then on.
+ * turn. A write that waits for compression or a hook counts as proposed, because write/postponed-writes.ts keeps its
+ * order from then on. slow-calls.ts lists the cases in which a later write may pass a slow call.
  *
  * This class puts the parts together. Each uses only those below it:
  *
@@ -30,8 +30,9 @@ import { UnappliedWrites } from './unapplied-writes.ts'
 
 /** Memory of a waiting write, besides its arguments. */
 const WAITING_BYTES = 128
+const TOO_MANY_WAIT = 'too many writes wait for an earlier operation; slow down and try again'
 
-const WRITE: TurnRules = { kind: 'plain', readsFirst: false, hasTimeLimit: false }
+const PLAIN: TurnRules = { kind: 'plain', readsFirst: false, hasTimeLimit: false }
 const OPTIMISTIC: TurnRules = { kind: 'optimistic', readsFirst: false, hasTimeLimit: false }
 
 export interface QueuedCall {
@@ -72,8 +73,8 @@ export class CallOrder {
     this.#limitBytes = limitBytes
     this.another = () => new CallOrder(clock, limitBytes, node)
     const waits = new TimedWaits(clock, () => void this.slowCalls.tick())
-    const mayWaitForHook = (): boolean => node?.hasPostponedWrites(this) === true
-    this.ticks = new Ticks(() => node?.reachLog(), mayWaitForHook)
+    const hasPostponedWrites = (): boolean => node?.hasPostponedWrites(this) === true
+    this.ticks = new Ticks(() => node?.reachLog(), hasPostponedWrites)
     this.unapplied = new UnappliedWrites(clock, waits)
     this.queue = new TurnQueue(this.ticks, waits, this.unapplied)
     this.slowCalls = new SlowCalls(clock, this.ticks, this.queue)
@@ -97,9 +98,9 @@ export class CallOrder {
     start: () => R,
     { prepared, touches, isOptimistic = false }: QueuedCall = {},
   ): Promise<Awaited<R>> {
-    if (this.#heldBytes > this.#limitBytes) throw tooManyWait()
+    if (this.#heldBytes > this.#limitBytes) throw new ConcordError('OVERLOADED', TOO_MANY_WAIT)
     const bytes = WAITING_BYTES + heldBytes(heldArgs)
-    const turn = this.queue.take(isOptimistic ? OPTIMISTIC : WRITE, touches)
+    const turn = this.queue.take(isOptimistic ? OPTIMISTIC : PLAIN, touches)
     this.#heldBytes += bytes
     try {
       let result: R
@@ -110,6 +111,7 @@ export class CallOrder {
       } finally {
         this.#heldBytes -= bytes
       }
+      // Only the result of a plain write shows whether the log answers. Other calls may wait for anything.
       const isPlainWrite = touches !== undefined && !isOptimistic
       if (isPlainWrite) this.ticks.noteWrite(result)
       this.queue.markProposed(turn)
@@ -132,6 +134,3 @@ export class CallOrder {
     }
   }
 }
-
-const tooManyWait = (): ConcordError =>
-  new ConcordError('OVERLOADED', 'too many writes wait for an earlier operation; slow down and try again')

@@ -5,22 +5,23 @@
  * counts as only one tick. Each tick also waits for the log to answer, because no write could proceed while the log is
  * silent. So a time without a leader adds few ticks.
  */
+import type { Turn } from './turn.ts'
 
-/** After how long a call that delays others counts as slow: one second. */
-export const PATIENCE_TICKS = 20
+/** For how long a call may delay others: one second. */
+export const OVERDUE_TICKS = 20
 
 export class Ticks {
   /** Whether a write of this caller waits in write/postponed-writes.ts, for example for a plugin's slow hook. */
-  readonly mayWaitForHook: () => boolean
+  readonly hasPostponedWrites: () => boolean
   /** Settles when the log answers. Returns undefined if there is no log to ask. */
   readonly #reachLog: () => Promise<unknown> | undefined
   #now = 0
   /** The result of a recent write. */
   #lastWrite: unknown
 
-  constructor(reachLog: () => Promise<unknown> | undefined, mayWaitForHook: () => boolean) {
+  constructor(reachLog: () => Promise<unknown> | undefined, hasPostponedWrites: () => boolean) {
     this.#reachLog = reachLog
-    this.mayWaitForHook = mayWaitForHook
+    this.hasPostponedWrites = hasPostponedWrites
   }
 
   get now(): number {
@@ -31,9 +32,9 @@ export class Ticks {
     this.#now++
   }
 
-  /** Whether a call that was made at this tick has used up the patience of later calls. */
-  isOverdue(takenAtTick: number): boolean {
-    return this.#now - takenAtTick >= PATIENCE_TICKS
+  /** Whether the call was made at least `OVERDUE_TICKS` ago. */
+  isOverdue({ takenAtTick }: Turn): boolean {
+    return this.#now - takenAtTick >= OVERDUE_TICKS
   }
 
   /** Records the result of a write that has been proposed, so that `waitForLog` can wait for it. */
@@ -44,7 +45,7 @@ export class Ticks {
   /** Resolves when the log has answered, so that the next tick may be counted. */
   waitForLog(): Promise<unknown> {
     // Waiting for a write that a hook delays would stop the ticks, and its call would never let other writes pass.
-    const lastWrite = this.mayWaitForHook() ? undefined : this.#lastWrite
+    const lastWrite = this.hasPostponedWrites() ? undefined : this.#lastWrite
     return Promise.allSettled([lastWrite, this.#reachLog()])
   }
 }

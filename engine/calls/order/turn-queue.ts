@@ -8,10 +8,10 @@
  *   markProposed   proposed    all writes have their final place in the log      none
  *
  * Invariants:
- * - A turn is in `#queued` if and only if its state is `queued`. Only this class changes that state.
- * - Only the first turn can become `finishing` or `aside`. So turns in those states are earlier than all queued ones.
- * - Whatever may allow a blocked call to go on also passes its turn to `#wake`.
- * - No code of a call runs inside these methods. Waking a call only resolves its promise.
+ * - Order: a turn is in `#queued` if and only if its state is `queued`. Only this class changes that state.
+ * - Order: only the first turn can become `finishing` or `aside`. So such turns are earlier than all queued ones.
+ * - Progress: whatever may allow a blocked call to go on also passes its turn to `#wake`. A needless wake is harmless.
+ * - No code of a call runs inside these methods. Waking a call only resolves its promise, so no call can re-enter them.
  */
 import { assert } from '../../../core/base/assert.ts'
 import type { Deadline } from '../../../core/base/time.ts'
@@ -83,7 +83,8 @@ export class TurnQueue {
   end(turn: Turn): void {
     turn.cancelWaits()
     this.#unblock(turn)
-    this.#releaseLaterCalls(turn)
+    this.markProposed(turn)
+    turn.releaseReaders()
   }
 
   // ------------------------------------------------------------------------------------ leaving the queue
@@ -104,11 +105,6 @@ export class TurnQueue {
     if (turn !== this.first || turn.touches === undefined) return
     turn.leaveAs(state)
     this.#remove(turn)
-  }
-
-  #releaseLaterCalls(turn: Turn): void {
-    this.markProposed(turn)
-    turn.releaseReaders()
   }
 
   #remove(turn: Turn): void {
@@ -132,19 +128,11 @@ export class TurnQueue {
     this.#toWake.length = 0
   }
 
-  /** Harmless for a turn that is not blocked, or still has to wait. */
   #goOnIfAllowed(turn: Turn): void {
     if (turn === this.first && turn.position !== 'front') this.#reachFront(turn)
     if (turn.blocked === undefined || !turn.may(turn.blocked.step)) return
     this.#unblock(turn)
     this.#start(turn)
-  }
-
-  /** From now on, all queued calls wait for this one. So it makes way for them if it is slow, or cannot start. */
-  #reachFront(turn: Turn): void {
-    turn.reachFront()
-    if (turn.isRunning) this.setAsideIfOverdue(turn)
-    else if (!turn.hasStarted && !turn.may('start')) this.#makeWayUntilStart(turn)
   }
 
   #unblock(turn: Turn): void {
@@ -160,28 +148,35 @@ export class TurnQueue {
     if (turn.rules.kind === 'grouped' && turn.later !== undefined) this.#wake(turn.later)
   }
 
-  // ------------------------------------------------------------------------------------ rare: a slow first call
+  // ------------------------------------------------------------------------------------ the first turn
+
+  /** From now on, all queued calls wait for this one. So it lets them pass if it is overdue, or cannot start. */
+  #reachFront(turn: Turn): void {
+    turn.reachFront()
+    if (turn.isRunning) return this.setAsideIfOverdue(turn)
+    if (turn.hasStarted || turn.may('start')) return
+
+    // The call waits for one outside the queue. Later calls are not promised to follow an optimistic call's write.
+    if (turn.rules.kind === 'optimistic') this.markProposed(turn)
+    else if (this.#ticks.isOverdue(turn)) this.setAsideOrRelease(turn)
+    else if (turn.waitsForAside) this.leaveAs(turn, 'aside')
+  }
 
   setAsideIfOverdue(turn: Turn): void {
-    if (this.#ticks.isOverdue(turn.takenAtTick)) this.leaveAs(turn, 'aside')
+    if (this.#ticks.isOverdue(turn)) this.leaveAs(turn, 'aside')
   }
 
   /**
-   * Keeps a slow first call from blocking the queue, normally by setting it aside. That cannot help with an undeclared
-   * call, which overlaps everything. If such a call is slow only because of another call, it goes on waiting, but
-   * later calls no longer wait for it.
+   * Sets a slow first call aside. That cannot help with an undeclared call, which overlaps everything. If such a call
+   * is slow only because of another call, it goes on waiting, but all later calls are released from waiting for it.
    */
-  bypass(first: Turn): void {
-    const waitsForSlowCall = first.waitsForAside || (!first.hasStarted && this.#ticks.mayWaitForHook())
-    if (first.rules.kind === 'undeclared' && waitsForSlowCall) this.#releaseLaterCalls(first)
-    else this.leaveAs(first, 'aside')
-  }
-
-  /** The first call still waits for a call outside the queue. Lets the calls behind it pass where that is allowed. */
-  #makeWayUntilStart(first: Turn): void {
-    // Later calls are not promised to follow the write of an optimistic call, so they need not share its wait.
-    if (first.rules.kind === 'optimistic') this.markProposed(first)
-    else if (this.#ticks.isOverdue(first.takenAtTick)) this.bypass(first)
-    else if (first.waitsForAside) this.leaveAs(first, 'aside')
+  setAsideOrRelease(first: Turn): void {
+    const waitsForSlowCall = first.waitsForAside || (!first.hasStarted && this.#ticks.hasPostponedWrites())
+    if (first.rules.kind === 'undeclared' && waitsForSlowCall) {
+      this.markProposed(first)
+      first.releaseReaders()
+    } else {
+      this.leaveAs(first, 'aside')
+    }
   }
 }
