@@ -98,7 +98,7 @@ export interface Call {
 export interface OptimisticOrder {
   /** The waits before a read and before the commit. Each returns undefined if there is nothing to wait for. */
   readonly waitToRead?: ((keys: readonly Key[]) => Promise<void> | undefined) | undefined
-  waitToCommit(request: TxnRequest): Promise<void> | undefined
+  waitToCommit?(request: TxnRequest): Promise<void> | undefined
   /** Is told of each commit that has been started, with its pending result. Returns the promise to await instead. */
   proposed?<R>(result: Promise<R>): Promise<R>
 }

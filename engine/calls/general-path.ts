@@ -44,7 +44,7 @@ export function runCall(store: StoreContext, invocation: Invocation): Promise<un
   const heldResult = holdAnswer(store, result)
   if (store.scope === undefined) return heldResult
 
-  const write = scope.kind === 'step' ? scope.step.write : undefined
+  const write = scope.kind === 'operation' ? scope.step.write : undefined
   const reported = reportChange(heldResult, store.scope.onChange, write)
   write?.returnedAs(reported)
   return reported
@@ -52,9 +52,9 @@ export function runCall(store: StoreContext, invocation: Invocation): Promise<un
 
 function newCallScope({ order, scope, unapplied, unfinished }: StoreContext): CallScope {
   if (order !== undefined) return { kind: 'caller', unapplied, unfinished, order }
-  if (scope === undefined) return { kind: 'plugin', unapplied, unfinished }
-  if (scope.steps === undefined) return { kind: 'operation', unapplied, unfinished }
-  return { kind: 'step', unapplied, unfinished, step: new OperationStep(scope.steps) }
+  const isInOperation = scope !== undefined
+  if (scope?.steps === undefined) return { kind: 'immediate', unapplied, unfinished, isInOperation }
+  return { kind: 'operation', unapplied, unfinished, step: new OperationStep(scope.steps) }
 }
 
 function start(store: StoreContext, scope: CallScope, invocation: Invocation): Promise<unknown> {

@@ -21,11 +21,11 @@ export interface MethodCall {
 export const isOptimistic = ({ call: { options }, first }: MethodCall): boolean =>
   typeof first === 'function' || options['condition'] !== undefined || options['expected'] !== undefined
 
-/** May throw synchronously. */
+/** Runs a call that has not waited. It may throw synchronously, and general-path.ts then adds the key to the error. */
 export const run = ({ backend, operation, call, first, second }: MethodCall): Promise<unknown> =>
   Promise.resolve(operation.run(backend, call, first, second))
 
-/** Runs a call that has waited. If it throws, adds the key to the error, as the store does for other calls. */
+/** Like `run`, for a call that has waited. general-path.ts has returned by then, so this adds the key itself. */
 export function runLate(method: MethodCall): Promise<unknown> {
   try {
     return run(method)
