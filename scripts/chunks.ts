@@ -37,6 +37,7 @@ export const CHUNKS: readonly Chunk[] = [
     'runtime/waiting-calls/',
     'engine/plugin-host/operations/operation-calls.ts',
     'engine/calls/order/store-calls.ts',
+    'engine/calls/store-defaults.ts',
     'engine/calls/txn/key-locks.ts',
   ),
   named('client', 'runtime/client/open-client.ts'),
