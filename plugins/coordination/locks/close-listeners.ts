@@ -1,4 +1,7 @@
-/** Tells claims that their store or client has closed. There may be thousands, so they share one abort listener. */
+/**
+ * Tells claims that their store or client has closed. Thousands of claims may come and go, so they share one abort
+ * listener, and are kept in a `Bag`, which is cheaper for that than the set of `addAbortListener`.
+ */
 import { addAbortListener } from '../../../core/base/abort-listeners.ts'
 import { Bag } from '../../../engine/helpers/bag.ts'
 
