@@ -577,6 +577,6 @@ test('at most 4,096 saves of one session wait, and other sessions are not refuse
 test('a save with an invalid session and an invalid id reports the session', async (t) => {
   const store = sessionStore(await memoryNode(t))
   const save = promisify(store.set.bind(store))
-  await assert.rejects(save(null as never, { count: 1n } as never), { name: 'TypeError', message: /BigInt/ })
-  await assert.rejects(save(null as never, {} as never), { code: 'INVALID_KEY' })
+  await assert.rejects(save(null as never, { count: 1n }), { name: 'TypeError', message: /BigInt/ })
+  await assert.rejects(save(null as never, {}), { code: 'INVALID_KEY' })
 })
