@@ -24,7 +24,7 @@ import { wantsEntries } from './entry-reads.ts'
 import { holdAnswer, rejectCall, runCall } from './general-path.ts'
 import { get, put } from './key-operations.ts'
 import type { Backend, StoreOperation } from './operation.ts'
-import { ABSENT, type Lookup, entryAt, lookUpNow, readAccess } from './read.ts'
+import { ABSENT, type Lookup, NO_SLOT, NOT_READY, entryAt, lookUpNow, readAccess } from './read.ts'
 import { memoryIn } from './read-memory.ts'
 import { noteRevision } from './scan/view-revision.ts'
 import type { StoreContext } from './store-context.ts'
@@ -81,34 +81,34 @@ export function fastRead(
     const isPlain = options === undefined && report === undefined
     const call = isPlain ? undefined : store.checkReported(operation, options, report)
     const slot = lookUpAndAdmit(store, operation.name, checkKey(key), call)
-    if (slot === 'not ready') {
+    if (slot === NOT_READY) {
       const waitingCall = call ?? store.check(undefined, operation.options)
       const reading = operation.run(backend, waitingCall, key, undefined)
       return observe(reading as Promise<unknown>, report)
     }
-    const answer = slot === 'absent' ? undefined : answerAt(backend, operation, slot, call)
+    const answer = slot === NO_SLOT ? undefined : answerAt(backend, operation, slot, call)
     if (call !== undefined) noteRevision(call.options, backend.log.machine.revision)
     report?.done(answer)
     report?.flush()
-    return slot === 'absent' ? ABSENT : Promise.resolve(answer)
+    return slot === NO_SLOT ? ABSENT : Promise.resolve(answer)
   } catch (error) {
     return rejectCall(error, key, report)
   }
 }
 
 /**
- * Like `lookUpNow`, but also `not ready` if a `read` hook applies, or if the read may be refused. This node's
+ * Like `lookUpNow`, but also `NOT_READY` if a `read` hook applies, or if the read may be refused. This node's
  * permissions may be out of date, so a refusal is always left to the operation's `run`.
  */
 function lookUpAndAdmit(store: StoreContext, operation: string, key: Key, call: Call | undefined): Lookup {
   const { log, admission } = store.backend
-  if (admission.values.hasReadHookFor(key) || store.parts.refusal() !== undefined) return 'not ready'
+  if (admission.values.hasReadHookFor(key) || store.parts.refusal() !== undefined) return NOT_READY
   const mayBeAborted =
     call === undefined ? store.defaults.signal !== undefined : call.signal?.aborted === true
-  if (mayBeAborted || (call !== undefined && call.minRevision !== 0)) return 'not ready'
+  if (mayBeAborted || (call !== undefined && call.minRevision !== 0)) return NOT_READY
   const slot = lookUpNow(log, key, (call ?? store).consistency, memoryIn(call?.options))
-  if (slot === 'not ready' || admission.hasNoReadTaps) return slot
-  return admission.admitsNow(operation, readAccess(key), call ?? store.plainCall) ? slot : 'not ready'
+  if (slot === NOT_READY || admission.hasNoReadTaps) return slot
+  return admission.admitsNow(operation, readAccess(key), call ?? store.plainCall) ? slot : NOT_READY
 }
 
 /** Builds the result of a read from the key's slot: the value for a plain `get`, and otherwise the whole entry. */

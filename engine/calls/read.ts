@@ -69,11 +69,10 @@ export function readOne<R>(
     !(admitted instanceof Promise) &&
     call.minRevision <= log.machine.revision &&
     call.signal?.aborted !== true
-  const slot = isReady ? lookUpNow(log, key, call.consistency, memoryIn(call.options)) : 'not ready'
-  if (!isReady || slot === 'not ready')
-    return readAdmitted(backend, admitted, [key], call, convert).then(first)
+  const slot = isReady ? lookUpNow(log, key, call.consistency, memoryIn(call.options)) : NOT_READY
+  if (!isReady || slot === NOT_READY) return readAdmitted(backend, admitted, [key], call, convert).then(first)
   noteRevision(call.options, log.machine.revision)
-  if (slot === 'absent') return ABSENT
+  if (slot === NO_SLOT) return ABSENT
   const record = recordAt(log.machine.users, slot)
   return Promise.resolve(convert(backend, record, timeForTtl(log, record), admitted.request))
 }
@@ -212,18 +211,21 @@ function readValues<R>(
 
 // -------------------------------------------------------------------------------------- looking a key up
 
-/** The key's slot, or why there is none. `not ready` sends the read through all its steps. No case allocates. */
-export type Lookup = number | 'absent' | 'not ready'
+/** Stands for a slot if the read must go through all its steps. It is a number like a slot, to keep `get` fast. */
+export const NOT_READY = -2
+
+/** The key's slot, `NO_SLOT` if the key is absent, or `NOT_READY`. */
+export type Lookup = number
 
 /** Looks a key up if the steps 2 and 3 have nothing to do: the log is ready, there is room, the key is not due. */
 export function lookUpNow(log: Log, key: Key, consistency: Consistency, memory?: ReadMemory): Lookup {
-  if (!log.canReadNow(consistency)) return 'not ready'
+  if (!log.canReadNow(consistency)) return NOT_READY
   const { users } = log.machine
   const slot = find(users, key)
-  if (slot === NO_SLOT) return 'absent'
+  if (slot === NO_SLOT) return NO_SLOT
   // Only a key with a TTL is worth reading the clock for.
-  if (expiresAt(users, slot) !== 0 && dueAt(users, slot, log.clusterTimeNow())) return 'not ready'
-  return memory === undefined || memory.hasRoom(openedBytesAt(users, slot)) ? slot : 'not ready'
+  if (expiresAt(users, slot) !== 0 && dueAt(users, slot, log.clusterTimeNow())) return NOT_READY
+  return memory === undefined || memory.hasRoom(openedBytesAt(users, slot)) ? slot : NOT_READY
 }
 
 /** Undefined if the key is absent or due. */
