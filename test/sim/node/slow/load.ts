@@ -16,7 +16,10 @@ const KEYS = 8
 export interface LoadCall {
   readonly kind: 'put' | 'get'
   readonly member: Member
+  /** When the load offered the call. */
   readonly beganMs: number
+  /** When the node got the call, which starts its timeout. Undefined while the call waits for a busy event loop. */
+  calledMs?: number
   /** Undefined while the call is pending. */
   end?: { readonly atMs: number; readonly errorCode: string | undefined }
 }
@@ -89,6 +92,7 @@ export class OfferedLoad {
       for (const value of call.values) attempt(cluster, () => cluster.history.refuse(value))
     }
     member.computer.process!.reach(() => {
+      record.calledMs = simulation.now
       make(call).then(() => (record.end = { atMs: simulation.now, errorCode: undefined }), onError)
     })
   }

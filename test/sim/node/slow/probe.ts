@@ -13,7 +13,7 @@ const EVERY_MS = 500
 const MAX_HIDDEN_LAG_MS = { member: 9000, mirror: 6000 }
 /** A member at which no call has succeeded for this long must not be ready. */
 const MAX_SILENCE_MS = 9000
-/** How late a call may end after its deadline. It begins and ends in a pass of a busy event loop. */
+/** How late a call may end after its deadline. It can end only in the next pass of a busy event loop. */
 const LATE_MS = 2000
 /** Besides its log, a node writes a piece of each of these: a snapshot, its history, and files that reserve space. */
 const OTHER_FILES_BYTES = 4 * 1024 * 1024
@@ -100,10 +100,10 @@ export class Probe {
       queueBytes + windowBytes + OTHER_FILES_BYTES,
     )
     const oldest = calls.find((call) => call.member === member && call.end === undefined)
-    if (oldest !== undefined && simulation.now - oldest.beganMs > TIMEOUT_MS + LATE_MS)
+    if (oldest?.calledMs !== undefined && simulation.now - oldest.calledMs > TIMEOUT_MS + LATE_MS)
       throw new Violation(
         'memory',
-        `${member.name} still holds a ${oldest.kind} from ${Math.round(oldest.beganMs)} ms`,
+        `${member.name} still holds a ${oldest.kind} from ${Math.round(oldest.calledMs)} ms`,
       )
   }
 
