@@ -69,14 +69,20 @@ class World {
   start(name: string, plan: BootstrapPlan, candidates: readonly string[], directory?: Directory): Node {
     const kept = directory ?? new Directory(name, this.id())
     const problems: string[] = []
-    const bootstrap = new ClusterBootstrap({
+    const bootstrap: ClusterBootstrap = new ClusterBootstrap({
       clock: this.clock,
       entropy: { random: () => this.random(), id: () => this.id() },
       identity: kept,
       self: { name, incarnation: kept.incarnation, address: name },
       plan,
       candidates: () => candidates,
-      call: (to, request, { deadlineMs }) => this.#inTime(this.#ask(name, to, request), deadlineMs),
+      call: async (to, request, { deadlineMs }) => {
+        const answer = await this.#inTime(this.#ask(name, to, request), deadlineMs)
+        // A node that stops closes its connections. Its requests may still arrive, but it gets no answer. Otherwise
+        // it would act on the answer, and write to a directory that the restarted node is using.
+        if (this.nodes.get(name)?.bootstrap !== bootstrap) throw new Error('closed')
+        return answer
+      },
       waitsFor: (problem) => problems.push(problem),
       nameTaken: (problem) => problems.push(problem),
       ...this.ports,
@@ -295,7 +301,7 @@ async function chaos(seed: number): Promise<number> {
   }
   for (const name of all) start(name)
   const belonged = new Map<string, string>()
-  for (let step = 0; step < 60; step++) {
+  for (let step = 0; step < 90; step++) {
     const name = pick(all)
     if (random() < 0.15) world.nodes.get(name)!.directory.dies = true
     await world.clock.advance(Math.floor(random() * 300))
@@ -380,6 +386,8 @@ async function unsteady(seed: number): Promise<number> {
   const isEarly = belonged.size > 0
   world.passes = () => true
   world.losesAnswer = () => false
+  // A node waits 1 s for an answer, so a later answer is lost too. Messages stay slow, but a round trip now fits.
+  world.delayMs = () => (random() < 0.7 ? 1 : Math.floor(random() * 500))
   for (const name of all) {
     if (world.nodes.has(name)) world.stop(name)
     directories.get(name)!.dies = false
