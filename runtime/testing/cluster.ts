@@ -85,8 +85,6 @@ export interface TestStart extends StartAct {
 /** Settings of the simulated cluster that apply to all nodes, and are not part of the option `config`. */
 interface Layout {
   readonly segmentBytes?: number | undefined
-  /** Gives every message the network's mean delay, instead of a random one. */
-  readonly hasFixedDelay?: boolean | undefined
   readonly discovery?: (DnsFaults & { readonly lagMs: number; readonly expect: number }) | undefined
   readonly voters?: number | undefined
 }
@@ -115,9 +113,6 @@ const POLL_MS = 10
  * kept in memory, and so that a few hundred writes of 1 KiB already fill more than one file.
  */
 const SEGMENT_BYTES = 256 * 1024
-/** The network delays a message by a minimum, plus a random jitter. */
-const MIN_DELAY_MS = 0.2
-const MEAN_JITTER_MS = 0.3
 /** The usual `cluster.expect` with `discovery`: how many nodes must find each other before they found the cluster. */
 const EXPECT = 3
 /** What the simulated wall clocks show when the simulation begins. */
@@ -131,7 +126,7 @@ const FOUNDED_AT = Date.UTC(2026, 0, 1)
 export async function foundCluster(
   options: TestClusterOptions,
   builtins: BuiltinPlugins,
-  hardware: Pick<Layout, 'segmentBytes' | 'hasFixedDelay'> = {},
+  segmentBytes?: number,
 ): Promise<TestCluster> {
   const { nodes = 3, seed = 1, config = {}, zones = [], voters } = options
   checkNames('testCluster', options, ['nodes', 'seed', 'config', 'discovery', 'zones', 'voters'])
@@ -145,7 +140,7 @@ export async function foundCluster(
   // would run on meanwhile, by a different amount in each run, and the seed would no longer replay the run.
   await loadCronParser()
   const founders = Array.from({ length: nodes }, (_, at) => `n${at + 1}`)
-  const cluster = new TestCluster(seed, founders, config, builtins, { discovery, voters, ...hardware })
+  const cluster = new TestCluster(seed, founders, config, builtins, { discovery, voters, segmentBytes })
   if (nodes === 0) return cluster
   const start = (name: string, at: number) => cluster.start(name, { zone: zones[at % zones.length] })
   try {
@@ -239,8 +234,7 @@ export class TestCluster implements AsyncDisposable {
       layout.discovery && new SimulatedDns(this.#simulation, layout.discovery.lagMs, layout.discovery)
     const chance = this.#simulation.stream('network')
     this.#network = new MemoryNetwork(this.#simulation.clock, {
-      delayMs: () =>
-        MIN_DELAY_MS + (layout.hasFixedDelay ? MEAN_JITTER_MS : chance.exponential(MEAN_JITTER_MS)),
+      delayMs: () => 0.2 + chance.exponential(0.3),
       nodeOf: (end) => this.#nameOf(end),
       receive: (to, arrive) => this.#deliver(to, arrive),
     })

@@ -33,12 +33,6 @@ export interface Sample {
   readonly nodes?: number
   /** For large values, which fill a simulated segment of 256 KiB every few commits. Each new segment delays all writes. */
   readonly segmentBytes?: number
-  /**
-   * For calls that send many messages. The simulated network draws a random delay for each message, but keeps their
-   * order, so a message waits for the slowest one before it. Dense traffic would thus slow the puts down, even if
-   * Concord held up none of them. With this option, every message has the mean delay, also for the puts alone.
-   */
-  readonly hasFixedDelay?: true
   readonly plugins?: Config['plugins']
   readonly use?: Config['use']
 }
@@ -314,7 +308,7 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
   },
   'schedules.remove': { check: is('removed') },
   'schedules.run': { check: has('plannedMs') },
-  'schedules.runAndWait': { hasFixedDelay: true, check: is('run.isManual') },
+  'schedules.runAndWait': { check: is('run.isManual') },
   'schedules.pause': { check: is('changed') },
   'schedules.resume': { check: is('changed') },
   'schedules.renew': {

@@ -82,11 +82,11 @@ function configOf({ plugin, plugins, use = [] }: Partial<TestedOperation>): Conf
 
 /** Runs `work` in a new cluster. */
 async function inCluster<T>(
-  { nodes, segmentBytes, hasFixedDelay }: TestedOperation,
+  { nodes, segmentBytes }: TestedOperation,
   config: Config,
   work: (db: Store, scene: Scene) => Promise<T>,
 ): Promise<T> {
-  const cluster = await foundCluster({ nodes, config }, builtins, { segmentBytes, hasFixedDelay })
+  const cluster = await foundCluster({ nodes, config }, builtins, segmentBytes)
   try {
     const leader = await cluster.leader()
     const [own, silent, spare] = cluster.nodes.filter(({ name }) => name !== leader.name)
@@ -116,7 +116,7 @@ const mediansAlone = new Map<string, number>()
 
 /** The median put without an operation, in simulated milliseconds. It is measured once for each size and load. */
 export async function medianAlone(operation: TestedOperation, load: Load): Promise<number> {
-  const key = JSON.stringify([operation.nodes, operation.segmentBytes, operation.hasFixedDelay, load])
+  const key = JSON.stringify([operation.nodes, operation.segmentBytes, load])
   if (!mediansAlone.has(key)) {
     await inCluster(operation, configOf({}), async (db, scene) => {
       const neighbours = await prepareNeighbours(db, scene, load)
