@@ -26,6 +26,18 @@ for (const [written, real] of [
   }
 }
 
+test('a CommonJS config in TypeScript can require an ES module', async (t) => {
+  for (const name of ['concord.config.ts', 'concord.config.cts']) {
+    const cwd = project(t, {
+      'package.json': '{ "name": "app" }',
+      [name]: `const { level } = require('./level.mts')\nmodule.exports = { log: { level } }`,
+      'level.mts': `export const level: string = 'warn'`,
+    })
+    const { log } = await loadConfig({ cwd, env: {} })
+    assert.equal(log.level, 'warn', name)
+  }
+})
+
 test('no file is suggested if there is none', async (t) => {
   const cwd = project(t, { 'concord.config.ts': `import './settings.js'\nexport default {}` })
   const { message } = await failure('CONFIG_NOT_LOADED', loadConfig({ cwd, env: {} }))
