@@ -1,6 +1,6 @@
 /**
- * Lists the options that each method of the store takes, and words the errors for a caller who has passed something
- * else. Where the caller's intention can be guessed, the error says what to write instead.
+ * Lists the options that each method of the store takes, and creates the errors for unknown or misplaced options.
+ * If the intended call can be guessed, the error says what to write instead.
  *
  * Plugins can declare further options. A plugin is "off" if it is not enabled on this node.
  */
@@ -62,7 +62,7 @@ export function unknownOption(name: string, allowed: ReadonlySet<string>, off?: 
   return new ConcordError('INVALID_OPTION', withHint(text, hint), { details: { option: abridge(name) } })
 }
 
-/** The error for an argument that stands in place of the options, but is no object. */
+/** The error for an options argument that is not an object. */
 export function optionsNotAnObject(argument: unknown, allowed: ReadonlySet<string>): ConcordError {
   const text = `options: found ${describe(argument)}, expected an object`
   return new ConcordError('INVALID_OPTION', withHint(text, hintForArgument(argument, allowed)))
@@ -88,8 +88,8 @@ function hintForCondition(name: string, allowed: ReadonlySet<string>): string {
 }
 
 /**
- * Returns a hint for a caller who has passed a TTL, an amount or a prefix in place of the options, as other stores take
- * them. It also recognizes Redis's `'EX', 60`.
+ * Returns a hint if the options argument looks like a TTL, an amount or a prefix, which other stores take in that
+ * position. It also recognizes Redis's `'EX', 60`.
  */
 function hintForArgument(argument: unknown, allowed: ReadonlySet<string>): string {
   if (typeof argument === 'number') {

@@ -40,7 +40,7 @@ export async function authorizeAction(
 
 /**
  * Reports the start of an action. The caller reports the end through the returned object. Returns undefined if there is
- * nothing to admit, the action is not traced, and nobody listens.
+ * nothing to admit, the action is not traced, and its events have no listener.
  *
  * With `toAdmit`, it throws if an `authorize` hook refuses the action. The hooks see a call of a plugin that demands no
  * permission, so the action needs no token, but a policy such as the audit log's `failClosed` applies.

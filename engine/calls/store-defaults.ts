@@ -57,7 +57,7 @@ function addDefaults(
 }
 
 /**
- * On a store without a token, `with({ token: undefined })` makes a store for a caller who has presented none. This is
+ * On a store without a token, `with({ token: undefined })` makes a store for an anonymous caller. This is
  * recorded as `token: null`. Otherwise its calls would count as the application's own, which may be trusted without a
  * token.
  */

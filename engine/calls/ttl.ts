@@ -22,7 +22,7 @@ export function checkTouchTtl(ttl: unknown): number {
 }
 
 function invalidTtl(ttl: unknown): ConcordError {
-  // `put` takes `{ ttl: 60 }`, but `touch` takes the bare number. Give a hint to a caller who has mixed them up.
+  // `put` takes `{ ttl: 60 }`, but `touch` takes the bare number. The hint corrects that mix-up.
   const wrappedTtl = (ttl as { readonly ttl?: unknown } | null | undefined)?.ttl
   const hint = typeof wrappedTtl === 'number' ? ` Write ${wrappedTtl}.` : numberHint(ttl, 'seconds')
   const expected = `seconds, more than 0 and at most ${MAX_TTL_SECONDS}`

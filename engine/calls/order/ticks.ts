@@ -13,7 +13,7 @@ export const OVERDUE_TICKS = 20
 export class Ticks {
   /** Whether a write of this caller waits in write/postponed-writes.ts, for example for a plugin's slow hook. */
   readonly hasPostponedWrites: () => boolean
-  /** Settles when the log answers. Returns undefined if there is no log to ask. */
+  /** Settles when the log answers. Returns undefined if the `CallOrder` was created without a node. */
   readonly #reachLog: () => Promise<unknown> | undefined
   #now = 0
   /** The result of a recent write. */

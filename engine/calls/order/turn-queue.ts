@@ -42,7 +42,7 @@ export class TurnQueue {
     return this.#queued.first
   }
 
-  /** Whether there is no call that a new write could overtake. */
+  /** True if a new write cannot overtake any earlier call. */
   get isIdle(): boolean {
     return this.first === undefined && this.#context.finishing.isEmpty && this.#context.aside.isEmpty
   }

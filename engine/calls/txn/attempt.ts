@@ -10,7 +10,7 @@
  * - It is interrupted (`CallQueue`) once it needs a key outside its snapshot. Its result is discarded.
  *
  * In an interrupted run, calls reject with `RERUN` instead of reading further keys. The exception is an increment that
- * is still queued when the function has returned: it completes, because nobody may be there to handle its rejection.
+ * is still queued when the function has returned: it completes, because its promise may have no rejection handler.
  */
 import type { IncrementOptions, Key, Transaction, TxnOperation, Value } from '../../../core/api/types.ts'
 import { checkFields, nameKeyIn } from '../../../core/base/arguments.ts'
@@ -189,7 +189,7 @@ export class Attempt implements Transaction {
     this.#reads.noteConnection(this.#store.connection?.())
     if (this.#reads.isStale) return false
     const lock = this.#needsLocks(operations) ? this.lock() : undefined
-    // Whoever holds the lock is probably changing what this run has read, so the function runs again.
+    // The transaction that holds the lock is probably changing keys that this run has read, so the function runs again.
     if (lock !== undefined) return lock.then(() => false)
     const compare = this.#reads.revisions
     const committing = this.#store.commit({ compare, success: operations }, this.#owner)
