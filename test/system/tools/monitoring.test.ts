@@ -138,6 +138,13 @@ test('three nodes with Prometheus', async (t) => {
   const scrapes = [await scrape(targets)]
   for (let round = 1; round <= 5; round++) {
     await Promise.all(nodes.map((node) => use(node, round)))
+    // A cache's counters appear with its first read. They have a rate only if they rise after Prometheus has seen them.
+    if (round === 1) {
+      await poll('Prometheus has scraped the counters of the cache', async () => {
+        const counters = 'concord_cache_hits_total and concord_cache_misses_total'
+        return (await prometheus.query(counters)).length === 3
+      })
+    }
     if (round === 3) await Promise.all(nodes.map(({ db }) => db.cluster.snapshot()))
     scrapes.push(await scrape(targets))
   }
@@ -154,7 +161,7 @@ test('three nodes with Prometheus', async (t) => {
     await poll('every query has data', async () => {
       missing = await withoutData(prometheus, missing)
       return missing.length === 0
-    })
+    }).catch((error: Error) => assert.fail(`${error.message}; missing: ${titlesOf(missing).join(', ')}`))
     assert.deepEqual(titlesOf(missing), [])
   })
 
