@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { sleep } from '../../../engine/plugin.ts'
+import { ConcordError, sleep } from '../../../engine/plugin.ts'
 import { type Config, connect } from '../../../runtime/index.ts'
 import { call, declared, pluginOf } from '../../engine/plugin-host/surfaces.ts'
 import { commands } from '../../support/cli/command.ts'
@@ -48,6 +48,27 @@ test('a wait outlasts the default deadline, and the leader', async (t) => {
   finished.resolve()
   assert.equal((await cluster.settle(waiting)).run?.outcome, 'ok')
 })
+
+for (const fault of ['refused', 'slow']) {
+  test(`a wait ends in time although eventual reads are ${fault}`, async (t) => {
+    const { cluster, leader, ctx } = await fleet(t, 3)
+    const { db } = leader
+    await db.schedule(name, NIGHTLY, () => {})
+    const getEntry = db.getEntry.bind(db)
+    let eventualReads = 0
+    t.mock.method(db, 'getEntry', async (...[key, options]: Parameters<typeof getEntry>) => {
+      if (options?.consistency === 'eventual') {
+        eventualReads++
+        if (fault === 'refused') throw new ConcordError('FORBIDDEN', 'this node does not know the token yet')
+        await sleep(ctx.clock, 500)
+      }
+      return getEntry(key, options)
+    })
+    const { run } = await cluster.settle(db.schedules.run({ name, wait: true, timeoutMs: 300 }))
+    assert.equal(run?.outcome, 'ok')
+    assert.ok(eventualReads > 0)
+  })
+}
 
 test('a wait outlasts outages of less than a minute each, and ends in a longer one', async (t) => {
   const { cluster, leader, a } = await fleet(t, 3)
