@@ -53,14 +53,19 @@ async function configFor(t: TestContext, name: string, edit: (text: string) => s
   return file
 }
 
+/** Causes a miss if the key is new, and then a hit. */
+async function useCache(db: MonitoredNode['db'], key: string): Promise<void> {
+  await db.cache('pages').getOrSet(key, () => 'page')
+  await db.cache('pages').get(key)
+}
+
 /** Makes calls of every kind that a panel counts. */
 async function use({ name, db }: MonitoredNode, round: number): Promise<void> {
   const key = `${name}/${round}`
   await db.put(key, round)
   for (const consistency of ['leader', 'strong', 'eventual'] as const) await db.get(key, { consistency })
   await db.delete(`${name}/${round - 1}`)
-  await db.cache('pages').getOrSet(key, () => round)
-  await db.cache('pages').get(key)
+  await useCache(db, key)
   await assert.rejects(db.cluster.removeMember('nobody'))
 }
 
@@ -135,16 +140,14 @@ test('three nodes with Prometheus', async (t) => {
     const missed = 'concord_coordination_schedule_last_missed_timestamp_seconds'
     return (await prometheus.query(missed)).length === 3
   })
+  // A cache's counters appear with its first hit and miss. They have a rate only if they rise after a scrape.
+  await poll('Prometheus has scraped the counters of the cache', async () => {
+    await Promise.all(nodes.map(({ name, db }) => useCache(db, name)))
+    return (await prometheus.query('concord_cache_hits_total and concord_cache_misses_total')).length === 3
+  })
   const scrapes = [await scrape(targets)]
   for (let round = 1; round <= 5; round++) {
     await Promise.all(nodes.map((node) => use(node, round)))
-    // A cache's counters appear with its first read. They have a rate only if they rise after Prometheus has seen them.
-    if (round === 1) {
-      await poll('Prometheus has scraped the counters of the cache', async () => {
-        const counters = 'concord_cache_hits_total and concord_cache_misses_total'
-        return (await prometheus.query(counters)).length === 3
-      })
-    }
     if (round === 3) await Promise.all(nodes.map(({ db }) => db.cluster.snapshot()))
     scrapes.push(await scrape(targets))
   }
