@@ -107,7 +107,11 @@ function stream(raft: RaftState, leader: Leader, peer: Peer, progress: Replicate
   // A follower with a full disk gets only a small window, which is enough to show when it has space again. It may also
   // still be able to write an entry that expires keys, because its disk keeps a reserve for such entries.
   const windowBytes = peer.room.bytes > 0 ? config.inflightBytes : FULL_WINDOW_BYTES
+  // The size of compacted entries is unknown. While any are in flight, the window counts as full, because otherwise
+  // each compaction would add another window to the queue of a slow link.
+  const isInFlightSizeKnown = peer.matchIndex >= log.base.index
   const hasWindow = () =>
+    isInFlightSizeKnown &&
     bytesBetween(log, peer.matchIndex, progress.nextIndex - 1) < windowBytes &&
     progress.nextIndex - 1 - peer.matchIndex < INFLIGHT_ENTRIES_MAX
   while (progress.nextIndex <= lastIndex(log) && hasWindow()) {

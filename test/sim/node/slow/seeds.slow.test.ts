@@ -16,6 +16,11 @@ test('a member with a slow disk lags while the others serve, and the seed determ
   assert.deepEqual(await run(drawPlan(options)), outcome)
 })
 
+test('the queue of a narrow link does not grow each time the leader compacts its log', async () => {
+  const outcome = await run(drawPlan({ seed: 42048, nodes: 0, events: 0, directed: SLOW }))
+  assert.equal(outcome.failure, undefined)
+})
+
 test('the simulator detects a busy member that applies too little in each pass (S01)', () => {
   assert.equal(hunt(slownessMutants[0]!, 4, 20).invariant, 'progress')
 })

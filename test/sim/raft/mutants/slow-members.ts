@@ -93,4 +93,10 @@ export const slowMemberMutants: readonly Mutant[] = [
     find: 'call.mayBeInTransit && ',
     put: 'false && ',
   }),
+  inCore(
+    'D13',
+    'sends a slow follower another window of entries after each compaction',
+    /does not open the window/,
+    edit('replication.ts', 'peer.matchIndex >= log.base.index', 'true'),
+  ),
 ]
