@@ -107,8 +107,8 @@ function stream(raft: RaftState, leader: Leader, peer: Peer, progress: Replicate
   // A follower with a full disk gets only a small window, which is enough to show when it has space again. It may also
   // still be able to write an entry that expires keys, because its disk keeps a reserve for such entries.
   const windowBytes = peer.room.bytes > 0 ? config.inflightBytes : FULL_WINDOW_BYTES
-  // The size of compacted entries is unknown. While any are in flight, the window counts as full, because otherwise
-  // each compaction would add another window to the queue of a slow link.
+  // `bytesBetween` counts compacted entries as 0 bytes, so send nothing new until the follower has acknowledged them.
+  // Otherwise each compaction would reopen the window, and the queue of a slow link would grow.
   const isInFlightSizeKnown = peer.matchIndex >= log.base.index
   const hasWindow = () =>
     isInFlightSizeKnown &&
