@@ -22,6 +22,7 @@ import { isInsideSnapshot } from '../../engine/helpers/stream-rules.ts'
 import { type BufferedIterator, ConcordError, type ResultMemory, type Revision } from '../../engine/plugin.ts'
 import type { EqualWatches } from './equal-selections.ts'
 import { compacted, restored, tooLarge } from './errors.ts'
+import { withLag } from './leader-contact.ts'
 import { markAt, markOfChanges } from './marks.ts'
 import type { WatchBatch } from './methods.ts'
 import type { OpenWatch } from './open-watches.ts'
@@ -37,11 +38,6 @@ import type { Watching } from './watching.ts'
 const PROGRESS_MS = 5000
 /** How often a watch whose heartbeat is overdue checks whether it has caught up, in milliseconds. */
 const CATCH_UP_MS = 20
-/**
- * A heartbeat reports that the watch is behind only beyond this many milliseconds. Less is normal, because even a healthy
- * node hears from its leader or database only at intervals.
- */
-const BEHIND_MS = 1000
 /**
  * The watch fails when this many snapshots in a row have ended with `SNAPSHOT_TOO_OLD`. Its caller evidently reads too
  * slowly to finish one.
@@ -245,8 +241,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     const nodeBehindMs = contact.measureBehindMs()
     const firstUnread = revision < changes.range.newest ? await changes.lastBatch(revision + 1) : undefined
     const unreadMs = firstUnread?.revision === revision + 1 ? clusterTime - firstUnread.clusterTime : 0
-    const behindMs = Math.round(Math.max(nodeBehindMs, unreadMs))
-    return behindMs > BEHIND_MS ? { ...heartbeat, behindMs } : heartbeat
+    return withLag(heartbeat, Math.max(nodeBehindMs, unreadMs))
   }
 
   #deliver(batch: WatchBatch): WatchBatch {

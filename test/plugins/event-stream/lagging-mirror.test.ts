@@ -93,6 +93,34 @@ test('a mirror is stale while its node is behind, although the node knows a lead
   await cluster.until(() => !mirror.isStale && mirror.has('missed'))
 })
 
+test('a mirror that starts over on a node that is behind is stale when it has loaded the keys', async (t) => {
+  const cluster = await testCluster({ nodes: 3, config: on })
+  t.after(() => cluster.close())
+  const { db, name: leader } = await cluster.leader()
+  const follower = cluster.nodes.find(({ name }) => name !== leader)!
+  const gate = Promise.withResolvers<boolean>()
+  const schema = z.number().refine(() => gate.promise)
+  const mirror = await cluster.settle(follower.db.mirror({ prefix: '', schema }))
+  // The mirror is stuck at the first put, and the changes that it needs next are then discarded.
+  await cluster.settle(db.put('first', 1))
+  await cluster.advance(500)
+  await cluster.settle(db.put('second', 2))
+  const { revision } = await cluster.settle(db.put('third', 3))
+  await cluster.settle(db.compactHistory({ revision }))
+  await cluster.advance(500)
+  cluster.partition([follower.name])
+  await cluster.advance(4000)
+  const reloaded = Promise.withResolvers<{ keys: string[]; isStale: boolean }>()
+  mirror.on('change', ({ changes }) => {
+    const keys = changes.map(({ key }) => key)
+    if (keys.includes('second')) reloaded.resolve({ keys, isStale: mirror.isStale })
+  })
+  gate.resolve(true)
+  assert.deepEqual(await cluster.settle(reloaded.promise), { keys: ['second', 'third'], isStale: true })
+  cluster.heal()
+  await cluster.until(() => !mirror.isStale)
+})
+
 test("a mirror becomes fresh again after the node's clock has fallen behind its own", async (t) => {
   const [clientClock, nodeClock] = [stopSystemClock(t), new ManualClock()]
   const dir = await temporary(t)

@@ -21,6 +21,11 @@ test('the queue of a narrow link does not grow each time the leader compacts its
   assert.equal(outcome.failure, undefined)
 })
 
+test('a mirror stays stale when its watch starts over on a member that is still behind', async () => {
+  const outcome = await run(drawPlan({ seed: 43002, nodes: 0, events: 0, directed: SLOW }))
+  assert.equal(outcome.failure, undefined)
+})
+
 test('the simulator detects a busy member that applies too little in each pass (S01)', () => {
   assert.equal(hunt(slownessMutants[0]!, 4, 20).invariant, 'progress')
 })

@@ -1,0 +1,52 @@
+/**
+ * Measures for how long this node has had no leader, and how far it is behind. An isolated or slow node delivers no
+ * changes, and its watchers could not tell that from a store in which nothing changes.
+ */
+import type { Clock, Context } from '../../engine/plugin.ts'
+import type { WatchBatch } from './methods.ts'
+
+/**
+ * A batch reports that the watch is behind only beyond this many milliseconds. Less is normal, because even a healthy
+ * node hears from its leader or database only at intervals.
+ */
+const BEHIND_MS = 1000
+
+/** Returns the batch with the field `behindMs`, or unchanged if the lag is normal. */
+export function withLag(batch: WatchBatch, lagMs: number): WatchBatch {
+  const behindMs = Math.round(lagMs)
+  return behindMs > BEHIND_MS ? { ...batch, behindMs } : batch
+}
+
+export class LeaderContact {
+  readonly #clock: Clock
+  /** When the leader was lost; undefined while there is one. */
+  #lostMs: number | undefined
+  readonly #contactMs: Context['contactMs']
+  /** The latest time at which the node was found to be current. `contactMs` alone forgets it in an election. */
+  #currentAtMs: number
+
+  constructor({ clock, on, contactMs }: Pick<Context, 'clock' | 'on' | 'contactMs'>) {
+    this.#clock = clock
+    this.#contactMs = contactMs
+    this.#currentAtMs = clock.monotonicMs()
+    this.#lostMs = clock.monotonicMs()
+    on('leader', ({ leader }) => {
+      this.#lostMs = leader === null ? (this.#lostMs ?? clock.monotonicMs()) : undefined
+    })
+  }
+
+  /** In ms; 0 while there is a leader. */
+  get leaderlessMs(): number {
+    return this.#lostMs === undefined ? 0 : Math.round(this.#clock.monotonicMs() - this.#lostMs)
+  }
+
+  /**
+   * Returns how many ms ago this node was last known to have applied all committed writes. The normal pause between two
+   * polls or heartbeats does not count, or a long `pollMs` would make every idle mirror stale.
+   */
+  measureBehindMs(): number {
+    const nowMs = this.#clock.monotonicMs()
+    this.#currentAtMs = Math.max(this.#currentAtMs, nowMs - this.#contactMs({ withoutPause: true }))
+    return nowMs - this.#currentAtMs
+  }
+}
