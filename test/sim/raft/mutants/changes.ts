@@ -75,8 +75,8 @@ export const changeMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'plugins/event-stream/snapshot.ts',
-        find: "snapshot: 'end' }\n    return revision\n",
-        put: "snapshot: 'end' }\n    return revision + 1\n",
+        find: "snapshot: 'end' }, lagMs)\n    return revision\n",
+        put: "snapshot: 'end' }, lagMs)\n    return revision + 1\n",
       },
     ],
   },
