@@ -41,6 +41,13 @@ export interface DiskFile {
  */
 export type OpenMode = 'create' | 'update' | 'read'
 
+export interface OpenOptions {
+  /** Each write is on stable storage when it completes. */
+  readonly durable?: boolean
+  /** The file is a segment of the Raft log. A disk may then spend more on making its writes fast (thread-disk.ts). */
+  readonly isSegment?: boolean
+}
+
 export interface FileState {
   /** Device and inode. */
   readonly id: string
@@ -49,7 +56,7 @@ export interface FileState {
 }
 
 export interface Disk {
-  open(path: string, mode: OpenMode, options?: { readonly durable?: boolean }): Promise<DiskFile>
+  open(path: string, mode: OpenMode, options?: OpenOptions): Promise<DiskFile>
   rename(from: string, to: string): Promise<void>
   unlink(path: string): Promise<void>
   /**

@@ -61,11 +61,11 @@ const RETRY_LAST_MS = 5000
 /** In a `LogRoom`: not even an empty batch fits. */
 export const NO_ROOM = -1
 
-/** A file of zeros that is to become a segment. */
+/** A file that is to become a segment. Unless it is sparse, it exists already, and is filled with zeros. */
 export interface Spare {
   readonly path: string
   readonly bytes: number
-  /** The file has its full length, but its space is allocated only when it is written. */
+  /** The log creates the file itself, with its full length. Its space is allocated only when it is written. */
   readonly sparse?: boolean
 }
 
@@ -291,9 +291,9 @@ export class Space {
    * Returns a spare file for a segment of at least `bytes`. The caller renames the file. The choices are, in this
    * order:
    *
-   * - A new sparse file, if `mayBeSparse` is set and the volume has enough free space. It is chosen if the next segment
-   *   is missing or too small, to avoid a wait. It is also chosen for a large batch, because allocating the space with
-   *   the write is then faster than writing zeros in advance.
+   * - A sparse file, which the caller creates, if `mayBeSparse` is set and the volume has enough free space. It is
+   *   chosen if the next segment is missing or too small, to avoid a wait. It is also chosen for a large batch, because
+   *   allocating the space with the write is then faster than writing zeros in advance.
    * - The next segment.
    * - The reserve, if the volume is full.
    * - A new file of zeros, for which the call waits.
@@ -304,7 +304,7 @@ export class Space {
   async take(bytes: number, mayBeSparse: boolean): Promise<Spare> {
     for (;;) {
       const suitsNext = this.#next !== undefined && this.#next.bytes >= bytes && bytes < LARGE_BATCH_BYTES
-      if (mayBeSparse && !suitsNext && bytes <= this.plan.roomForSparseSegment) return this.#makeSparse(bytes)
+      if (mayBeSparse && !suitsNext && bytes <= this.plan.roomForSparseSegment) return this.#planSparse(bytes)
       const spare = this.#takeReadySpare(bytes)
       if (spare === undefined) await this.#waitForNextSegment(bytes)
       else if (!(await isGone(this.#options.urgentDisk, spare.path))) return spare
@@ -335,12 +335,10 @@ export class Space {
     return new Promise((resolve) => (this.#wakeTaker = resolve))
   }
 
-  async #makeSparse(bytes: number): Promise<Spare> {
+  #planSparse(bytes: number): Spare {
     const path = temporary(this.#newSparePath())
     const usualBytes = bytes < LARGE_BATCH_BYTES ? this.#plannedNextBytes : this.plan.segmentBytes
-    const spare = { path, bytes: Math.max(usualBytes, bytes), sparse: true }
-    await resizeAndClose(await this.#options.urgentDisk.open(path, 'create'), spare.bytes)
-    return spare
+    return { path, bytes: Math.max(usualBytes, bytes), sparse: true }
   }
 
   /**

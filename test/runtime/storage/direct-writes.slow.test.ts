@@ -2,8 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { pathToFileURL } from 'node:url'
@@ -101,6 +102,15 @@ test('concord start writes small batches itself, and they survive a kill', async
   atEnd(t, () => db.close())
   for (let at = 0; at < 100; at++) assert.equal(await db.get(`key/${at}`), at)
   assert.equal(await db.get('large'), 'x'.repeat(5000))
+})
+
+test('small batches are also written directly to a segment that a large value has begun', async (t) => {
+  const node = await spied(t, 'start')
+  // The first segment has 1 MiB.
+  for (const key of ['fits', 'does not fit']) await node.db.put(key, randomBytes(700_000))
+  await untilDirect(node)
+  const segments = readdirSync(join(node.cwd, 'data', 'log')).filter((name) => name.startsWith('segment-'))
+  assert.equal(segments.length, 2)
 })
 
 test('after a slow write the disk thread takes over, until the disk has been fast for a while', async (t) => {

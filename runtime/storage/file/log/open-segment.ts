@@ -2,9 +2,9 @@
  * Creates, reopens, syncs and seals the open segment, in ways that are safe if the node crashes at any step. The log is
  * stored in files called segments, and the open segment is the newest one, to which log-store.ts appends.
  *
- * A new segment is made from a spare, which is a file of zeros that already has its full length (see space.ts). After a
- * restart, the newest segment is reopened instead. When the log moves on to the next segment, the old segment gets a
- * seal, which is a record that says that another segment follows.
+ * A new segment is made from a spare, which is a file of zeros or a new, sparse file (see space.ts). After a restart,
+ * the newest segment is reopened instead. When the log moves on to the next segment, the old segment gets a seal, which
+ * is a record that says that another segment follows.
  *
  * Data is durable once it is on stable storage. An `OpenSegment` tracks both how far it is written and how far it is
  * durable. A batch is the records of one write, and the chain is a running checksum over the segment's records (see
@@ -87,7 +87,9 @@ export async function createSegment(
 ): Promise<OpenSegment> {
   const header = { ...headerFields, capacity: spare.bytes }
   const path = join(dir, segmentName(header.sequence))
-  const file = await disk.open(spare.path, 'update', { durable })
+  // Keep a new file open instead of opening it twice. Each file operation costs a pass of a busy event loop.
+  const sparse = spare.sparse === true
+  const file = await disk.open(spare.path, sparse ? 'create' : 'update', { durable, isSegment: true })
   const start = SEGMENT_HEADER_BYTES
   const writer = new Writer()
   const frame = { salt: header.salt, start, durable: start, chain: 0 }
@@ -95,6 +97,7 @@ export async function createSegment(
   const head = writer.buffer.subarray(0, writer.length)
   let id: string | undefined
   try {
+    if (sparse) await file.resize(spare.bytes)
     await writeAll(file, Buffer.concat([encodeSegmentHeader(header), head]), 0)
     if (!durable) await syncFile(file)
     await disk.rename(spare.path, path)
@@ -106,7 +109,7 @@ export async function createSegment(
   }
   const end = start + head.length
   const maxIndex = header.firstIndex - 1
-  return { file, path, id, header, end, chain, durable: end, sparse: spare.sparse === true, maxIndex }
+  return { file, path, id, header, end, chain, durable: end, sparse, maxIndex }
 }
 
 /**
@@ -122,7 +125,7 @@ export async function reopenSegment(
   { last, usedTo, cleanStop }: ReadLog,
   durable: boolean,
 ): Promise<OpenSegment> {
-  const file = await disk.open(path, 'update', { durable })
+  const file = await disk.open(path, 'update', { durable, isSegment: true })
   const { end, chain } = last
   let id: string | undefined
   try {

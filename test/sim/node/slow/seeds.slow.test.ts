@@ -26,6 +26,11 @@ test('a mirror stays stale when its watch starts over on a member that is still 
   assert.equal(outcome.failure, undefined)
 })
 
+test('a busy member keeps up although each of its writes needs a new segment', async () => {
+  const outcome = await run(drawPlan({ seed: 45045, nodes: 0, events: 0, directed: SLOW }))
+  assert.equal(outcome.failure, undefined)
+})
+
 test('the simulator detects a busy member that applies too little in each pass (S01)', () => {
   assert.equal(hunt(slownessMutants[0]!, 4, 20).invariant, 'progress')
 })
