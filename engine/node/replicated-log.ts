@@ -190,6 +190,11 @@ export interface StartableLog extends ReplicatedLog {
   contactMs(): number
   /** `contactMs` minus the time in which this process's event loop was blocked, and so could not hear from anyone. */
   silenceMs(): number
+  /**
+   * For how long committed writes have waited to be applied, in ms. Only a Raft node has this method, because its
+   * `contactMs` leaves that time out while it leads.
+   */
+  backlogMs?(): number
   /** For metrics. */
   figures(): LogFigures
   /** True while the log's volume is full, or too many files are open. Callers' commands are refused meanwhile. */

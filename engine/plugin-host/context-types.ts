@@ -324,10 +324,14 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
    *
    * With `withoutPause`, the configured pause between two contacts does not count. On PostgreSQL, a healthy
    * idle process may wait for twice `pollMs`.
+   *
+   * With `withBacklog`, a leader too counts as current only when it has applied what is committed. If its disk
+   * is slow, the other members can commit and acknowledge writes that it does not show yet.
    */
   contactMs(options?: {
     readonly withoutStalls?: boolean | undefined
     readonly withoutPause?: boolean | undefined
+    readonly withBacklog?: boolean | undefined
   }): number
   /**
    * Returns the current statistics of this node. It asks no other node, and is cheap enough to call for each

@@ -46,7 +46,8 @@ export class LeaderContact {
    */
   measureBehindMs(): number {
     const nowMs = this.#clock.monotonicMs()
-    this.#currentAtMs = Math.max(this.#currentAtMs, nowMs - this.#contactMs({ withoutPause: true }))
+    const contactMs = this.#contactMs({ withoutPause: true, withBacklog: true })
+    this.#currentAtMs = Math.max(this.#currentAtMs, nowMs - contactMs)
     return nowMs - this.#currentAtMs
   }
 }

@@ -150,11 +150,11 @@ export function hostPortsOf(
       return store === undefined ? undefined : beginAction(store[CONTEXT], called)
     },
     contactMs: (options) => {
-      const contactMs =
-        (options?.withoutStalls === true ? late.log?.silenceMs() : late.log?.contactMs()) ?? Infinity
-      return options?.withoutPause === true
-        ? Math.max(0, contactMs - contactPauseMs(opening.config))
-        : contactMs
+      if (late.log === undefined) return Infinity
+      const contactMs = options?.withoutStalls === true ? late.log.silenceMs() : late.log.contactMs()
+      const pauseMs = options?.withoutPause === true ? contactPauseMs(opening.config) : 0
+      const backlogMs = options?.withBacklog === true ? (late.log.backlogMs?.() ?? 0) : 0
+      return Math.max(contactMs - pauseMs, backlogMs)
     },
     figures: () => {
       const { callsUnderWay } = running()[CONTROL]

@@ -7,6 +7,7 @@ import { resolveConfig } from '../../../runtime/config/index.ts'
 import { type Config, connect } from '../../../runtime/index.ts'
 import { openResolved } from '../../../runtime/lifecycle/open.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
+import { Computer } from '../../../runtime/testing/computer.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { ManualClock, stopSystemClock } from '../../support/clock.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
@@ -92,6 +93,42 @@ test('a mirror is stale while its node is behind, although the node knows a lead
   cluster.heal()
   await cluster.until(() => !mirror.isStale && mirror.has('missed'))
 })
+
+/** Holds back the writes to the disk of a node of a test cluster, until the returned function is called. */
+function holdWrites(t: TestContext, { disk }: Computer): () => void {
+  const later = disk.scheduler.later.bind(disk.scheduler)
+  const held: Parameters<typeof later>[] = []
+  const { mock } = t.mock.method(disk.scheduler, 'later', (...call: Parameters<typeof later>) =>
+    call[1] === 'write' ? void held.push(call) : later(...call),
+  )
+  return () => {
+    mock.restore()
+    for (const call of held) later(...call)
+  }
+}
+
+for (const nodes of [1, 3]) {
+  test(`a mirror on a leader with a slow disk is stale only if others commit without it (${nodes} nodes)`, async (t) => {
+    const { mock } = t.mock.method(Computer.prototype, 'open')
+    const cluster = await testCluster({ nodes, config: on })
+    t.after(() => cluster.close())
+    const leader = await cluster.leader()
+    const mirror = await cluster.settle(leader.db.mirror({ prefix: '', heartbeatMs: 500 }))
+    const computers = mock.calls.map((call) => call.this as Computer)
+    const releaseWrites = holdWrites(
+      t,
+      computers.find(({ name }) => name === leader.name)!,
+    )
+    const writer = cluster.nodes.find(({ name }) => name !== leader.name) ?? leader
+    const put = writer.db.put('missed', 1)
+    await cluster.advance(2500)
+    const { role } = await cluster.settle(leader.db.status())
+    assert.deepEqual([role, mirror.has('missed'), mirror.isStale], ['leader', false, nodes > 1])
+    releaseWrites()
+    await cluster.settle(put)
+    await cluster.until(() => !mirror.isStale && mirror.has('missed'))
+  })
+}
 
 test('a mirror that starts over on a node that is behind is stale when it has loaded the keys', async (t) => {
   const cluster = await testCluster({ nodes: 3, config: on })
