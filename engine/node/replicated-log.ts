@@ -191,8 +191,8 @@ export interface StartableLog extends ReplicatedLog {
   /** `contactMs` minus the time in which this process's event loop was blocked, and so could not hear from anyone. */
   silenceMs(): number
   /**
-   * For how long committed writes have waited to be applied, in ms. Only a Raft node has this method, because its
-   * `contactMs` leaves that time out while it leads.
+   * For how long committed writes had waited to be applied at the last tick, in ms, or 0 on the only voter. Only a Raft
+   * node has this method, because its `contactMs` leaves that time out while it leads.
    */
   backlogMs?(): number
   /** For metrics. */

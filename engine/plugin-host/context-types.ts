@@ -326,7 +326,8 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
    * idle process may wait for twice `pollMs`.
    *
    * With `withBacklog`, a leader too counts as current only when it has applied what is committed. If its disk
-   * is slow, the other members can commit and acknowledge writes that it does not show yet.
+   * is slow, the other members can commit and acknowledge writes that it does not show yet. The option has
+   * no effect on the only voter of a cluster.
    */
   contactMs(options?: {
     readonly withoutStalls?: boolean | undefined

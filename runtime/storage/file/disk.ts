@@ -44,7 +44,7 @@ export type OpenMode = 'create' | 'update' | 'read'
 export interface OpenOptions {
   /** Each write is on stable storage when it completes. */
   readonly durable?: boolean
-  /** The file is a segment of the Raft log. A disk may then spend more on making its writes fast (thread-disk.ts). */
+  /** The file is a segment of the Raft log. A disk may then spend more on making its writes fast. */
   readonly isSegment?: boolean
 }
 
