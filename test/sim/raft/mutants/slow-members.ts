@@ -99,4 +99,10 @@ export const slowMemberMutants: readonly Mutant[] = [
     /does not open the window/,
     edit('replication.ts', 'peer.matchIndex >= log.base.index', 'true'),
   ),
+  inCore(
+    'D14',
+    'counts as up to date when it has applied the old commit index of a delayed message',
+    /delayed message does not make a follower up to date/,
+    edit('contact.ts', 'index: raft.heardCommitIndex', 'index'),
+  ),
 ]

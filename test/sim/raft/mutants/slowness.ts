@@ -32,5 +32,7 @@ export const slownessMutants: readonly Mutant[] = [
     'S04',
     'takes itself for up to date when a delayed message has an old commit index',
     edit('contact.ts', 'index: raft.heardCommitIndex', 'index'),
+    // A mirror also learns of a follower's lag from its backlog, which would hide the bug. D14 has the bug alone.
+    inDriver('node.ts', 'isAlone ? 0 :', "isAlone || this.raft.role.kind !== 'leader' ? 0 :"),
   ),
 ]
