@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import type { TestContext } from 'node:test'
 import type { ConcordError, ErrorCode } from '../../../core/errors.ts'
+import { atEnd } from '../../support/node.ts'
 import { fails } from '../../support/outcome.ts'
 
 export type Files = Readonly<Record<string, string>>
@@ -11,7 +12,8 @@ export type Files = Readonly<Record<string, string>>
 /** Writes the files into a fresh directory; a package.json of type module unless they bring one. */
 export function project(t: TestContext, files: Files): string {
   const dir = realpathSync(mkdtempSync(join(tmpdir(), 'concord-config-')))
-  t.after(() => rmSync(dir, { recursive: true, force: true }))
+  // Remove the directory after the nodes in it have ended, because a running node can create it again.
+  atEnd(t, async () => rmSync(dir, { recursive: true, force: true }))
   put(dir, { 'package.json': '{ "name": "app", "type": "module" }', ...files })
   return dir
 }
