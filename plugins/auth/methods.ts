@@ -30,7 +30,8 @@ export interface TokenMethods {
    *
    * @throws `CHANGE_REFUSED` - the change would leave no permanent (non-expiring) token with the permission `admin`.
    *   Nothing was changed. Pass `force: true` to make the change anyway.
-   * @throws `INVALID_ARGUMENT` - you passed the token's name instead of its id. Nothing was changed.
+   * @throws `INVALID_ARGUMENT` - `id` cannot be a token's id or secret string. It may be the token's name, or have a
+   *   line end. Nothing was changed.
    */
   revoke(input: OfToken & Forced & GuardedOptions): Promise<{ readonly revoked: boolean }>
   /**

@@ -23,14 +23,16 @@ import {
 import type { Draft } from './draft.ts'
 import type { TokenInfo } from './index.ts'
 import { isName } from './policy.ts'
-import { ENDS, OLD, TOKENS, type TokenRecord } from './records.ts'
-import { hashOf, isSameHash, tokenIn, type Token } from './token.ts'
+import { BOOTSTRAP, ENDS, OLD, TOKENS, type TokenRecord } from './records.ts'
+import { hashOf, isGenerated, isId, isSameHash, tokenIn, tokensIn, type Token } from './token.ts'
 import { lastUses } from './token-use.ts'
 
 /** Maximum number of tokens that are listed. */
 const MAX_TOKENS_LISTED = 100_000
 /** Maximum number of ids in an error message. */
 const MAX_IDS_NAMED = 3
+/** An unknown id that is longer than this is not quoted, because it may be a secret that lacks its prefix. */
+const MAX_QUOTED_LENGTH = 31
 
 /** A token that was found. */
 export interface Found {
@@ -78,9 +80,14 @@ export const tokenRecords = async (space: PluginSpace): Promise<Map<string, Toke
  * Returns the token, or undefined if it does not exist or has expired.
  *
  * @param idOrToken an id, or the complete text of a token. In the second case the secret must be valid, too.
+ * @throws `INVALID_ARGUMENT` - the text has several tokens. A change of only the first would go unnoticed.
  */
 export async function findToken(source: Source, idOrToken: string): Promise<Found | undefined> {
-  const token = tokenIn(idOrToken)
+  const [token, ...others] = tokensIn(idOrToken)
+  if (others.length > 0) {
+    const text = `id: found ${others.length + 1} tokens, expected one; make a call for each`
+    throw new ConcordError('INVALID_ARGUMENT', text)
+  }
   const id = token?.id ?? idOrToken
   const entry = await source.getEntry<TokenRecord>(TOKENS + id)
   if (entry === undefined) return undefined
@@ -107,12 +114,28 @@ async function hasSecret(source: Source, { id, secret }: Token, record: TokenRec
 export async function mustFindToken(draft: Draft, idOrToken: string): Promise<Found> {
   const token = await findToken(draft, idOrToken)
   if (token !== undefined) return token
-  checkIsNotName(draft, idOrToken)
+  checkCanNameToken(draft, idOrToken)
   throw noToken(idOrToken)
 }
 
+/**
+ * For a text with which no token was found. Throws `INVALID_ARGUMENT` if the text cannot have named a token in the past
+ * either, such as an id with a line end or a token that is cut off. The token that the caller meant is then still valid.
+ */
+export function checkCanNameToken(draft: Draft, idOrToken: string): void {
+  const token = tokenIn(idOrToken)
+  if (token === undefined) {
+    checkIsNotName(draft, idOrToken)
+    if (isId(idOrToken)) return
+    throw noToken(idOrToken, '; an id has exactly 12 letters, digits, dashes or underscores')
+  }
+  const isFromConfig = token.id === draft.get<{ readonly id: string }>(BOOTSTRAP)?.id
+  if (!isGenerated(token) && !isFromConfig)
+    throw noToken(idOrToken, '; it does not have the form of a token, so check that it was copied whole')
+}
+
 /** Throws an error that explains the mistake if `id` is the name of an existing token. */
-export function checkIsNotName(draft: Draft, id: string): void {
+function checkIsNotName(draft: Draft, id: string): void {
   // A valid name has no capital letters, while most ids have some. So this test usually avoids reading all tokens.
   if (!isName(id)) return
   const ids: string[] = []
@@ -124,15 +147,16 @@ export function checkIsNotName(draft: Draft, id: string): void {
  * Returns the error for a token that was not found. If `id` is the complete text of a token, the message leaves out the
  * secret, because errors are logged.
  *
- * @param hint appended to the message, unless `id` is a complete token.
+ * @param hint appended to the message.
  */
 export function noToken(id: string, hint = ''): ConcordError {
   const token = tokenIn(id)
+  const shownId = id.length > MAX_QUOTED_LENGTH ? `that was given (${id.length} characters)` : quote(id)
   const text =
     token === undefined
-      ? `no token has the id ${quote(id)}${hint}`
+      ? `no token has the id ${shownId}`
       : `the given token (id ${JSON.stringify(token.id)}) is unknown, has expired, or was revoked or rotated`
-  return new ConcordError('INVALID_ARGUMENT', text)
+  return new ConcordError('INVALID_ARGUMENT', text + hint)
 }
 
 export function infoOf(

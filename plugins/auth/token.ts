@@ -9,8 +9,9 @@ import * as crypto from 'node:crypto'
 const PREFIX = 'sk_concord_'
 const ID_BYTES = 9
 const SECRET_BYTES = 32
+const ID = /^[\w-]{12}$/
 const GENERATED = /^([\w-]{12})\.([\w-]{43})$/
-const PASTED = new RegExp(`${PREFIX}([\\w.~-]{2,})`)
+const PASTED = new RegExp(`${PREFIX}([\\w.~-]{2,})`, 'g')
 /** Maximum length of a token, in characters. */
 export const MAX_LENGTH = 512
 
@@ -44,17 +45,28 @@ export const parseToken = (text: string): Token | undefined =>
 function tokenOf(rest: string): Token {
   const generated = GENERATED.exec(rest)
   if (generated !== null) return { id: generated[1]!, secret: generated[2]! }
-  return { id: hashOf(rest).toString('base64url').slice(0, 12), secret: rest }
+  return { id: idFromSecret(rest), secret: rest }
 }
+
+const idFromSecret = (secret: string): string => hashOf(secret).toString('base64url').slice(0, 12)
 
 /**
  * Finds the token in a text that names the token to change. A pasted token often has a space, a line end, quotes or
  * "Bearer" around it. A token that is cut off counts too, so that its secret is not taken for an id and shown.
  */
 export function tokenIn(idOrToken: string): Token | undefined {
-  const rest = PASTED.exec(idOrToken)?.[1]
-  return rest === undefined ? undefined : tokenOf(rest)
+  return tokensIn(idOrToken)[0]
 }
+
+/** Like `tokenIn`, but finds all tokens in the text. */
+export const tokensIn = (text: string): Token[] =>
+  Array.from(text.matchAll(PASTED), ([, rest]) => tokenOf(rest!))
+
+/** Whether the text has the form of a token's id. */
+export const isId = (text: string): boolean => ID.test(text)
+
+/** Whether the token has the form of those that Concord generates. Only a token from the config can have another. */
+export const isGenerated = ({ id, secret }: Token): boolean => id !== idFromSecret(secret)
 
 /** The id of the token in the text; any other text is taken for an id. Never returns a secret. */
 export const idIn = (idOrToken: string): string => tokenIn(idOrToken)?.id ?? idOrToken

@@ -13,7 +13,7 @@ test('roles and failed revocations keep the bootstrap hint', async (t) => {
     () => auth.createRole('writer', [{ prefix: 'app/', permissions: ['write'] }]),
     () => auth.deleteRole('writer'),
     () => auth.deleteRole('nobody'),
-    () => auth.revokeToken('nobody'),
+    () => auth.revokeToken('NoSuchToken0'),
   ]) {
     await make()
     assert.equal(await auth.hadTokens(), false, String(make))
@@ -34,7 +34,7 @@ test('deleting a missing token or role changes nothing', async (t) => {
   const { token } = await auth.bootstrap()
   const commits = async () => (await db.with({ token }).status()).commitIndex
   const before = await commits()
-  assert.deepEqual(await auth.revokeToken('nobody'), { revoked: false })
+  assert.deepEqual(await auth.revokeToken('NoSuchToken0'), { revoked: false })
   assert.deepEqual(await auth.deleteRole('nobody'), { deleted: false })
   assert.equal(await commits(), before)
 })

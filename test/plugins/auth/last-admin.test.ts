@@ -47,7 +47,7 @@ test('a name as id is 400; revoking a missing token succeeds', async (t) => {
   const named = await call('DELETE', '/tokens/bootstrap')
   assert.deepEqual([named.status, named.body.error.code], [400, 'INVALID_ARGUMENT'])
   assert.ok((named.body.error.message as string).includes(id))
-  assert.deepEqual((await call('DELETE', '/tokens/nobody')).body.data, { revoked: false })
+  assert.deepEqual((await call('DELETE', '/tokens/NoSuchToken0')).body.data, { revoked: false })
   assert.equal(
     (await call('POST', '/tokens', { name: 'x', grants: [{ prefix: '', permissions: ['red'] }] })).status,
     400,

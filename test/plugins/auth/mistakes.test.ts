@@ -54,6 +54,57 @@ test('a bootstrapToken is refused if it is longer than a token can be', async (t
   })
 })
 
+test('a text that cannot name one token is refused, and no secret is shown', async (t) => {
+  const db = await memoryNode(t, { plugins })
+  const { id, token } = await db.tokens.create({ name: 'app', roles: ['viewer'] })
+  const other = await db.tokens.create({ name: 'other' })
+  const secret = token.split('.')[1]!
+  const wrongIds = [
+    `${id}\n`,
+    ` ${id}`,
+    `"${id}"`,
+    `token:${id}`,
+    id.slice(1),
+    `${id},${other.id}`,
+    'undefined',
+  ]
+  const wrongTokens = [
+    token.slice(0, -1),
+    `${token}.`,
+    `sk_concord_${id}`,
+    secret,
+    `${other.token}\n${token}`,
+  ]
+  const calls = [
+    (text: string) => db.tokens.revoke({ id: text }),
+    (text: string) => db.plugin('auth').revokeToken(text),
+    (text: string) => db.tokens.rotate({ id: text }),
+    (text: string) => db.tokens.grant({ id: text, grants: [] }),
+    (text: string) => db.roles.revoke({ id: text, role: 'viewer' }),
+  ]
+  for (const text of [...wrongIds, ...wrongTokens]) {
+    for (const call of calls) {
+      await assert.rejects(call(text), (error: Error & { readonly code: string }) => {
+        assert.equal(error.code, 'INVALID_ARGUMENT')
+        return !error.message.includes(secret.slice(0, 20))
+      })
+    }
+  }
+  for (const role of ['cook\n', 'Cook', 'a,b'])
+    await assert.rejects(db.roles.delete({ role }), { code: 'INVALID_ARGUMENT' })
+  assert.equal((await db.tokens.list()).length, 2)
+})
+
+test('revoking a token again is no mistake, whether by its id or by its text', async (t) => {
+  const bootstrapToken = 'sk_concord_'.padEnd(50, 'a')
+  const db = await memoryNode(t, { plugins: { auth: { embedded: 'trusted', bootstrapToken } } })
+  await db.ready()
+  const { id, token } = await db.tokens.create({ name: 'app' })
+  for (const text of [token, bootstrapToken]) await db.tokens.revoke({ id: text, force: true })
+  for (const text of [id, token, bootstrapToken])
+    assert.deepEqual(await db.tokens.revoke({ id: text }), { revoked: false })
+})
+
 test('a pasted token is found despite the text around it, and is never shown', async (t) => {
   const db = await memoryNode(t, { plugins })
   for (const pasted of [' TOKEN', 'TOKEN\n', '"TOKEN"', 'Bearer TOKEN']) {

@@ -151,7 +151,7 @@ const ROUTES: Record<
   'GET /api/docs/{file}': { needs: 'public', path: '/api/docs/start.js' },
   'POST /api/v1/tokens': { needs: { cluster: 'admin' }, body: { name: 'more' } },
   'GET /api/v1/tokens': { needs: { cluster: 'admin' } },
-  'DELETE /api/v1/tokens/{id}': { needs: { cluster: 'admin' }, path: '/api/v1/tokens/nobody' },
+  'DELETE /api/v1/tokens/{id}': { needs: { cluster: 'admin' }, path: '/api/v1/tokens/NoSuchToken0' },
   'POST /api/v1/tokens/{id}/rotate': { needs: { cluster: 'admin' }, path: '/api/v1/tokens/nobody/rotate' },
   'PUT /api/v1/tokens/{id}/roles/{role}': {
     needs: { cluster: 'admin' },
