@@ -284,15 +284,8 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * Returns another `db` object for the same data, which uses the given options as defaults for every call. For
    * example, `db.with({ token })` makes every call with that access token.
    *
-   * Suppose that you call `db.with({ token })` with each user's token, and one user sends none, so `token` is
-   * `undefined`. That never lifts a restriction:
-   *
-   * - If `db` already has a token, the calls keep using that token.
-   * - If `db` has no token and access control is on, the calls reject with `UNAUTHORIZED`. They do so even if `db`
-   *   itself has full access through `plugins.auth.embedded: 'trusted'`.
-   *
-   * Likewise, `undefined` does not remove any other default that `db` already has, such as its `signal` or its `guard`
-   * (a condition for every write). Nor can a single call remove a default by passing `undefined`.
+   * `token: undefined` stands for a user who has sent no token. With access control on, such calls reject with
+   * `UNAUTHORIZED`, even if `db` has a token or is trusted. For any other option, `undefined` keeps the default of `db`.
    *
    * @throws `INVALID_OPTION` - An option is unknown, or has an invalid value.
    */

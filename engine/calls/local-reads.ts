@@ -4,7 +4,7 @@ import { checkKey } from '../../core/codec/index.ts'
 import { expiresAt, find, openAt } from '../../core/machine/index.ts'
 import type { LocalReads } from '../api/store.ts'
 import { stoppedError } from '../node/state-errors.ts'
-import { OPTIONS, checkLocalRead } from './call-options.ts'
+import { OPTIONS, checkLocalRead, refuseInnerToken } from './call-options.ts'
 import { NO_SLOT, entryOf, liveRecord, readAccess } from './read.ts'
 import type { StoreContext } from './store-context.ts'
 
@@ -16,8 +16,12 @@ export function localReads(store: StoreContext): LocalReads {
   const { backend, parts } = store
   const { log, admission } = backend
   const isRefused = (): boolean => parts.refusal() !== undefined || parts.localRefusal?.() !== undefined
-  const getEntry = (key: Key, options?: unknown, collection?: unknown): Entry | undefined => {
+  const checkOptions = (options: unknown, collection: unknown): void => {
+    if (admission.authorizes) refuseInnerToken(options)
     checkLocalRead(options, collection)
+  }
+  const getEntry = (key: Key, options?: unknown, collection?: unknown): Entry | undefined => {
+    checkOptions(options, collection)
     checkKey(key)
     const call = store.check(undefined, OPTIONS.read)
     const refusal = parts.localRefusal?.()
@@ -29,7 +33,7 @@ export function localReads(store: StoreContext): LocalReads {
     return record === undefined ? undefined : entryOf(backend, record, now, request)
   }
   const get = (key: Key, options?: unknown, collection?: unknown): unknown => {
-    checkLocalRead(options, collection)
+    checkOptions(options, collection)
     const mayBeRefused = admission.authorizes || log.isStopped || isRefused()
     if (mayBeRefused || admission.values.hasReadHookFor(checkKey(key))) return getEntry(key)?.value
     const { users } = log.machine

@@ -53,15 +53,5 @@ function addDefaults(
   // keeps the holder of that call.
   const needsHolder = 'token' in options && !(TOKEN_HOLDER in options)
   if (needsHolder) Object.assign(merged, { [TOKEN_HOLDER]: {} })
-  return markMissingToken(rules, merged)
-}
-
-/**
- * On a store without a token, `with({ token: undefined })` makes a store for an anonymous caller. This is
- * recorded as `token: null`. Otherwise its calls would count as the application's own, which may be trusted without a
- * token.
- */
-function markMissingToken(rules: CallRules, defaults: StoreDefaults): StoreDefaults {
-  const isMissing = 'token' in defaults && defaults.token === undefined && rules.pluginOptions.has('token')
-  return isMissing ? ({ ...defaults, token: null } as object) : defaults
+  return merged
 }

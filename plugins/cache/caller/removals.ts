@@ -163,7 +163,10 @@ export class Removals {
 
 /** Returns the store, bound to the options of a call that can affect its permissions, such as the token. */
 export function storeOf(store: Store, input: Input): Store {
-  const options = Object.entries(input).filter(([name, value]) => value !== undefined && !NEUTRAL.has(name))
+  // An undefined token counts too, because it stands for an anonymous caller.
+  const options = Object.entries(input).filter(
+    ([name, value]) => name === 'token' || (value !== undefined && !NEUTRAL.has(name)),
+  )
   return options.length === 0 ? store : store.with(Object.fromEntries(options))
 }
 

@@ -147,11 +147,11 @@ export function optionTests(subject: Subject, { api }: Surface): void {
         for (const label of seen('label')) assert.deepEqual(label, { tags: ['a'] }, name)
       }))
 
-    test('token: undefined keeps the token of the store', async () => {
-      await each(calls, async (call) => void (await call(withDefaults({ token: undefined }))))
-      await subject.db.put(key, 2, { token: undefined })
-      assert.equal(await subject.db.count({ prefix, token: undefined }), 1)
-    })
+    test('token: undefined removes the token of the store', () =>
+      each(calls, async (call, name) => {
+        const anonymous = withDefaults({ token: undefined })
+        await assert.rejects(call(anonymous), { code: 'UNAUTHORIZED' }, name)
+      }))
 
     test('refuses an option that no call takes', () => {
       assert.throws(() => withDefaults({ ttl: 1 }), { code: 'INVALID_OPTION', details: { option: 'ttl' } })
