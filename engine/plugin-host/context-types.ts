@@ -233,7 +233,8 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
   on<E extends keyof NodeEvents>(event: E, fn: (event: NodeEvents[E]) => void): void
   /**
    * The store, for the plugin's own work. You can use it from `onReady` on. Before that, every call rejects
-   * with `NOT_READY`. Hooks see its calls with your plugin's name in `request.plugin`, even if you pass a token.
+   * with `NOT_READY`. Hooks see its calls with your plugin's name in `request.plugin`, so it refuses the option
+   * `token`. To act for the caller of an operation, use `call.store` or `call.asPlugin`.
    */
   readonly store: Store
   /**

@@ -95,7 +95,6 @@ for (const hasAuth of [false, true]) {
       const ctx = contexts.get('sample')!
       const stores = [
         [ctx.store, 'plugin sample'],
-        [ctx.store.with({ token }), 'plugin sample'],
         [contexts.get('other')!.store, 'plugin other'],
         [ctx.applicationStore.with({ token }), 'application undefined'],
         [ctx.routes.store.with({ token }), 'client undefined'],
