@@ -84,8 +84,8 @@ export interface CallRequest {
   /** Who makes the call: the application, a plugin, or a client, which uses `connect` or an HTTP route. */
   readonly caller: Caller
   /**
-   * The name of the plugin that makes the call through its `ctx.store`, and otherwise undefined. No caller can set
-   * it, so `request.plugin === ctx.name` recognizes your plugin's own calls.
+   * The name of the plugin that makes the call through `ctx.store` or `call.asPlugin`, and otherwise undefined. No
+   * caller can set it, so `request.plugin === ctx.name` recognizes your plugin's own calls.
    */
   readonly plugin?: string | undefined
 }

@@ -22,6 +22,7 @@ import {
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import type { Call } from './call-options.ts'
 import { deferredCheckIn } from './deferred-check.ts'
+import { inheritCaller } from './on-behalf.ts'
 import { MEMORY, type ReadMemory, memoryIn } from './read-memory.ts'
 
 /**
@@ -69,6 +70,7 @@ export class Authorizer {
 
   /** Runs the taps. Throws the error that refuses the request. */
   check(request: CallRequest): void {
+    inheritCaller(request)
     try {
       this.#hook.call(request)
     } catch (error) {
