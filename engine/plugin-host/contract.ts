@@ -277,8 +277,8 @@ export interface PluginDefinition<
    * Declares that every member of the cluster must run the plugin, for example because it encrypts values.
    * Default false. See docs/values.md.
    *
-   * The plugin becomes active once all members have it. Until then, its `write` hook can refuse writes, but
-   * cannot change them. From then on, a node without the plugin refuses to start with `SLICE_MISSING`, until
+   * The plugin becomes active once all members have it. Until then, a write that its `write` hook changes
+   * rejects with `NOT_READY`. From then on, a node without the plugin refuses to start with `SLICE_MISSING`, until
    * you call `cluster.retire(name)`.
    */
   readonly everyMember?: boolean | undefined

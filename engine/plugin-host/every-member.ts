@@ -2,7 +2,9 @@
  * Plugins that every member must run. Such a plugin has a slice with settings, which may be empty. The slice is activated when all
  * members have confirmed it (engine/node/member-checks/slice-agreement.ts), and from then on no node starts without the plugin.
  *
- * Until then its `write` taps must not change a write, because a member without the plugin would serve the stored value.
+ * Until then, a write that its `write` taps change is refused. A member without the plugin would serve the changed value as it
+ * is, and the unchanged value may be a secret. Only a retired plugin lets such a write pass unchanged, so that its values can
+ * be stored in plain form before it is turned off.
  */
 import type { Write, WriteRequest } from '../../core/api/hook-events.ts'
 import { deepEqualValues } from '../../core/codec/index.ts'
@@ -16,7 +18,7 @@ type Ports = Pick<HostPorts, 'sliceSettings' | 'confirmEveryMember'>
 /** For a plugin that has no slice of its own. */
 export const EMPTY_SLICE: Slice<unknown, unknown> = { version: 1, apply: () => undefined }
 
-/** The same access to the hooks, except that `write` taps change nothing while the plugin is not active. */
+/** The same access to the hooks, except that a change by a `write` tap needs the plugin to be active. */
 export function gatedTaps(plugin: string, taps: PluginTaps, ports: Ports): PluginTaps {
   const gated =
     (tap: WriteTap): WriteTap =>

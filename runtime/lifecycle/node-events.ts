@@ -138,7 +138,7 @@ export function nodeListener({
     sliceDisagreed: (plugin, reason) =>
       log.warn({ plugin }, `replicated options of plugins.${plugin} are not in effect: ${reason}`),
     pluginInactive: (plugin, reason) =>
-      log.warn({ plugin }, `plugins.${plugin} is not active yet, and changes no writes: ${reason}`),
+      log.warn({ plugin }, `plugins.${plugin} is not active yet: ${reason}`),
     // The node has replaced its state with a snapshot, instead of applying the entries that it had missed.
     installed: ({ meta: { index }, sizeBytes, durationMs }) => {
       node()?.[CONTROL].stateReplaced()

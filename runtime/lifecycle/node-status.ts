@@ -66,7 +66,7 @@ const inactivePlugins = ({ definitions }: ResolvedConfig, machine: Machine): str
     .filter(({ name, everyMember }) => everyMember === true && activeSlice(machine, name) === undefined)
     .map(
       ({ name }) =>
-        `plugins.${name}: it is not active and changes no writes, because not every member runs it yet, or it was retired`,
+        `plugins.${name}: it is not active. Either not every member runs it yet, and the writes that it would change are refused, or it was retired, and they are stored unchanged`,
     )
 
 function storageStatus(config: ResolvedConfig): Status['storage'] {

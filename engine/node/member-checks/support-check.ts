@@ -74,6 +74,8 @@ export interface Objection {
   readonly isAnswer: boolean
 }
 
+export const WAS_RETIRED = 'the slice was retired; restart that member to bring it back'
+
 /** Answers a question for the member that `support` describes. Returns the reason for a "no", or `''` for a "yes". */
 export function objectionTo(support: Support, question: SupportQuestion): string {
   if (question.kind === 'settings') return objectionToSettings(support, question.values)
@@ -82,10 +84,8 @@ export function objectionTo(support: Support, question: SupportQuestion): string
     if (slice === undefined) return 'it does not have the plugin, or has it off'
     return slice.version >= question.version ? '' : `it has version ${slice.version} of its commands`
   }
-  if (slice?.settings !== question.settings) return 'its config has other options for the plugin'
-  return slice.isRetired && !question.isForCommand
-    ? 'the slice was retired; restart that member to bring it back'
-    : ''
+  if (slice?.isRetired === true && !question.isForCommand) return WAS_RETIRED
+  return slice?.settings === question.settings ? '' : 'its config has other options for the plugin'
 }
 
 function objectionToSettings({ bounds, settings }: Support, values: SettingValues): string {

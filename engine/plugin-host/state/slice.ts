@@ -316,6 +316,9 @@ export interface Slice<Command, Result, Settings = unknown, Options = Settings> 
    *
    * If `change` throws, the write is refused with `PLUGIN_FAILED`. A key that expires is still removed.
    *
+   * A slice with this function becomes active as soon as all members run the plugin, without a command. From
+   * then on, every member needs the plugin until you retire it.
+   *
    * If a later `version` adds or changes this function, keep the old behaviour while `meta.version` is lower.
    * Otherwise members that still run the older code would decide differently.
    */

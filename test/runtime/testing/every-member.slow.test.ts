@@ -33,18 +33,23 @@ test('everyMember must be a boolean', () => {
   assert.throws(() => definePlugin(definition as never), { code: 'PLUGIN_INVALID', message: /everyMember/ })
 })
 
-test('a rolling deploy fails no write, and changes values only after its last member', async (t) => {
+test('during a rolling deploy, the members with the plugin refuse the writes that it would change', async (t) => {
   const cluster = await testCluster()
   t.after(() => cluster.close())
   for (const name of ['n1', 'n2']) await restart(cluster, name, withWrapping)
   const { db } = cluster.node('n1')
-  await db.put('secret/a', 'early')
-  assert.equal(await cluster.node('n3').db.get('secret/a'), 'early')
+  const refused = { code: 'NOT_READY', outcome: 'not-applied', message: /"wrapping" would change.*n3/ }
+  await assert.rejects(db.put('secret/a', 'early'), refused)
+  await assert.rejects(db.putMany([{ key: 'secret/a', value: 'early' }]), refused)
+  await assert.rejects(db.txn({ success: [{ op: 'put', key: 'secret/a', value: 'early' }] }), refused)
+  assert.equal(await cluster.node('n3').db.get('secret/a'), undefined)
+  await db.put('other', 1)
+  await db.delete('secret/a')
   await assert.rejects(db.put('secret/a', 'bad'), { code: 'PLUGIN_FAILED' })
   assert.match((await warnings(cluster, 'n1'))[0]!, /not active/)
   await cluster.stop('n3')
   await cluster.leader()
-  assert.equal(await wraps(cluster.node('n2').db), false)
+  await assert.rejects(wraps(cluster.node('n2').db), refused)
   await cluster.start('n3', {}, withWrapping)
   assert.equal(await wraps(cluster.node('n3').db), true)
   assert.equal(await wraps(db), true)
