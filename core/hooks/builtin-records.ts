@@ -50,6 +50,8 @@ export function pluginOfRecord(
 export class BuiltinRecords {
   #kinds: readonly DeclaredRecords[] = []
   #storedValue: (key: Key) => unknown = () => undefined
+  /** The keys under a declared prefix that an unfinished call of this node gives another value, and how many such writes. */
+  readonly #arriving = new Map<Key, number>()
 
   /** @param storedValue returns the value of a key in this node's state; undefined if the key is absent. */
   declare(kinds: readonly DeclaredRecords[], storedValue: (key: Key) => unknown): void {
@@ -73,19 +75,48 @@ export class BuiltinRecords {
   }
 
   /**
-   * Whether the hook `write` is skipped for this write, because it writes a record. A `put` is judged by its new value.
-   * A write without a value, such as a `touch`, is judged by the stored value. An `increment` is never hidden.
+   * Whether the hook `write` is skipped for this write, because it concerns only a record. The hook must see a write that
+   * replaces, deletes or touches a value of the application, whatever the new value looks like.
+   *
+   * The answer rests on this node's state, so the node has to be up to date if `mayHideWrite` is true. An absent key
+   * counts as a record, because the release of a lock that has expired must not be refused.
    *
    * This is an arrow function, so that it can be passed to `some` and `map`.
    */
   readonly hidesWrite = (write: Write): boolean => {
+    if (!this.mayHideWrite(write) || this.#arriving.has(write.key)) return false
+    const stored = this.#storedValue(write.key)
+    return stored === undefined || isRecord(this.#kindAt(write.key)!, write.key, stored)
+  }
+
+  /** Whether this could be the write of a record, as far as the write itself shows. */
+  readonly mayHideWrite = (write: Write): boolean => {
     const kind = this.#kindAt(write.key)
     if (kind === undefined || write.op === 'increment') return false
-    if (write.op === 'put') return isRecord(kind, write.key, write.value)
-    const stored = this.#storedValue(write.key)
-    // If the key is absent, judge by the form of the key alone. The record may exist all the same, because this node
-    // may not yet have applied the write that created it.
-    return stored === undefined ? hasId(kind, write.key) : isRecord(kind, write.key, stored)
+    return write.op === 'put' ? isRecord(kind, write.key, write.value) : hasId(kind, write.key)
+  }
+
+  /** Whether this write gives a key under a declared prefix a value that is no record. */
+  readonly storesOtherValue = (write: Write): boolean =>
+    (write.op === 'put' || write.op === 'increment') &&
+    this.#kindAt(write.key) !== undefined &&
+    !this.mayHideWrite(write)
+
+  /**
+   * Counts the keys to which these writes give another value as the application's, until `callEnd` resolves. The state
+   * shows the value only when the call is applied, and a write that follows it closely must not be hidden meanwhile.
+   */
+  expectOtherValues(writes: readonly Write[], callEnd: Promise<void>): void {
+    for (const { key } of writes.filter(this.storesOtherValue)) {
+      this.#countArriving(key, 1)
+      void callEnd.then(() => this.#countArriving(key, -1))
+    }
+  }
+
+  #countArriving(key: Key, step: number): void {
+    const count = (this.#arriving.get(key) ?? 0) + step
+    if (count === 0) this.#arriving.delete(key)
+    else this.#arriving.set(key, count)
   }
 
   /** Whether this write is a `touch` (a change of the TTL) of a key that has a declared prefix but is not a record. */

@@ -7,6 +7,7 @@ import type { CallRequest, Write } from '../../core/api/hook-events.ts'
 import type { Key } from '../../core/api/types.ts'
 import { copyArgument } from '../../core/codec/copy-argument.ts'
 import { openStored } from '../../core/codec/index.ts'
+import type { BuiltinRecords } from '../../core/hooks/builtin-records.ts'
 import type { PackingCompressor } from '../../core/hooks/compressor.ts'
 import { type Hooks, callWrite } from '../../core/hooks/hooks.ts'
 import type { ReadTaps } from '../../core/hooks/read-taps.ts'
@@ -21,6 +22,8 @@ export class ValueHooks {
   readonly compresses: boolean
   /** Says which keys the `read` taps concern. */
   readonly readTaps: ReadTaps
+  /** Says which writes the `write` taps do not see. */
+  readonly records: BuiltinRecords
   readonly #traces: boolean
   readonly #hooks: Hooks
   readonly #machine: () => Machine
@@ -37,6 +40,7 @@ export class ValueHooks {
     this.compresses = hooks.compress.isUsed()
     this.#traces = hooks.trace.isUsed()
     this.readTaps = hooks.read
+    this.records = hooks.records
     if (this.hasReadHooks) this.#transformed = new TransformedWrites(hooks, machine)
   }
 
@@ -46,7 +50,7 @@ export class ValueHooks {
    * reports this.
    */
   touchesNonRecord(writes: readonly Write[]): boolean {
-    return writes.some(this.#hooks.records.touchesNonRecord)
+    return writes.some(this.records.touchesNonRecord)
   }
 
   /** Returns the trace context to store with a write in the log. A `trace` tap can override the call's own context. */

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type PluginHooks, type Write, definePlugin } from '../../../engine/plugin.ts'
-import type { Config } from '../../../runtime/index.ts'
+import type { Config, Store } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { memoryNode } from '../../support/node.ts'
 
@@ -87,6 +87,69 @@ test('taps see the touch and the delete of another value below these prefixes', 
   await db.put('locks/door/front', 'own')
   await assert.rejects(db.touch('locks/door/front', 1), { code: 'PLUGIN_FAILED' })
   await assert.rejects(db.delete('locks/door/front'), { code: 'PLUGIN_FAILED' })
+})
+
+/** Refuses every write that it sees, except the put of the value `own`. */
+const protecting = rewriting((write) => (write.op === 'put' && write.value === 'own' ? write : refuse()))
+const REFUSED = { code: 'PLUGIN_FAILED' }
+const RECORDS = [
+  { key: 'locks/door/front', value: { permits: 1 } },
+  { key: 'services/db/primary', value: { id: 'primary', address: 'a:1' } },
+  { key: 'schedules/report/state', value: { scheduleFormat: 1 } },
+  { key: 'schedules/report/run', value: { scheduleFormat: 1, id: 'a' } },
+]
+
+const writesOver = (db: Store, { key, value }: (typeof RECORDS)[number]): (() => Promise<unknown>)[] => [
+  () => db.put(key, value),
+  () => db.putMany([{ key, value }]),
+  () => db.txn({ success: [{ op: 'put', key, value }] }),
+  () => db.delete(key),
+  () => db.deleteMany([key]),
+  () => db.touch(key, 1),
+]
+
+test('taps see a record that would replace another value', async (t) => {
+  const db = await memoryNode(t, configWith(protecting))
+  for (const { key } of RECORDS) await db.put(key, 'own')
+  for (const record of RECORDS)
+    for (const write of writesOver(db, record)) await assert.rejects(write, REFUSED)
+  await assert.rejects(db.locks.release({ name: 'door', id: 'front' }), REFUSED)
+  await assert.rejects(db.schedules.remove({ name: 'report' }), { code: 'INVALID_ARGUMENT' })
+  for (const { key } of RECORDS) assert.equal(await db.get(key), 'own')
+})
+
+test('taps see a write over another value that is not applied yet', async (t) => {
+  const db = await memoryNode(t, configWith(protecting))
+  for (const record of RECORDS) {
+    const { key } = record
+    const success = [{ op: 'put', key, value: 'own' } as const, { op: 'delete', key } as const]
+    await assert.rejects(db.txn({ success }), REFUSED)
+    const putting = db.put(key, 'own')
+    await Promise.all(writesOver(db, record).map((write) => assert.rejects(write, REFUSED)))
+    await putting
+    assert.equal(await db.get(key), 'own')
+  }
+})
+
+test('a value that a tap has refused leaves its key to the records', async (t) => {
+  const db = await memoryNode(t, configWith(protecting))
+  const { key, value } = RECORDS[0]!
+  await assert.rejects(db.put(key, 'other'), REFUSED)
+  await db.put(key, value)
+})
+
+test('taps on a member that is behind see a write over a value that it does not have yet', async (t) => {
+  const cluster = await testCluster({ config: configWith(protecting) })
+  t.after(() => cluster.close())
+  const leader = await cluster.leader()
+  const [behind, other] = cluster.nodes.filter(({ name }) => name !== leader.name)
+  cluster.partition([leader.name, other!.name], [behind!.name])
+  for (const { key } of RECORDS) await leader.db.put(key, 'own')
+  const writes = RECORDS.flatMap((record) => writesOver(behind!.db, record))
+  const refusals = Promise.all(writes.map((write) => assert.rejects(write, REFUSED)))
+  cluster.heal()
+  await cluster.settle(refusals)
+  for (const { key } of RECORDS) assert.equal(await leader.db.get(key), 'own')
 })
 
 test('a value below locks/ that a read tap refuses stops no lock', async (t) => {
