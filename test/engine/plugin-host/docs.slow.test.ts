@@ -286,8 +286,8 @@ describe('the programs on slices', () => {
     }
     const { db } = await turnOn('n1')
     await db.put('other', -1)
-    await fails(db.put('stock/tea', -1), 'NOT_READY', /Not every member/)
-    await fails(db.increment('stock/tea'), 'NOT_READY', /Not every member/)
+    await fails(db.put('stock/tea', -1), 'NOT_READY', /not active yet/)
+    await fails(db.increment('stock/tea'), 'NOT_READY', /not active yet/)
     await turnOn('n2')
     await (await turnOn('n3')).db.ready()
     await cluster.advance(5000)
