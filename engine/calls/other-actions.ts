@@ -26,6 +26,9 @@ export async function authorizeAction(
   const record = callRecord({ name, effect: 'cluster' }, caller)
   try {
     const call = store.check(options, OPTIONS.call, { record }, kind)
+    // The action may reveal something without the store, such as a backup. A member that has just started may have
+    // missed the cluster's first token, so it asks a leader first.
+    if (access.length > 0) await backend.admission.gate?.tryToCatchUp(call)
     const admitted = await admitLinearizably(backend.log, backend.admission, name, access, call)
     return {
       ...admitted,

@@ -149,6 +149,8 @@ export interface NodeStart {
    * succeeded. The plugin may have changed since, and replay must not change the outcome of a write.
    */
   readonly sliceHistory?: RecordedHistory | undefined
+  /** True if the replayed entries store access tokens that `machine` lacks. Only set if the node needs to know. */
+  readonly replaysTokens?: boolean | undefined
   /** Replicated settings that this node's config requests. */
   readonly wanted?: SettingValues | undefined
   /** The settings that the config requests for each slice, as JSON text, by the slice's name. */

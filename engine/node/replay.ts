@@ -26,6 +26,8 @@ export interface ReplayProgress {
    * has cost the log some entries, it stays true afterwards, for as long as those entries may still be missing.
    */
   readonly mayBeOlder: boolean
+  /** Whether the replay is still going on, and stores access tokens. See `NodeStart.replaysTokens`. */
+  readonly hasPendingTokens: boolean
   /**
    * Resolves with the revision at which the replay has ended. Every write that a caller makes after the node's start
    * gets a later revision. The wait has no deadline, because a member of a cluster needs a leader to finish its replay.
@@ -37,6 +39,7 @@ export interface ReplayProgress {
 
 export class Replay implements ReplayProgress {
   readonly #lastTerm: number
+  readonly #replaysTokens: boolean
   #lastIndex: number
   #lacksLostEntries: (() => boolean) | undefined
   #finalRevision: Revision | undefined
@@ -47,7 +50,8 @@ export class Replay implements ReplayProgress {
    * @param lacksLostEntries tells whether entries that were lost in a power failure may still be missing. Once it has
    *   returned false, it is not called again.
    */
-  constructor(last: EntryId, machine: Machine, lacksLostEntries?: () => boolean) {
+  constructor(last: EntryId, machine: Machine, lacksLostEntries?: () => boolean, replaysTokens = false) {
+    this.#replaysTokens = replaysTokens
     this.#lacksLostEntries = lacksLostEntries
     this.#lastIndex = last.index
     this.#lastTerm = last.term
@@ -61,6 +65,10 @@ export class Replay implements ReplayProgress {
   get mayBeOlder(): boolean {
     if (this.#lacksLostEntries?.() === false) this.#lacksLostEntries = undefined
     return !this.isOver || this.#lacksLostEntries !== undefined
+  }
+
+  get hasPendingTokens(): boolean {
+    return this.#replaysTokens && !this.isOver
   }
 
   /** The index at which the replay ends. `committed` and `installed` may lower it. */

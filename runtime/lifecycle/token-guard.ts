@@ -4,10 +4,17 @@
  *
  * - If the config omits the plugin, the node refuses all calls. It still votes and applies the log.
  * - If the config turns the plugin off explicitly, the node serves its callers, and `status().unsafe` says so.
+ *
+ * A member that restarts without a leader may be unable to apply the end of its log, and the first token may be there.
+ * So the member searches its log at the start (`replaysTokens`), and refuses calls from the first moment.
  */
+import { openStored } from '../../core/codec/index.ts'
 import { ConcordError } from '../../core/errors.ts'
-import { pluginSpace } from '../../core/machine/index.ts'
-import { postgresIn } from '../config/index.ts'
+import { commandsIn } from '../../core/machine/commands/decode.ts'
+import { type Machine, decodeCommands, pluginSpace, restoreIn } from '../../core/machine/index.ts'
+import { isPlan } from '../../core/machine/restore/restore-plan.ts'
+import type { Recovery } from '../../engine/node/recovery.ts'
+import { type ResolvedConfig, postgresIn } from '../config/index.ts'
 import type { NodeParts } from './embedded-node.ts'
 
 type GuardParts = Pick<NodeParts, 'config' | 'nodeLog' | 'replicatedLog'>
@@ -25,15 +32,13 @@ export class TokenGuard {
 
   constructor(parts: GuardParts) {
     const { config } = parts
-    const { tokenPlugin, plugins } = config
-    const isOmitted = tokenPlugin !== undefined && plugins[tokenPlugin] === undefined
     const hasOtherNodes = config.cluster !== undefined || postgresIn(config) !== undefined
-    this.needsCatchUp = isOmitted && hasOtherNodes
     this.#parts = parts
-    this.#omittedPlugin = isOmitted ? tokenPlugin : undefined
+    this.#omittedPlugin = omittedTokenPlugin(config)
+    this.needsCatchUp = this.#omittedPlugin !== undefined && hasOtherNodes
   }
 
-  /** Returns the error with which to refuse a call, by the state that is applied so far. Logs the first refusal. */
+  /** Returns the error with which to refuse a call, by what the node knows so far. Logs the first refusal. */
   readonly refusal = (): ConcordError | undefined => {
     const plugin = this.#omittedPlugin
     if (plugin === undefined || !this.#hasTokens(plugin)) return undefined
@@ -52,6 +57,48 @@ export class TokenGuard {
   }
 
   #hasTokens(plugin: string): boolean {
-    return (pluginSpace(this.#parts.replicatedLog.machine, plugin)?.count ?? 0) > 0
+    const { machine, replay } = this.#parts.replicatedLog
+    return hasKeys(machine, plugin) || replay?.hasPendingTokens === true
+  }
+}
+
+const omittedTokenPlugin = ({ tokenPlugin, plugins }: ResolvedConfig): string | undefined =>
+  tokenPlugin !== undefined && plugins[tokenPlugin] === undefined ? tokenPlugin : undefined
+
+const hasKeys = (machine: Machine, plugin: string): boolean => (pluginSpace(machine, plugin)?.count ?? 0) > 0
+
+/**
+ * Finds out whether the log after the snapshot stores tokens that the snapshot lacks. Yields after each entry. Only a
+ * member whose config omits the plugin needs to know, so any other node gets false.
+ */
+export function* replaysTokens(
+  config: ResolvedConfig,
+  { machine, snapshot, entries }: Recovery,
+): Generator<void, boolean> {
+  const plugin = omittedTokenPlugin(config)
+  if (plugin === undefined || config.cluster === undefined || hasKeys(machine, plugin)) return false
+  const spaceId = machine.spaceIds.get(plugin)
+  for (const { index, kind, data } of entries) {
+    if (index > snapshot.index && kind === 'commands' && fillsSpace(data, plugin, spaceId)) return true
+    yield
+  }
+  return false
+}
+
+/**
+ * Whether a log entry puts keys into a plugin's space. Creating the space counts, because the first write follows it.
+ *
+ * @param spaceId the id of the space, if it exists already.
+ */
+function fillsSpace(data: Uint8Array, plugin: string, spaceId: number | undefined): boolean {
+  try {
+    const restore = restoreIn(data)
+    const plan = restore && openStored(restore.body)
+    if (isPlan(plan) && Object.hasOwn(plan.spaces, plugin)) return true
+    if (spaceId === undefined) return commandsIn(data, 'space').some(({ name }) => name === plugin)
+    return decodeCommands(data).some(({ header }) => header.space === spaceId)
+  } catch {
+    // A damaged entry is reported when it is applied.
+    return false
   }
 }
