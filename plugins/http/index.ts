@@ -22,7 +22,8 @@ export interface HttpService {
   /**
    * A request handler with which you can serve Concord's HTTP API from your own server. If `http` is
    * `db.plugin('http')`, use it as `createServer(http.handler)` or `app.use(http.handler)`. The routes keep their usual
-   * paths, such as `/api/v1/…` and `/livez`.
+   * paths, such as `/api/v1/…` and `/livez`. Without the plugin `auth`, it answers 403 to other machines, except for the
+   * health probes and the metrics.
    */
   readonly handler: (request: IncomingMessage, response: ServerResponse) => void
   /**

@@ -95,6 +95,8 @@ export interface RouteConfig {
   readonly hasEvents?: boolean | undefined
   /** The declared method and path, such as `GET /kv/:key`. Undefined for a public route, which needs no token. */
   readonly name?: string | undefined
+  /** Whether the route is a health probe, or serves the metrics. */
+  readonly isForMonitors?: boolean | undefined
 }
 
 /** Undefined if the request matches no route. */
@@ -107,6 +109,8 @@ export const routeNameOf = (request: FastifyRequest): string | undefined => conf
 /** Whether the client gets errors as events: the route streams events, and the client accepts them. */
 export const isForEvents = (request: FastifyRequest): boolean =>
   hasEvents(request) && acceptedOf(request.headers, [EVENTS]) !== undefined
+
+export const isForMonitors = (request: FastifyRequest): boolean => configOf(request)?.isForMonitors === true
 
 export const hasEvents = (request: FastifyRequest): boolean => configOf(request)?.hasEvents === true
 

@@ -28,6 +28,7 @@ import {
 import { HttpError, INTERNAL_ERROR, PROBLEM_JSON, problemJson, problemOf, type Problem } from '../problem.ts'
 import { tokenOf } from '../routes/route-call.ts'
 import { object, timeoutMs } from '../routes/schemas.ts'
+import type { AllowedCallers } from './allowed-callers.ts'
 import type { ConnectionLimit } from './connection-limit.ts'
 
 /**
@@ -62,6 +63,7 @@ export const connectRoute: Route = {
 
 export interface UpgradesOwner {
   readonly clock: Clock
+  readonly allowedCallers: Pick<AllowedCallers, 'refusalOf'>
   readonly endpoint: EndpointPort
   /** The limit on the connections of the node's own HTTP servers. If it is undefined, that limit is not checked. */
   readonly connections?: ConnectionLimit | undefined
@@ -143,10 +145,12 @@ export class Upgrades {
     for (const socket of [...this.#authorizing, ...this.#connections.keys()]) socket.destroy()
   }
 
-  /** Rejects if the request is malformed, if the node is stopping or has no room, or if the token is invalid. */
+  /** Rejects if the request is malformed, if the node is stopping or has no room, or if the caller is refused. */
   async #authorize(request: IncomingMessage): Promise<void> {
     const { method, url = '', headers } = request
-    const { signal } = this.#owner
+    const { signal, allowedCallers } = this.#owner
+    const refusal = allowedCallers.refusalOf(request)
+    if (refusal !== undefined) throw refusal
     const isOurs = isConnectUpgrade(request) && url.split('?', 1)[0] === CONNECT_PATH
     if (!isOurs || method !== 'GET') {
       const text = `Upgrade: expected ${CONNECT_PROTOCOL}, with GET ${CONNECT_PATH}`

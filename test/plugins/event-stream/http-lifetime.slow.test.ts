@@ -106,7 +106,7 @@ test('a slow client gets backpressure and delays no writer', async (t) => {
   const { hostname, port } = new URL(url)
   const socket = connect(Number(port), hostname)
   t.after(() => socket.destroy())
-  socket.write('GET /api/v1/watch?after=0 HTTP/1.1\r\nHost: x\r\n\r\n')
+  socket.write('GET /api/v1/watch?after=0 HTTP/1.1\r\nHost: localhost\r\n\r\n')
   let heard = 0
   socket.on('data', (piece) => (heard += piece.length))
   await until('bytes arrive', () => heard > 0)

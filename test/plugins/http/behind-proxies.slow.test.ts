@@ -156,7 +156,7 @@ test('X-API-Key accepts a token with and without the prefix api_', async (t) => 
 
 describe('connections', () => {
   const get = (path: string, ...headers: string[]): string =>
-    `GET ${path} HTTP/1.1\r\nHost: x\r\n${headers.map((line) => `${line}\r\n`).join('')}\r\n`
+    `GET ${path} HTTP/1.1\r\nHost: localhost\r\n${headers.map((line) => `${line}\r\n`).join('')}\r\n`
 
   test('outlast the idle timeout of load balancers by default, or as configured', async (t) => {
     const { url } = await api(t)

@@ -61,7 +61,7 @@ const upgrading = (t: TestContext, upgrades: Upgrades): Promise<string> =>
   )
 
 const upgradeTo = (protocol: string, path = '/api/v1/connect', more = ''): string =>
-  `GET ${path} HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: ${protocol}\r\n${more}\r\n`
+  `GET ${path} HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: ${protocol}\r\n${more}\r\n`
 
 describe('the same store in another process, by URL', () => {
   test('values, conditions, transactions and pages are the same as in the process', async (t) => {
@@ -269,7 +269,7 @@ describe('refused clients', () => {
   test('an upgrade behind other requests is refused after their responses', async (t) => {
     const { db, url } = await api(t)
     await db.put('a', 1)
-    const get = 'GET /api/v1/kv/a HTTP/1.1\r\nHost: x\r\n\r\n'
+    const get = 'GET /api/v1/kv/a HTTP/1.1\r\nHost: localhost\r\n\r\n'
     const said = await responsesTo(t, url, get + get + upgradeTo('concord-endpoint'))
     assert.deepEqual(
       [...said.matchAll(/HTTP\/1\.1 (\d+)/g)].map(([, status]) => status),
@@ -282,6 +282,7 @@ describe('refused clients', () => {
     const clock = new HeldClock()
     const authorizing = Promise.withResolvers<void>()
     const upgrades = new Upgrades({
+      allowedCallers: { refusalOf: () => undefined },
       clock,
       refused: () => undefined,
       endpoint: {} as never,
@@ -309,6 +310,7 @@ describe('refused clients', () => {
     ]
     const places = new Set<Socket>()
     const upgrades = new Upgrades({
+      allowedCallers: { refusalOf: () => undefined },
       clock,
       refused: () => undefined,
       endpoint: {
@@ -342,7 +344,8 @@ describe('refused clients', () => {
 
   test('an invalid upgrade gets a response and is closed', async (t) => {
     const { url } = await api(t)
-    const other = 'GET /livez HTTP/1.1\r\nHost: x\r\nConnection: Upgrade, close\r\nUpgrade: h2c\r\n\r\n'
+    const other =
+      'GET /livez HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade, close\r\nUpgrade: h2c\r\n\r\n'
     assert.match(await responsesTo(t, url, other), /^HTTP\/1\.1 200 /)
     assert.match(await responsesTo(t, url, upgradeTo('concord-endpoint', '/api/v1/kv/a')), /^HTTP\/1\.1 400 /)
   })

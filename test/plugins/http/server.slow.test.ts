@@ -156,7 +156,8 @@ describe('clients', () => {
   })
 
   test('of another origin are recognized by Origin if their browser sends no Sec-Fetch-Site', async (t) => {
-    const { url } = await api(t, { corsOrigins: ['http://shop.example.com'] }, { plugins: { query: true } })
+    const options = { corsOrigins: ['http://shop.example.com'], allowedHosts: ['kv.example.com', 'inner'] }
+    const { url } = await api(t, options, { plugins: { query: true } })
     const cases: [status: number, headers: Record<string, string>][] = [
       [403, { origin: 'http://other.example.com' }],
       [403, { origin: 'null' }],
@@ -498,7 +499,7 @@ test('closing flushes responses, but does not wait for stalled readers', async (
     t.after(() => socket.destroy())
     socket.on('error', () => undefined)
     socket.pause()
-    socket.write('GET /api/v1/large HTTP/1.1\r\nHost: x\r\n\r\n')
+    socket.write('GET /api/v1/large HTTP/1.1\r\nHost: localhost\r\n\r\n')
     return socket
   }
   const [taker, idler] = [ask(), ask()]

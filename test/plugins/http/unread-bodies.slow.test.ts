@@ -19,7 +19,7 @@ async function sendAll(t: TestContext, url: string, head: readonly string[], isC
   socket.on('error', (error) => errors.push(error))
   socket.pause()
   const length = isChunked ? 'Transfer-Encoding: chunked' : `Content-Length: ${MANY}`
-  socket.write([...head, 'Host: x', length, '', ''].join('\r\n'))
+  socket.write([...head, 'Host: localhost', length, '', ''].join('\r\n'))
   for (let sent = 0; sent < MANY && errors.length === 0; sent += PIECE.length) {
     const piece = isChunked ? [`${PIECE.length.toString(16)}\r\n`, PIECE, '\r\n'] : [PIECE]
     for (const part of piece) await new Promise((resolve) => void socket.write(part, resolve))

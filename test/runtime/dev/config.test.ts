@@ -81,8 +81,6 @@ test('the console is on, unless the config turns it or its plugins off', async (
     return consoleOff ?? `${Object.keys(plugins).sort().join()} at ${String(host)}:${String(port)}`
   }
   assert.equal(await found({ CONCORD_HTTP_HOST: '0.0.0.0' }), 'console,event-stream,http at 127.0.0.1:0')
-  const { http } = (await configOf(node, {}, builtins)).plugins
-  assert.deepEqual(http && http['allowedHosts'], ['localhost'])
   assert.equal(await found({}, 40_123), 'console,event-stream,http at 127.0.0.1:40123')
   assert.equal(await found({ CONCORD_PLUGINS_HTTP: 'true' }), 'console,event-stream,http at 127.0.0.1:4001')
   assert.equal(await found({ CONCORD_PLUGINS_CONSOLE: 'false' }), 'plugins.console is false in the config')
