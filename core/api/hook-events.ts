@@ -23,9 +23,9 @@ export interface Access {
   /** The permission that is needed. */
   readonly permission: Permission
   /**
-   * The key for which the permission is needed. If both `key` and `prefix` are absent, the permission is
-   * needed for the cluster or the node. For `read`, the permission on any one key is then enough, as it is for
-   * `db.status()`. To demand `read` on all keys, set `prefix: ''`.
+   * The key for which the permission is needed. If a plugin demands a permission without `key` and `prefix`, the
+   * caller needs it for all keys. An `authorize` hook sees `read` without either only for the store's own calls
+   * that reveal no keys, such as `db.status()`.
    */
   readonly key?: Key | undefined
   /** The permission is needed for every key that starts with this prefix. `''` means all keys. */

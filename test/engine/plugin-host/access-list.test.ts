@@ -107,13 +107,12 @@ test('a malformed demand refuses the call, wherever a plugin states it', async (
   }
   for (demand of [
     [],
-    [{ permission: 'read' }],
     [{ permission: 'read', key: 'a/1', prefix: undefined }],
     [{ permission: 'read', key: undefined, prefix: 'a/' }],
   ])
     for (const way of ways) await way()
   const { token: viewer } = await db.tokens.create({ name: 'viewer', roles: ['viewer'] })
-  for (const keys of [{ key: 'b/1' }, { key: undefined }, { prefix: undefined }]) {
+  for (const keys of [{}, { key: 'b/1' }, { key: undefined }, { prefix: undefined }]) {
     demand = [{ permission: 'read', ...keys }]
     for (const way of ways) await fails(way(), 'FORBIDDEN')
     assert.equal(await call(db.with({ token: viewer }), 'look'), 'secret')
