@@ -174,8 +174,8 @@ export interface BackupMethods {
    * Deletes old backups that this cluster has created, and returns their names. It keeps the newest `keepCount`
    * backups, and also every backup that is younger than `keepDays` days.
    *
-   * If you pass neither number, both come from the config. If you pass only one, it is the only rule. For example,
-   * `{ keepCount: 3 }` keeps just the newest three backups, even if the config has `keepDays: 30`.
+   * A number that you leave out comes from the config. So to keep just the newest three backups, pass
+   * `{ keepCount: 3, keepDays: 0 }`.
    *
    * Damaged backups do not count towards `keepCount`, and the newest intact backup is always kept.
    *

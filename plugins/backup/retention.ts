@@ -15,6 +15,7 @@
 import { type Clock, ConcordError } from '../../engine/plugin.ts'
 import { type Catalogue, type Listed, nameOf, recentNameOf } from './catalogue.ts'
 import type { BackupReport } from './methods.ts'
+import { DEFAULT_RETENTION } from './options.ts'
 import type { BackupPlace, KeptFile } from './targets/place.ts'
 import { isTimeout } from './targets/timeouts.ts'
 import { VERIFIED_MS } from './verdicts.ts'
@@ -28,12 +29,22 @@ export interface DatedBackup {
   readonly revision: number
 }
 
+/** The rules that a caller or a config states. */
 export interface Retention {
-  /** Number of newest backups to keep. Undefined: no such rule. */
+  /** Number of newest backups to keep. */
   readonly keepCount?: number | undefined
-  /** Backups younger than this many days are kept. Undefined: no such rule. */
+  /** Backups younger than this many days are kept. */
   readonly keepDays?: number | undefined
 }
+
+/** The rules of a run, which always has both. */
+type Rules = Readonly<Record<keyof Retention, number>>
+
+/** A requested rule replaces only itself, so that the other rule still protects its backups. */
+export const rulesOf = (requested: Retention, configured: Retention = {}): Rules => ({
+  keepCount: requested.keepCount ?? configured.keepCount ?? DEFAULT_RETENTION.keepCount,
+  keepDays: requested.keepDays ?? configured.keepDays ?? DEFAULT_RETENTION.keepDays,
+})
 
 const DAY_MS = 86_400_000
 /** A scheduled run may verify at least this many backups. */
@@ -53,12 +64,10 @@ const ordersOf = <T extends DatedBackup>(backups: readonly T[]): T[][] => [
 ]
 
 /** Names of the backups that neither rule keeps, the newest first. The newest of all is always kept. */
-export function expendable(backups: readonly DatedBackup[], rules: Retention, nowMs: number): string[] {
+export function expendable(backups: readonly DatedBackup[], rules: Rules, nowMs: number): string[] {
   const { keepCount, keepDays } = rules
-  if (keepCount === undefined && keepDays === undefined) return []
-  const keptBackups = new Set(ordersOf(backups).flatMap((order) => order.slice(0, keepCount ?? 1)))
-  const isYoung = ({ createdMs }: DatedBackup): boolean =>
-    keepDays !== undefined && nowMs - createdMs < keepDays * DAY_MS
+  const keptBackups = new Set(ordersOf(backups).flatMap((order) => order.slice(0, keepCount)))
+  const isYoung = ({ createdMs }: DatedBackup): boolean => nowMs - createdMs < keepDays * DAY_MS
   return backups
     .filter((backup) => !keptBackups.has(backup) && !isYoung(backup))
     .toSorted((a, b) => b.createdMs - a.createdMs)
@@ -120,10 +129,10 @@ interface Run {
 export async function selectOld(
   catalogue: Pick<Catalogue, 'verify' | 'isVerified'>,
   backups: readonly Listed[],
-  rules: Retention,
+  rules: Rules,
   { nowMs, signal, intervalMs = Infinity }: Run,
 ): Promise<Selection> {
-  const { keepCount = 1 } = rules
+  const { keepCount } = rules
   const all = backups.map(({ file, header, info: { name, createdAt, revision } }) => {
     return {
       file,

@@ -67,7 +67,7 @@ test('restores at once all succeed, and listings and cleanups at once share thei
   const one = await listingsIn(t, () => db.backup.list())
   const many = await listingsIn(t, () => times(20, () => db.backup.list()))
   assert.ok(one > 0 && many <= 2 * one, `${many} listings, and ${one} for one call`)
-  const cleaned = await times(5, () => db.backup.cleanup({ keepCount: 1 }))
+  const cleaned = await times(5, () => db.backup.cleanup({ keepCount: 1, keepDays: 0 }))
   assert.equal(cleaned.flatMap(({ removed }) => removed).length, 1)
 })
 

@@ -344,12 +344,12 @@ test('retention does not count recent backups, and deletes them only with a late
   const { backup } = node.db
   await backup.create()
   await fleet.save(node, 1, 2, 3)
-  assert.deepEqual((await backup.cleanup({ keepCount: 1 })).removed, [])
+  assert.deepEqual((await backup.cleanup({ keepCount: 1, keepDays: 0 })).removed, [])
   await backup.create()
   await fleet.save(node, 4)
   const newest = fleet.recent.at(-1)
   const { name } = await backup.create()
-  await backup.cleanup({ keepCount: 1 })
+  await backup.cleanup({ keepCount: 1, keepDays: 0 })
   assert.deepEqual(
     (await backup.list()).map((info) => info.name),
     [name, newest],

@@ -361,7 +361,7 @@ suite('a backup', () => {
     const db = await opened(t, dir, { keepCount: 2, keepDays: 0 })
     const made = [await db.backup.create(), await db.backup.create(), await db.backup.create()]
     assert.deepEqual(await db.backup.cleanup(), { removed: [made[0]!.name] })
-    assert.deepEqual((await db.backup.cleanup({ keepDays: 0 })).removed, [made[1]!.name])
+    assert.deepEqual((await db.backup.cleanup({ keepCount: 1 })).removed, [made[1]!.name])
     assert.deepEqual(await readdir(join(dir, 'backups')), [made[2]!.name])
   })
 })

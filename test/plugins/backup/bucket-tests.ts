@@ -105,7 +105,7 @@ export function bucketTests(emptyFolder: (t: TestContext) => Promise<S3Options>,
     await db.backup.restore({ name: made.name })
     assert.deepEqual(await db.get('a'), value)
     const second = await db.backup.create()
-    assert.deepEqual(await db.backup.cleanup({ keepCount: 1 }), { removed: [made.name] })
+    assert.deepEqual(await db.backup.cleanup({ keepCount: 1, keepDays: 0 }), { removed: [made.name] })
     assert.deepEqual(await db.backup.list(), [second])
   })
 

@@ -41,7 +41,7 @@ suite('the command line of backups', () => {
       lines.map((line) => JSON.parse(line)),
       made.toReversed(),
     )
-    const deleted = await run('cleanup', '--keep-count', '1', '-o', 'table')
+    const deleted = await run('cleanup', '--keep-count', '1', '--keep-days', '0', '-o', 'table')
     assert.equal(deleted.stdout, `✓ Deleted 2 old backup(s)\n  ${made[1]!.name}\n  ${made[0]!.name}\n`)
   })
 
@@ -94,7 +94,14 @@ suite('the command line of backups', () => {
     assert.equal(JSON.parse((await run('restore', made.path, '--dry-run')).stdout).changed, 1)
     const restored = await run('restore', made.name, '--path', 'my files', '--force')
     assert.deepEqual([JSON.parse(restored.stdout).name, await db.get('k')], [made.name, 1])
-    const cleaned = await run('cleanup', '--path', 'my files', '--keep-count', '1')
+    for (const rule of [
+      ['--keep-count', '1'],
+      ['--keep-days', '0'],
+    ])
+      assert.deepEqual(JSON.parse((await run('cleanup', '--path', 'my files', ...rule)).stdout), {
+        removed: [],
+      })
+    const cleaned = await run('cleanup', '--path', 'my files', '--keep-count', '1', '--keep-days', '0')
     assert.deepEqual(JSON.parse(cleaned.stdout), { removed: [older.name] })
     assert.deepEqual([await db.backup.list(), await readdir(join(dir, 'data', 'backup'))], [[], []])
     await assert.rejects(db.backup.restore({ name: made.path }), { code: 'INVALID_ARGUMENT' })

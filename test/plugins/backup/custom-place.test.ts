@@ -104,7 +104,7 @@ suite('an own storage for backups', () => {
       await slow.promise
       return list()
     }
-    const calls = [node!.db.backup.list(), node!.db.backup.cleanup({ keepCount: 1 })] as const
+    const calls = [node!.db.backup.list(), node!.db.backup.cleanup({ keepCount: 1, keepDays: 0 })] as const
     await cluster.advance(60_000)
     slow.resolve()
     const [listed, cleaned] = await cluster.settle(Promise.all(calls))

@@ -75,7 +75,7 @@ for (const side of ['first', 'second']) {
     cluster.heal()
     const ofFirst = [...place.files.keys()]
     await second.backup.create()
-    assert.deepEqual((await second.backup.cleanup({ keepCount: 1 })).removed, [])
+    assert.deepEqual((await second.backup.cleanup({ keepCount: 1, keepDays: 0 })).removed, [])
     assert.ok(ofFirst.every((name) => !name.endsWith('.backup') || place.files.has(name)))
     await retire('second')
 

@@ -253,7 +253,7 @@ test('retention deletes the backups of the clusters that were restored, and of n
   const { db } = await fleet.found()
   assert.equal(await db.get('a'), 2)
   const { name } = await db.backup.create()
-  assert.deepEqual((await db.backup.cleanup({ keepCount: 1 })).removed, [second, first])
+  assert.deepEqual((await db.backup.cleanup({ keepCount: 1, keepDays: 0 })).removed, [second, first])
   assert.deepEqual(savedIn(fleet.place), [abandoned, name])
 })
 
@@ -296,7 +296,7 @@ test('retention keeps all backups of a restored cluster that has backed up since
   await former.db.backup.create()
   await fleet.cluster.advance(2000)
   await db.backup.create()
-  assert.deepEqual((await db.backup.cleanup({ keepCount: 1 })).removed, [])
+  assert.deepEqual((await db.backup.cleanup({ keepCount: 1, keepDays: 0 })).removed, [])
 })
 
 for (const step of ['reads the backup', 'has staged it', 'has restored it']) {

@@ -260,7 +260,7 @@ test('retention deletes a backup from more than 100 foundings ago, although all 
   for (const name of files('backup').slice(1, -1)) place.files.delete(name)
   const last = await start('last')
   assert.equal(await outcome(last), 'paid')
-  assert.ok((await last.backup.cleanup({ keepCount: 1 })).removed.includes(first!))
+  assert.ok((await last.backup.cleanup({ keepCount: 1, keepDays: 0 })).removed.includes(first!))
   assert.equal(files('backup').length, 1)
   await until(() => files('founding').length === 1)
 })
@@ -278,7 +278,7 @@ test('the retention of a cluster that was given up keeps the backup that the cho
   await back.put('order', 'open')
   for (const db of [back, back, second]) await db.backup.create()
   await cluster.settle(second.plugin('backup').choose((await second.status()).clusterId))
-  assert.equal((await back.backup.cleanup({ keepCount: 1 })).removed.length, 1)
+  assert.equal((await back.backup.cleanup({ keepCount: 1, keepDays: 0 })).removed.length, 1)
   assert.ok(files('backup').includes(name))
 })
 
@@ -298,7 +298,7 @@ async function threeInLine(t: TestContext) {
 test('retention keeps the backup of the chosen cluster while its own continues only one that was given up', async (t) => {
   const { cluster, start, outcome, third, chooseOn } = await threeInLine(t)
   await chooseOn(third)
-  await third.backup.cleanup({ keepCount: 1 })
+  await third.backup.cleanup({ keepCount: 1, keepDays: 0 })
   cluster.remove('third')
   assert.equal(await outcome(await start('next')), 'open')
 })
@@ -308,7 +308,7 @@ test('a choice also gives up a successor of the other side that has no backup ye
   await chooseOn(third)
   await chooseOn(third)
   await third.backup.create()
-  await third.backup.cleanup({ keepCount: 1 })
+  await third.backup.cleanup({ keepCount: 1, keepDays: 0 })
   cluster.remove('third')
   const fourth = await start('fourth')
   assert.equal(await outcome(fourth), 'open')
@@ -334,7 +334,7 @@ test('a repeated choice still gives up a cluster without a backup whose record i
 for (const end of ['a later cluster has a backup', 'its mark is deleted']) {
   test(`retention keeps a former cluster's last backup from after the restore until ${end}`, async (t) => {
     const { place, cluster, start, outcome, retire, files } = await fleetOf(t)
-    const cleanUp = (db: Concord) => db.backup.cleanup({ keepCount: 1 })
+    const cleanUp = (db: Concord) => db.backup.cleanup({ keepCount: 1, keepDays: 0 })
     await (await start('old')).put('order', 'open')
     await cluster.stop('old')
     // The second cluster begins at a copy of the destination, so the old one continues, and stops again without a write.

@@ -55,8 +55,8 @@ test('only cleanup with the path deletes there, and only what this cluster has c
   const users = ['notes.txt', 'concord_backup_20200101T000000.000Z.backup', `${old}.concord.part`]
   for (const name of users) await writeFile(join(path, name), 'mine')
   const [first] = [await created(db), await created(db)]
-  assert.deepEqual(await db.backup.cleanup({ keepCount: 1 }), { removed: [first] })
-  assert.deepEqual(await db.backup.cleanup({ path, keepCount: 1 }), { removed: [old] })
+  assert.deepEqual(await db.backup.cleanup({ keepCount: 1, keepDays: 0 }), { removed: [first] })
+  assert.deepEqual(await db.backup.cleanup({ path, keepCount: 1, keepDays: 0 }), { removed: [old] })
   assert.deepEqual((await readdir(path)).sort(), [foreign, newest, 'copy.backup', ...users].sort())
 })
 

@@ -24,20 +24,29 @@ const daily = (days: number): DatedBackup[] =>
 
 suite('retention', () => {
   test('keeps what either rule keeps, and always the newest backup', () => {
-    assert.deepEqual(expendable(daily(5), { keepCount: 3 }, NOW), ['3', '4'])
-    assert.deepEqual(expendable(daily(5), { keepDays: 2 }, NOW), ['2', '3', '4'])
+    assert.deepEqual(expendable(daily(5), { keepCount: 3, keepDays: 0 }, NOW), ['3', '4'])
+    assert.deepEqual(expendable(daily(5), { keepCount: 1, keepDays: 2 }, NOW), ['2', '3', '4'])
     assert.deepEqual(expendable(daily(5), { keepCount: 3, keepDays: 4 }, NOW), ['4'])
-    assert.deepEqual(expendable(daily(5), { keepDays: 0 }, NOW), ['1', '2', '3', '4'])
-    assert.deepEqual(expendable(daily(5), { keepDays: 2 }, NOW + 365 * DAY), ['1', '2', '3', '4'])
-    assert.deepEqual(expendable(daily(5), {}, NOW), [])
+    assert.deepEqual(expendable(daily(5), { keepCount: 1, keepDays: 0 }, NOW), ['1', '2', '3', '4'])
+    assert.deepEqual(expendable(daily(5), { keepCount: 1, keepDays: 2 }, NOW + 365 * DAY), [
+      '1',
+      '2',
+      '3',
+      '4',
+    ])
   })
 
   test('keeps the newest backup despite one dated in the future', () => {
     const [today, ...earlier] = daily(5)
     const future = { name: 'future', createdMs: NOW + 365 * DAY, revision: 999.5 }
-    assert.deepEqual(expendable([today!, future, ...earlier], { keepCount: 1 }, NOW), ['1', '2', '3', '4'])
+    assert.deepEqual(expendable([today!, future, ...earlier], { keepCount: 1, keepDays: 0 }, NOW), [
+      '1',
+      '2',
+      '3',
+      '4',
+    ])
     const past = { name: 'past', createdMs: 0, revision: 2000 }
-    assert.deepEqual(expendable([...daily(5), past], { keepCount: 3 }, NOW), ['3', '4'])
+    assert.deepEqual(expendable([...daily(5), past], { keepCount: 3, keepDays: 0 }, NOW), ['3', '4'])
   })
 
   test('keeps new backups of a cluster whose revisions began again', () => {
@@ -47,7 +56,7 @@ suite('retention', () => {
       createdMs: one.createdMs - 9 * DAY,
     }))
     const fresh = daily(2).map((one) => ({ ...one, revision: one.revision - 990 }))
-    const removed = expendable([...old, ...fresh], { keepCount: 2 }, NOW)
+    const removed = expendable([...old, ...fresh], { keepCount: 2, keepDays: 0 }, NOW)
     assert.deepEqual(removed, ['old 2', 'old 3', 'old 4'])
   })
 })
@@ -83,7 +92,7 @@ suite('a cleanup', () => {
     const db = await opened(t, place)
     const names = await create(db, 5)
     for (const name of names.slice(3)) damage(place, name)
-    assert.deepEqual(await db.backup.cleanup({ keepCount: 2 }), { removed: [names[0]] })
+    assert.deepEqual(await db.backup.cleanup({ keepCount: 2, keepDays: 0 }), { removed: [names[0]] })
     const listed = await db.backup.list()
     assert.deepEqual(
       listed.map(({ problem }) => problem === null),
@@ -97,7 +106,7 @@ suite('a cleanup', () => {
     const names = await create(db, 4)
     for (const name of names) await db.backup.verify({ name })
     for (const name of names.slice(2)) damage(place, name)
-    assert.deepEqual(await db.backup.cleanup({ keepCount: 1 }), { removed: [names[0]] })
+    assert.deepEqual(await db.backup.cleanup({ keepCount: 1, keepDays: 0 }), { removed: [names[0]] })
   })
 
   test('downloads only what it has not verified, and nothing if it deletes nothing', async (t) => {
@@ -110,12 +119,12 @@ suite('a cleanup', () => {
     }
     const db = await opened(t, place)
     const names = await create(db, 5)
-    await db.backup.cleanup({ keepCount: 5 })
+    await db.backup.cleanup({ keepCount: 5, keepDays: 0 })
     assert.deepEqual(downloads, [])
-    await db.backup.cleanup({ keepCount: 3 })
+    await db.backup.cleanup({ keepCount: 3, keepDays: 0 })
     assert.deepEqual(downloads.splice(0), names.slice(2).toReversed())
     const next = await create(db, 1)
-    assert.deepEqual(await db.backup.cleanup({ keepCount: 3 }), { removed: [names[2]] })
+    assert.deepEqual(await db.backup.cleanup({ keepCount: 3, keepDays: 0 }), { removed: [names[2]] })
     assert.deepEqual(downloads, next)
   })
 
@@ -127,7 +136,7 @@ suite('a cleanup', () => {
     place.read = () => {
       throw new Error('connection reset')
     }
-    await assert.rejects(db.backup.cleanup({ keepCount: 1 }), { code: 'STORAGE_FAILED' })
+    await assert.rejects(db.backup.cleanup({ keepCount: 1, keepDays: 0 }), { code: 'STORAGE_FAILED' })
     assert.equal(place.files.size, 2)
   })
 
@@ -139,7 +148,7 @@ suite('a cleanup', () => {
     const { remove } = place
     place.remove = (name) => (locked.includes(name) ? Promise.reject(new Error('Object Lock')) : remove(name))
     const refusal = { code: 'STORAGE_FAILED', message: 'memory: Object Lock' }
-    await assert.rejects(db.backup.cleanup({ keepCount: 1 }), refusal)
+    await assert.rejects(db.backup.cleanup({ keepCount: 1, keepDays: 0 }), refusal)
     assert.deepEqual([...place.files.keys()], [...locked, names[5]])
   })
 
@@ -148,13 +157,23 @@ suite('a cleanup', () => {
     const [ours, theirs] = [await opened(t, place), await opened(t, place)]
     const [own, others] = [await create(ours, 2), await create(theirs, 2)]
     place.files.set('before-migration.backup', place.files.get(own[0]!)!)
-    assert.deepEqual(await ours.backup.cleanup({ keepCount: 1 }), { removed: [own[0]] })
+    assert.deepEqual(await ours.backup.cleanup({ keepCount: 1, keepDays: 0 }), { removed: [own[0]] })
     const { clusterId: cluster } = await theirs.status()
     await assert.rejects(ours.backup.cleanup({ cluster: 'typo' }), {
       code: 'INVALID_ARGUMENT',
       message: new RegExp(`cluster: found "typo", expected .*${cluster}`),
     })
-    assert.deepEqual(await ours.backup.cleanup({ keepCount: 1, cluster }), { removed: [others[0]] })
+    assert.deepEqual(await ours.backup.cleanup({ keepCount: 1, keepDays: 0, cluster }), {
+      removed: [others[0]],
+    })
     assert.deepEqual([...place.files.keys()], [own[1], others[1], 'before-migration.backup'])
   })
+})
+
+test('a rule that a cleanup names leaves the other rule of the config in force', async (t) => {
+  const db = await opened(t, memoryPlace())
+  const names = await create(db, 3)
+  assert.deepEqual(await db.backup.cleanup({ keepDays: 0 }), { removed: [] })
+  assert.deepEqual(await db.backup.cleanup({ keepCount: 1 }), { removed: [] })
+  assert.deepEqual(await db.backup.cleanup({ keepCount: 2, keepDays: 0 }), { removed: [names[0]] })
 })

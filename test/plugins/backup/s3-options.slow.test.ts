@@ -31,7 +31,7 @@ async function useBucket(db: Concord): Promise<void> {
   await db.put('later', 1)
   await db.backup.restore({ name: large.name })
   assert.equal(await db.get('later'), undefined)
-  assert.deepEqual(await db.backup.cleanup({ keepCount: 1 }), { removed: [small.name] })
+  assert.deepEqual(await db.backup.cleanup({ keepCount: 1, keepDays: 0 }), { removed: [small.name] })
 }
 
 const toRegion = (region: string, status = 301, code = 'PermanentRedirect'): Refusal => ({

@@ -146,7 +146,7 @@ suite('backups in a bucket', () => {
     server.restoring.set(name, true)
     await assert.rejects(db.backup.restore({ name }), { code: 'NOT_READY', message: /wait until the object/ })
     server.restoring.set(name, false)
-    assert.deepEqual(await db.backup.cleanup({ keepCount: 1 }), { removed: [] })
+    assert.deepEqual(await db.backup.cleanup({ keepCount: 1, keepDays: 0 }), { removed: [] })
     await db.backup.restore({ name })
     assert.equal(await db.get('a'), 1)
 
@@ -188,9 +188,9 @@ suite('backups in a bucket', () => {
     await db.backup.create()
     let code = 'NoSuchBucket'
     server.refuse = ({ method }) => (method === 'DELETE' ? { status: 404, code } : undefined)
-    await assert.rejects(db.backup.cleanup({ keepCount: 1 }), /NoSuchBucket/)
+    await assert.rejects(db.backup.cleanup({ keepCount: 1, keepDays: 0 }), /NoSuchBucket/)
     code = 'NoSuchKey'
-    assert.deepEqual((await db.backup.cleanup({ keepCount: 1 })).removed, [name])
+    assert.deepEqual((await db.backup.cleanup({ keepCount: 1, keepDays: 0 })).removed, [name])
     code = 'NoSuchUpload'
     server.unfinished.set('aborted', name)
     await db.plugin('backup').place.removeUnfinished!(name, signal)
@@ -245,7 +245,7 @@ suite('backups in a bucket', () => {
     for (const key of others) server.objects.set(key, bytes)
     assert.deepEqual(await namesIn(db), [latest, onMinio, onAws])
     for (const name of [onAws, onMinio]) assert.equal((await db.backup.verify({ name })).isValid, true)
-    assert.deepEqual(await db.backup.cleanup({ keepCount: 1 }), { removed: [onMinio, onAws] })
+    assert.deepEqual(await db.backup.cleanup({ keepCount: 1, keepDays: 0 }), { removed: [onMinio, onAws] })
     assert.deepEqual([...server.objects.keys()], [`shop/${latest}`, ...others])
   })
 

@@ -118,7 +118,7 @@ test('instances found anew from an encrypted last backup twice, and the first la
   await all.stop(...others)
   await all.start(...all.others, 'empty')
   await all.serve('sent', ...all.others, 'empty')
-  await all.db('empty').backup.cleanup({ keepCount: 1 })
+  await all.db('empty').backup.cleanup({ keepCount: 1, keepDays: 0 })
   assert.equal(all.files('.backup').length, 1)
   await all.start(last)
   await all.serve('sent', last, 'empty')

@@ -68,7 +68,7 @@ suite('backups in a versioned bucket of SeaweedFS', () => {
     const s3 = emptyFolder('versioned')
     const db = await memoryNode(t, { plugins: { backup: { s3 } } })
     const [old, kept] = [await db.backup.create(), await db.backup.create()]
-    await db.backup.cleanup({ keepCount: 1 })
+    await db.backup.cleanup({ keepCount: 1, keepDays: 0 })
     const { Versions, DeleteMarkers } = await admin.listObjectVersions({
       Bucket: s3.bucket,
       Prefix: s3.prefix,
