@@ -102,7 +102,9 @@ export async function* withinQuota(
   const size = new RestoredSize(machine, scope, kinds, after, isFirst)
   const keptSizes = keptSpaces(machine, scope)
   let stagedBytes = 0
+  let hasBytes = false
   for await (const chunk of state) {
+    hasBytes ||= chunk.length > 0
     stagedBytes = scope.stager?.storedBytes ?? stagedBytes + stagedSizeOf(chunk)
     size.add(chunk)
     // During the restore, a member holds both the old data and the copy. The copy begins with the size `lasting` and
@@ -125,6 +127,13 @@ export async function* withinQuota(
   // A backup is a series of blocks. If it is cut off exactly between two of them, the restore itself would not notice,
   // and would delete the keys that were in the missing blocks.
   if (size.lacksEnd) throw new ConcordError('CORRUPTED', 'the saved state is incomplete: its end is missing')
+  // Even the state of an empty store has bytes. Only a restore that replaces no keys, to skip revisions, needs none.
+  const replacesKeys = scope.prefix !== undefined || Object.keys(scope.spaces ?? {}).length > 0
+  if (replacesKeys && !hasBytes)
+    throw new ConcordError(
+      'CORRUPTED',
+      'the saved state is empty: found 0 bytes, expected those of ctx.state.read',
+    )
 }
 
 /**

@@ -49,7 +49,7 @@ export interface WholeState {
    * its keys and changes the copy. Writes and linearizable reads wait during the second step.
    *
    * @throws `UNSUPPORTED` - a member runs a version without restores, or a plugin that is too old for its data in `state`.
-   *   `NOT_READY` - a member has not responded for 10 s. `CORRUPTED` - the bytes are not a state. `VALUE_TOO_LARGE`, `NOT_UNIQUE`,
+   *   `NOT_READY` - a member has not responded for 10 s. `CORRUPTED` - the bytes are not a whole state, or there are none. `VALUE_TOO_LARGE`, `NOT_UNIQUE`,
    *   `RULE_BROKEN` - a key breaks a rule of this cluster. `PLUGIN_FAILED` - a slice fails for a key.
    *   `UNAUTHORIZED`, `FORBIDDEN` - `token` was revoked meanwhile. Also the
    *   errors of `check` and of a write.
@@ -256,8 +256,8 @@ export interface FoundingCall {
   /**
    * Restores a state into the new cluster, like `ctx.state.restore`. Always pass the option `revision`. The
    * restore takes effect at most once, even if several leaders call it. The state may exceed the memory
-   * quota, as long as the members have enough memory for it. A `state` without bytes only skips revisions,
-   * and needs no `origin`.
+   * quota, as long as the members have enough memory for it. To only skip revisions, pass a `state`
+   * without bytes, and no `prefix`, `spaces` or `origin`.
    *
    * @param origin a small value that says where the state came from. Every member gets it as
    *   `ctx.state.origin`. In its field `formerClusters`, list the ids of up to 100 clusters whose clients
