@@ -66,6 +66,11 @@ export interface RestoreRequest {
    * by default, and with 3 hours if you set this option.
    */
   readonly keepTtl?: boolean | undefined
+  /**
+   * A node that has an encryption key refuses an unencrypted backup with `INVALID_ARGUMENT`, because anyone who can
+   * write to the destination could have made it. If true, the node accepts it. Default false.
+   */
+  readonly allowUnencrypted?: boolean | undefined
   /** If true, the call changes nothing, and only reports what would change. Default false. */
   readonly dryRun?: boolean | undefined
 }
@@ -103,11 +108,6 @@ export interface RestoreReport {
    * Absent if there are none, or if you restored only a `prefix`.
    */
   readonly leftOut?: readonly { readonly plugin: string; readonly message: string }[] | undefined
-  /**
-   * Reasons not to trust the backup, for example that it is unencrypted although your config has an encryption key.
-   * Absent if there are none.
-   */
-  readonly warnings?: readonly string[] | undefined
   /** The new revision that all restored keys have. It is null in a dry run. */
   readonly revision: number | null
 }
