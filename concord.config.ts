@@ -53,7 +53,7 @@ export default defineConfig({
     query: false,
     // Stores large values compressed: { algorithm: 'zstd', threshold: 1024 }.
     compression: false,
-    // Backups to a directory or to S3: { schedule: '0 3 * * *' }.
+    // Backups to a directory or to S3: { schedule: '0 3 * * *', dir: '/mnt/backups' }.
     backup: false,
     // Moves the votes of a cluster to instances that run, through deploys and failures.
     autopilot: false,

@@ -49,7 +49,7 @@ test('the first scheduled backup is exported, and a verified one as intact or da
   const { db, scrape } = await scraped(
     t,
     {},
-    { storage: { dir }, plugins: { backup: { schedule: '0 0 1 1 *' } } },
+    { storage: { dir }, plugins: { backup: { schedule: '0 0 1 1 *', dir: join(dir, 'backups') } } },
   )
   const due = valueOf(await scrape(), 'concord_backup_first_due_timestamp_seconds', {
     target: join(dir, 'backups'),
