@@ -55,7 +55,7 @@ export default defineConfig({
     compression: false,
     // Backups to a directory or to S3: { schedule: '0 3 * * *', dir: '/mnt/backups' }.
     backup: false,
-    // Moves the votes of a cluster to instances that run, through deploys and failures.
+    // Moves the votes of a cluster to instances that run, through deploys and failures. Needs `backup`.
     autopilot: false,
     // Records who did what, in files that reveal tampering: { maxBytes: 1_000_000_000 }.
     'audit-log': false,

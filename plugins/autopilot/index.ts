@@ -3,9 +3,8 @@
  * command. The leader decides (policy.ts) and acts (controller.ts). The plugin stores nothing.
  */
 import { type Context, definePlugin } from '../../engine/plugin.ts'
-import { options } from './options.ts'
+import { type AutopilotConfig, options } from './options.ts'
 import { Controller } from './controller.ts'
-import type { Timing } from './policy.ts'
 
 export type { AutopilotReport, AutopilotStep } from './report.ts'
 
@@ -16,8 +15,13 @@ export const autopilot = definePlugin({
   apiVersion: 1,
   options,
   managesMembers: true,
-  setup(ctx: Context, timing: Timing): void {
+  after: ['backup'],
+  setup(ctx: Context, { ephemeral, ...timing }: AutopilotConfig): void {
     if (ctx.membership === undefined) return
+    // A node does not start without a keeper, which gives a new cluster its data. This one gives it none, and yields to
+    // the keeper of any other plugin.
+    if (ephemeral || ctx.node.storage === 'memory')
+      ctx.state.keepWith({ startsEmpty: true, restore: async () => undefined, save: async () => undefined })
     const controller = new Controller(ctx, ctx.membership, timing)
     ctx.reports(() => controller.report())
     ctx.reportsToMembers(() => controller.report())

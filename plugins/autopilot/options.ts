@@ -4,6 +4,11 @@ import type { Timing } from './policy.ts'
 
 export interface AutopilotOptions {
   /**
+   * Accepts that the data is lost when all instances are replaced at once. Without it, a node starts only if the plugin
+   * `backup` has a destination outside the data directory, or with `storage: 'memory'`. Default false.
+   */
+  readonly ephemeral?: boolean | undefined
+  /**
    * How long a learner (a member without a vote) must be ready without interruption before it becomes a voter. A
    * learner does not have to wait if it replaces a voter that is leaving or has stopped answering, or if the cluster
    * has two voters and needs a third. In milliseconds, from 0 to 3,600,000. Default 10,000.
@@ -29,13 +34,24 @@ export interface AutopilotOptions {
   readonly leaveMs?: number | undefined
 }
 
-export const options = optionsSchema<AutopilotOptions, Timing>({
+export interface AutopilotConfig extends Timing {
+  readonly ephemeral: boolean
+}
+
+export const options = optionsSchema<AutopilotOptions, AutopilotConfig>({
   title: 'AutopilotOptions',
   type: 'object',
   description:
     'Manages the members of a cluster automatically, so that the voters are always members that are running. It does nothing if the config has no `cluster` section.',
   additionalProperties: false,
   properties: {
+    ephemeral: {
+      type: 'boolean',
+      description:
+        "Accepts that the data is lost when all instances are replaced at once. Without it, a node starts only if the plugin `backup` has a destination outside the data directory, or with `storage: 'memory'`.",
+      default: false,
+      'x-env': 'CONCORD_AUTOPILOT_EPHEMERAL',
+    },
     promoteAfterMs: {
       type: 'integer',
       description:

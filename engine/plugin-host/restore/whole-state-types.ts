@@ -118,7 +118,8 @@ export interface StateKeeper {
   /**
    * Restores the saved state into a new cluster. It is called on that cluster's leader, and calls of the
    * store and of the plugins' spaces wait until it has finished. If it resolves without having called
-   * `call.restore`, the cluster starts empty.
+   * `call.restore`, the cluster starts empty. In either case, its revisions begin above the time in microseconds
+   * since 1970, so that they exceed those of earlier clusters.
    *
    * If it rejects, `status().waitsFor` shows the message, and it is called again within 15 s.
    */

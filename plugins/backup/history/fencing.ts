@@ -6,13 +6,15 @@ import type { Evidence } from './questions.ts'
 
 async function* nothing(): AsyncGenerator<Uint8Array> {}
 
-/** Skips as many revisions as the restore of `highest` would, and changes no key. */
+/**
+ * Skips as many revisions as the restore of `highest` would, and changes no key. In a new cluster, this also takes the
+ * first revision from the clock, even without `highest`.
+ */
 export async function skipRevisions(
   state: Pick<FoundingCall, 'restore'>,
   highest: Pick<Point, 'cluster' | 'revision' | 'createdMs'> | undefined,
 ): Promise<void> {
-  if (highest === undefined) return
-  const { cluster, revision, createdMs: skipsSinceMs } = highest
+  const { cluster, revision, createdMs: skipsSinceMs } = highest ?? {}
   await state.restore(nothing(), {
     prefix: undefined,
     clusterTime: 0,

@@ -14,6 +14,7 @@
  * They are built in two steps. `autopilotPartsOf` creates `FirstState`, which is needed to set up the plugins. The
  * watches need the network, which is set up later, so `watchesOf` creates them then. `EndWatch` also needs the Raft node.
  */
+import { ConcordError } from '../../../core/errors.ts'
 import type { Log } from '../../../engine/plugin-host/context-types.ts'
 import { PluginState } from '../../../engine/plugin-host/state/space.ts'
 import type { ReplicatedLog, StartableLog } from '../../../engine/node/replicated-log.ts'
@@ -76,7 +77,11 @@ export interface AutopilotParts {
   readonly firstState: FirstState | undefined
   /** The second step: creates the watches. Creates none unless a plugin manages the members. */
   watchesOf(peers: OpeningPeers): Watches
-  /** Adds the conditions for founding a cluster. Call it before the node listens for peers. */
+  /**
+   * Adds the conditions for founding a cluster. Call it before the node listens for peers.
+   *
+   * @throws `CONFIG_INVALID` - `autopilot` is on, and no plugin says which data a new cluster starts with.
+   */
   restrictFounding(bootstrap: ClusterBootstrap): void
   /** Returns undefined unless `watchesOf` has created watches. */
   readonly createEndWatch: (raftNode: RaftNode) => EndWatch | undefined
@@ -123,6 +128,7 @@ export function autopilotPartsOf(node: OpeningNode): AutopilotParts {
     restrictFounding(bootstrap) {
       if (firstState?.hasKeepingPlugin === true)
         bootstrap.acceptor.restrict({ obstacle: () => undefined, awaitsState: true })
+      else if (config.membershipPlugin === 'autopilot') throw noDestination()
       if (endParts !== undefined) requireFoundingClaim(endParts, bootstrap)
     },
     createEndWatch(raftNode) {
@@ -138,6 +144,15 @@ export function autopilotPartsOf(node: OpeningNode): AutopilotParts {
     saveLast: async (spentMs) =>
       firstState && saveLast(node, firstState, Math.max(closeMs - spentMs, config.pluginTimeoutMs)),
   }
+}
+
+function noDestination(): ConcordError {
+  const path = 'plugins.autopilot'
+  const message =
+    'found no backup destination outside the data directory, so the store would be empty once all instances are replaced. Set plugins.backup.s3, or plugins.backup.dir to a directory that outlives the instances. If the data may be lost, set plugins.autopilot.ephemeral: true'
+  return new ConcordError('CONFIG_INVALID', `${path}: ${message}`, {
+    details: { problems: [{ path, message }] },
+  })
 }
 
 /**

@@ -9,7 +9,7 @@ import { Backoff } from '../../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { LATER_REVISIONS, type Machine, STAGED_PREFIX, pluginSpace } from '../../../core/machine/index.ts'
 import type { KeepingPlugin } from '../../../engine/plugin-host/restore/state-keeping.ts'
-import type { Log } from '../../../engine/plugin.ts'
+import type { FoundingCall, Log } from '../../../engine/plugin.ts'
 import type { Clock } from '../../../engine/ports.ts'
 import { FOUNDING_SPACE, PROGRESS_KEY, hashesOf, progressOf } from './progress-key.ts'
 import type { Progress, ProgressPorts } from './progress-key.ts'
@@ -21,13 +21,15 @@ const MAX_REASON_LENGTH = 1000
 
 /** The end of each warning that a cluster restores no backup. */
 export const RISK_AND_REMEDY =
-  'if all instances are lost with their disks, a new cluster starts empty, and issues fencing tokens again that were used before. Give plugins.backup a schedule and a backup destination outside the data directory, and leave its atFounding at "restore"'
+  'if all instances are lost with their disks, a new cluster starts empty. Give plugins.backup a destination outside the data directory, and leave its atFounding at "restore"'
 
 /**
  * Whether a restore has taken effect in a new cluster, even if the progress key does not say so yet. A restore skips
  * `LATER_REVISIONS` (a billion) revisions, and a new cluster gets that far in no other way.
  */
 export const isRestored = (machine: Machine): boolean => machine.revision > LATER_REVISIONS
+
+async function* nothing(): AsyncGenerator<Uint8Array> {}
 
 export type RestorePorts = ProgressPorts & { readonly clock: Clock; readonly logger: Log }
 
@@ -88,20 +90,21 @@ export class RestoreAttempts {
       return undefined
     }
     let restoredOrigin: object | undefined
-    await plugin.keeper.restore({
-      signal,
-      restore: async (state, options, origin) => {
-        const revision = await this.#writeKey(origin ? { origin } : {}, signal)
-        // A restore first uploads the state in parts, as keys. Delete the parts that an interrupted restore has left,
-        // because they would count against the memory quota for hours.
-        const partKeys = Array.from(plugin.space.local.scan({ prefix: STAGED_PREFIX }), ({ key }) => key)
-        for (const key of partKeys) await plugin.space.delete(key, { signal })
-        const guard = { space: pluginSpace(log().machine, FOUNDING_SPACE)!.id, key: PROGRESS_KEY, revision }
-        const result = await plugin.restore(state, { ...options, signal }, guard)
-        restoredOrigin = origin
-        return result
-      },
-    })
+    const restore: FoundingCall['restore'] = async (state, options, origin) => {
+      const revision = await this.#writeKey(origin ? { origin } : {}, signal)
+      // A restore first uploads the state in parts, as keys. Delete the parts that an interrupted restore has left,
+      // because they would count against the memory quota for hours.
+      const partKeys = Array.from(plugin.space.local.scan({ prefix: STAGED_PREFIX }), ({ key }) => key)
+      for (const key of partKeys) await plugin.space.delete(key, { signal })
+      const guard = { space: pluginSpace(log().machine, FOUNDING_SPACE)!.id, key: PROGRESS_KEY, revision }
+      const result = await plugin.restore(state, { ...options, signal }, guard)
+      restoredOrigin = origin
+      return result
+    }
+    await plugin.keeper.restore({ signal, restore })
+    // An empty cluster needs a restore too, because that is what takes its first revision from the clock.
+    if (!isRestored(log().machine))
+      await restore(nothing(), { prefix: undefined, clusterTime: 0, elapsedMs: 0 })
     return restoredOrigin
   }
 

@@ -34,7 +34,7 @@ async function assertLags(db: Concord): Promise<void> {
   assert.match(waitsFor!, /^its disk: it has been behind the log for \d+ s$/)
 }
 
-const AUTOPILOT = { discovery: true, config: { plugins: { autopilot: true } } } as const
+const AUTOPILOT = { discovery: true, config: { plugins: { autopilot: { ephemeral: true } } } } as const
 
 for (const [kind, options] of Object.entries({ fixed: {}, managed: AUTOPILOT })) {
   for (const role of ['follower', 'leader']) {

@@ -80,7 +80,7 @@ test('a pending read ends with the signal, or with the node', async (t) => {
 for (const autopilot of [false, true]) {
   test(`a mirror does not retain a closed test cluster, ${autopilot ? 'with' : 'without'} autopilot`, async () => {
     const listenerOfNode = async (): Promise<WeakRef<object>> => {
-      const config = { plugins: { 'event-stream': true, autopilot } }
+      const config = { plugins: { 'event-stream': true, autopilot: autopilot && { ephemeral: true } } }
       const cluster = await testCluster({ nodes: 1, discovery: true, config })
       const { db } = await cluster.leader()
       await db.mirror({ prefix: 'flags/' })

@@ -49,7 +49,9 @@ function assertBetween(found: number, least: number, most: number): void {
 
 for (const autopilot of [false, true]) {
   test(`an unused leader beats every 200 ms, and counts no lapse, ${autopilot ? 'with' : 'without'} autopilot`, async (t) => {
-    const { leader, context, longestSilenceMs } = await idle(t, { plugins: { autopilot } })
+    const { leader, context, longestSilenceMs } = await idle(t, {
+      plugins: { autopilot: autopilot && { ephemeral: true } },
+    })
     const { leaseLapses, term } = context(leader).figures().raft
     assertBetween(await longestSilenceMs(), 150, 260)
     const after = context(leader).figures().raft

@@ -21,7 +21,7 @@ async function founded(
   options: TestClusterOptions = {},
   plugins: object = {},
 ): Promise<TestCluster> {
-  const config = { plugins: { autopilot: true, ...plugins } }
+  const config = { plugins: { autopilot: { ephemeral: true }, ...plugins } }
   const cluster = await testCluster({ discovery: true, config, ...options })
   t.after(() => cluster.close())
   await cluster.node('n1').db.put('count', 0)
@@ -69,7 +69,7 @@ async function assertSurvived(cluster: TestCluster, survivors: readonly string[]
   await untilNames(cluster, undefined, survivors)
 }
 
-const REMOVES_SOON = { autopilot: { failoverMs: 1000, removeAfterMs: 1000 } }
+const REMOVES_SOON = { autopilot: { ephemeral: true, failoverMs: 1000, removeAfterMs: 1000 } }
 
 describe('a cluster with the autopilot survives', () => {
   test('a rolling deploy of three', async (t) => {
@@ -202,7 +202,7 @@ describe('the autopilot', () => {
   })
 
   test('moves votes beside auth, without a token', async (t) => {
-    const cluster = await testCluster({ config: { plugins: { autopilot: true, auth: true } } })
+    const cluster = await testCluster({ config: { plugins: { autopilot: { ephemeral: true }, auth: true } } })
     t.after(() => cluster.close())
     const leader = await cluster.leader()
     await add(cluster, ['n4', 'n5'])
@@ -215,7 +215,7 @@ describe('the autopilot', () => {
   })
 
   test('has options that are checked', () =>
-    assert.rejects(testCluster({ config: { plugins: { autopilot: { failoverMs: 0 } } } }), {
+    assert.rejects(testCluster({ config: { plugins: { autopilot: { ephemeral: true, failoverMs: 0 } } } }), {
       code: 'CONFIG_INVALID',
       message: /plugins\.autopilot\.failoverMs/,
     }))

@@ -4,7 +4,11 @@ import { type TestContext, test } from 'node:test'
 import { type TestCluster, type TestClusterOptions, testCluster } from '../../../runtime/testing/index.ts'
 
 async function founded(t: TestContext, options: TestClusterOptions): Promise<TestCluster> {
-  const cluster = await testCluster({ discovery: true, config: { plugins: { autopilot: true } }, ...options })
+  const cluster = await testCluster({
+    discovery: true,
+    config: { plugins: { autopilot: { ephemeral: true } } },
+    ...options,
+  })
   t.after(() => cluster.close())
   await cluster.node('n1').db.put('count', 0)
   return cluster
@@ -74,9 +78,9 @@ test('a leaving voter is succeeded at once, and a new leader prefers a learner t
 })
 
 test('under a leader without the plugin, an instance is ready only once it votes', async (t) => {
-  const plugins = { autopilot: false }
+  const plugins: { autopilot: false | { ephemeral: true } } = { autopilot: false }
   const cluster = await founded(t, { config: { plugins } })
-  plugins.autopilot = true
+  plugins.autopilot = { ephemeral: true }
   const { db } = await cluster.start('next')
   await assert.rejects(db.ready(), { code: 'NOT_READY', details: { readiness: 'awaiting-vote' } })
   assert.match((await db.status()).waitsFor!, /^a leader that can give it a vote: n\d.* has no plugin/)

@@ -17,7 +17,7 @@ const start = (cluster: TestCluster, names: readonly string[]): Promise<unknown>
 async function replaced(t: TestContext, size = 3): Promise<{ cluster: TestCluster; errors: string[] }> {
   const errors: string[] = []
   const logger = pino({ level: 'error' }, { write: (line: string) => void errors.push(line) })
-  const config = { log: { logger }, plugins: { autopilot: true } }
+  const config = { log: { logger }, plugins: { autopilot: { ephemeral: true } } }
   const cluster = await testCluster({ nodes: size, discovery: { expect: size }, config })
   t.after(() => cluster.close())
   await cluster.node('n1').db.put('owner', 'old')

@@ -235,7 +235,7 @@ test('a backup of another name is not restored, and one without a name is waited
 test('a cluster that restarts with its disk, or turns its backups on, restores nothing', async (t) => {
   const fleet = await Fleet.of(t)
   await fleet.lostWith([1])
-  for (const plugins of [fleet.plugins(), { autopilot: true }]) {
+  for (const plugins of [fleet.plugins(), { autopilot: { ephemeral: true } }]) {
     const node = await fleet.found(plugins)
     await node.db.delete('a')
     fleet.cluster.crash(node.name)
@@ -359,16 +359,15 @@ test('H108: a restore that arrives after another one has succeeded is refused', 
   assert.equal(await db.get('a'), 2)
 })
 
-test('the status says what is at stake without a place, and without a schedule', async (t) => {
+test('the status says what is at stake without a place', async (t) => {
   const fleet = await Fleet.of(t)
   const unsafeWith = async (plugins: Plugins): Promise<string> => {
     const { unsafe } = await (await fleet.found(plugins)).db.status()
     await fleet.lose()
     return unsafe.filter((text) => text.startsWith('plugins.backup')).join('\n')
   }
-  assert.match(await unsafeWith({ autopilot: true }), /a new cluster starts empty/)
-  assert.match(await unsafeWith(fleet.plugins()), /^plugins.backup: no schedule/)
-  assert.equal(await unsafeWith(fleet.plugins({ schedule: '0 3 * * *' })), '')
+  assert.match(await unsafeWith({ autopilot: { ephemeral: true } }), /a new cluster starts empty/)
+  assert.equal(await unsafeWith(fleet.plugins()), '')
 })
 
 test('a cluster comes back after a crash of all members if the functions of its keeper are synchronous', async (t) => {

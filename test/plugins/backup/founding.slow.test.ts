@@ -36,11 +36,10 @@ test('a node that closes as the last voter and returns empty has its data and hi
   assert.match(cluster.logOf('a'), /has restored a backup that is \d+ s old/)
 })
 
-test('backups in the data directory do not count, and the log and doctor say what is at stake', async (t) => {
-  const plugins = { autopilot: true, backup: true }
+test('backups in the data directory do not count, and doctor says what is at stake', async (t) => {
+  const plugins = { autopilot: { ephemeral: true }, backup: true }
   const cluster = await localCluster(t, ['a', 'b'], { plugins })
   const [a, b] = (await cluster.startAll()) as OpenNode[]
-  await until('the warning', () => /has founded an empty cluster/.test(cluster.logOf('a')))
   const config = {
     node: { id: 'a' },
     cluster: { name: 'test', secret: SECRET, members: cluster.members },

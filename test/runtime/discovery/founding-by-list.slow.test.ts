@@ -5,7 +5,7 @@ import { CONTROL } from '../../../engine/calls/internal.ts'
 import { seeded, seeds } from '../../support/seeds.ts'
 import { type TestCluster, type TestClusterOptions, testCluster } from '../../../runtime/testing/index.ts'
 
-const config = { plugins: { autopilot: true } }
+const config = { plugins: { autopilot: { ephemeral: true } } }
 
 async function clusterFor(t: TestContext, options: TestClusterOptions): Promise<TestCluster> {
   const cluster = await testCluster(options)

@@ -8,7 +8,7 @@ import { SECRET, addresses, localCluster, rolesOf, makeLeader } from '../../supp
 import { atEnd } from '../../support/node.ts'
 import { openParty } from './parties.ts'
 
-const plugins = { autopilot: true }
+const plugins = { autopilot: { ephemeral: true } }
 
 /** The members `a`, which `party` opens, and `b`. */
 async function pair(t: TestContext) {

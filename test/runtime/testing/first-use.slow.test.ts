@@ -98,7 +98,7 @@ test('a confirmation outlasts an orderly stop of all', async (t) => {
 test('with autopilot, an instance that has never met the lost member knows its versions', async (t) => {
   const cluster = await testCluster({ nodes: 0, discovery: { expect: 3 } })
   t.after(() => cluster.close())
-  const config = { ...NEW, plugins: { ...plugins, autopilot: true } }
+  const config = { ...NEW, plugins: { ...plugins, autopilot: { ephemeral: true } } }
   await Promise.all(['n1', 'n2', 'n3'].map((name) => start(cluster, name, config)))
   await cluster.advance(EXCHANGE_MS)
   cluster.crash('n3')

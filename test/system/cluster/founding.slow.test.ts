@@ -97,7 +97,7 @@ test('with autopilot six nodes found one cluster, although DNS lists them by oth
   const server = await startDnsServer(t)
   asking(t, server)
   server.records.set(SERVICE, records(cluster, names))
-  const plugins = { autopilot: true }
+  const plugins = { autopilot: { ephemeral: true } }
   const nodes = await Promise.all(names.map((name) => cluster.start(name, { ...byDns, plugins })))
   await Promise.all(nodes.map((node) => node.ready()))
   assert.equal(new Set(await Promise.all(nodes.map(clusterOf))).size, 1)

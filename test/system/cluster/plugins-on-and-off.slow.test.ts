@@ -40,6 +40,7 @@ const USAGES: Readonly<Record<string, Usage>> = {
     },
   },
   autopilot: {
+    options: () => ({ ephemeral: true }),
     use: async (db) =>
       assert.ok((await db.cluster.members()).filter(({ role }) => role === 'voter').length >= 2),
   },

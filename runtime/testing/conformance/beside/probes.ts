@@ -61,7 +61,7 @@ export const BUILTINS: Readonly<Record<string, Builtin>> = {
   auth: { options: () => ({ embedded: 'trusted' }), probe: probeAuth, isPortable: true },
   http: { options: () => ({ port: 0, docs: false }), probe: probeHttp },
   // No probe, because this plugin sees no keys or values.
-  autopilot: {},
+  autopilot: { options: () => ({ ephemeral: true }) },
   // No probe, because its items are kept apart from the application's keys, where the hooks of other plugins do not see
   // them.
   cache: {},

@@ -9,7 +9,7 @@ const PATIENT = { timeoutMs: 60_000 }
 const REPLACED = 280
 
 test('a learner that no member remembers finds the cluster by discovery, and rejoins', async (context) => {
-  const plugins = { autopilot: { failoverMs: 500, removeAfterMs: 1000 } }
+  const plugins = { autopilot: { ephemeral: true, failoverMs: 500, removeAfterMs: 1000 } }
   const t = await testCluster({
     nodes: 1,
     discovery: true,

@@ -8,7 +8,7 @@ import { longLived, notedNodes } from '../../../support/noted-nodes.ts'
 test('the node before a rejoin is freed, also if nothing has logged its failure', async () => {
   const { plugin, nodes } = notedNodes()
   const plugins = {
-    autopilot: { removeAfterMs: 5000 },
+    autopilot: { ephemeral: true, removeAfterMs: 5000 },
     'event-stream': true,
     coordination: true,
     noting: true,

@@ -17,7 +17,7 @@ import { ENTRY } from '../../thread/built.ts'
 import { needs } from '../../../support/features.ts'
 import { useRealClock } from '../../../support/clock.ts'
 
-const plugins = { autopilot: { removeAfterMs: 3000 }, 'event-stream': true }
+const plugins = { autopilot: { ephemeral: true, removeAfterMs: 3000 }, 'event-stream': true }
 const timeoutMs = 60_000
 
 /**

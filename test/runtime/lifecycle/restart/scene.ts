@@ -3,7 +3,11 @@ import type { TestContext } from 'node:test'
 import type { Concord } from '../../../../runtime/index.ts'
 import { type TestCluster, type TestClusterOptions, testCluster } from '../../../../runtime/testing/index.ts'
 
-const PLUGINS = { autopilot: { removeAfterMs: 5000 }, 'event-stream': true, coordination: true }
+const PLUGINS = {
+  autopilot: { ephemeral: true, removeAfterMs: 5000 },
+  'event-stream': true,
+  coordination: true,
+}
 export const PATIENT = { timeoutMs: 60_000 }
 
 interface Scene {

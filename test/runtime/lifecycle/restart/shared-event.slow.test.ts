@@ -6,7 +6,7 @@ import { localCluster } from '../../../support/local-cluster.ts'
 import { until } from '../../../support/until.ts'
 import { proxyTo } from '../../transport/nodes.ts'
 
-const config = { plugins: { autopilot: { removeAfterMs: 3000 } }, timeoutMs: 60_000 }
+const config = { plugins: { autopilot: { ephemeral: true, removeAfterMs: 3000 } }, timeoutMs: 60_000 }
 
 test('the owner of a shared node emits restart, for its first node and for a later one', async (t) => {
   const cluster = await localCluster(t, ['a', 'b'], config)

@@ -42,7 +42,7 @@ test('a node that starts on the directory of a removed member rejoins', async (t
 })
 
 test('a node rejoins after a short pause, also with the shortest `removeAfterMs`', async (t) => {
-  const plugins = { autopilot: { failoverMs: 500, removeAfterMs: 1000 } }
+  const plugins = { autopilot: { ephemeral: true, failoverMs: 500, removeAfterMs: 1000 } }
   const { cluster, db, name, removed } = await sceneOf(t, { plugins })
   await cluster.advance(1500)
   const restart = nextRestart(db)
@@ -57,7 +57,7 @@ for (const [what, role, leaderMs, followerMs, beforeMs] of [
   ['its removal takes seconds', 'voter', 1400, 1400, 4000],
 ] as const) {
   test(`a node that is removed in contact stops, although ${what}`, async (t) => {
-    const { cluster, stays } = await sceneOf(t, { plugins: { autopilot: true } })
+    const { cluster, stays } = await sceneOf(t, { plugins: { autopilot: { ephemeral: true } } })
     await cluster.advance(2000)
     const leader = (await stays.status()).node.name
     const { name } = (await stays.cluster.members()).find((one) => one.role === role && one.name !== leader)!

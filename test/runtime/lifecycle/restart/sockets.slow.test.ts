@@ -10,7 +10,7 @@ import { localCluster } from '../../../support/local-cluster.ts'
 import { until } from '../../../support/until.ts'
 
 /** The test removes the member itself, so the plugin must not do that first on a slow machine. */
-const autopilot = { failoverMs: 600_000 }
+const autopilot = { ephemeral: true, failoverMs: 600_000 }
 const plugins = { autopilot, 'audit-log': { anchorMs: 10, deadlineMs: 60_000 } }
 
 const idOf = async (db: Concord): Promise<string | undefined> =>

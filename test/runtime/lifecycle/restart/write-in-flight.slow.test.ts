@@ -7,7 +7,7 @@ import { fails } from '../../../support/outcome.ts'
 import { until } from '../../../support/until.ts'
 import { proxyTo } from '../../transport/nodes.ts'
 
-const config = { plugins: { autopilot: { removeAfterMs: 3000 } }, timeoutMs: 60_000 }
+const config = { plugins: { autopilot: { ephemeral: true, removeAfterMs: 3000 } }, timeoutMs: 60_000 }
 
 for (const shared of [false, true]) {
   test(`a write that a rejoin interrupts ${shared ? 'in the owner of a shared node' : 'in a node of open()'} can be repeated`, async (t) => {

@@ -59,7 +59,7 @@ async function loadTemplates(): Promise<Templates> {
   useMemoryFiles()
   // An import from the disk would end at a simulated time that differs from run to run.
   await import('../../../../runtime/discovery/dns.ts')
-  const autopilot = { removeAfterMs: REMOVE_AFTER_MS, leaveMs: LEAVE_MS }
+  const autopilot = { ephemeral: true, removeAfterMs: REMOVE_AFTER_MS, leaveMs: LEAVE_MS }
   return {
     unmanaged: await templateWith({}),
     managed: await templateWith({ autopilot }),

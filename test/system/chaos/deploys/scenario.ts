@@ -16,7 +16,7 @@ import { Users } from './users.ts'
 const PEER_PORT = 4100
 const secretOf = (serial: number): string => `secret ${serial} of the deploys`
 const CLUSTER = { name: 'app', secret: secretOf(0) }
-const PLUGINS = { autopilot: true }
+const PLUGINS = { autopilot: { ephemeral: true } }
 
 /** All that a user writes. Every two releases rotate the secret: one adds the new secret, and the next drops the old one. */
 function configOf(release: number): Config {

@@ -11,7 +11,11 @@ holdTimeDuringRealWork()
 const PATIENT = { timeoutMs: 30_000 }
 
 async function clusterFor(t: TestContext, options: TestClusterOptions): Promise<TestCluster> {
-  const cluster = await testCluster({ discovery: true, config: { plugins: { autopilot: true } }, ...options })
+  const cluster = await testCluster({
+    discovery: true,
+    config: { plugins: { autopilot: { ephemeral: true } } },
+    ...options,
+  })
   t.after(() => cluster.close())
   return cluster
 }
@@ -72,7 +76,9 @@ test('an instance that starts during the last backup restores it, and does not j
 })
 
 test('a node that is removed before it has learned of its admission joins later', async (t) => {
-  const cluster = await clusterFor(t, { config: { plugins: { autopilot: { removeAfterMs: 3000 } } } })
+  const cluster = await clusterFor(t, {
+    config: { plugins: { autopilot: { ephemeral: true, removeAfterMs: 3000 } } },
+  })
   const leader = await cluster.leader()
   await leader.db.put('kept', 1)
   const isMember = async (): Promise<boolean> => (await leader.db.status()).members.length === 4
@@ -91,7 +97,7 @@ test('a node that is removed before it has learned of its admission joins later'
 test('a learner whose disk stalls for longer than removeAfterMs serves again afterwards', async (t) => {
   const cluster = await clusterFor(t, {
     nodes: 4,
-    config: { plugins: { autopilot: { promoteAfterMs: 0, removeAfterMs: 3000 } } },
+    config: { plugins: { autopilot: { ephemeral: true, promoteAfterMs: 0, removeAfterMs: 3000 } } },
   })
   const leader = await cluster.leader()
   const learners = async (): Promise<string[]> =>
@@ -126,7 +132,7 @@ test('a member that an operator has demoted restarts with its disk, and gets no 
 test('a node that was paused together with its leader rejoins, although that leader still lists it', async (t) => {
   const cluster = await clusterFor(t, {
     nodes: 5,
-    config: { plugins: { autopilot: { promoteAfterMs: 0, removeAfterMs: 3000 } } },
+    config: { plugins: { autopilot: { ephemeral: true, promoteAfterMs: 0, removeAfterMs: 3000 } } },
   })
   const leader = await cluster.leader()
   await leader.db.put('kept', 1)
@@ -146,7 +152,10 @@ test('a node that was paused together with its leader rejoins, although that lea
 })
 
 test('a leader that was paused and cut off rejoins, although it has read old acknowledgements since', async (t) => {
-  const config = { raft: { electionTimeoutMs: 2000 }, plugins: { autopilot: { removeAfterMs: 5000 } } }
+  const config = {
+    raft: { electionTimeoutMs: 2000 },
+    plugins: { autopilot: { ephemeral: true, removeAfterMs: 5000 } },
+  }
   const cluster = await clusterFor(t, { nodes: 4, config })
   const { db, name } = await cluster.leader()
   const other = cluster.nodes.find((node) => node.name !== name)!.db

@@ -5,7 +5,11 @@ import { testCluster } from '../../../../runtime/testing/index.ts'
 
 /** `n4` is a member, and has not answered any question yet. */
 async function withSilentJoiner(t: TestContext) {
-  const cluster = await testCluster({ nodes: 3, discovery: true, config: { plugins: { autopilot: true } } })
+  const cluster = await testCluster({
+    nodes: 3,
+    discovery: true,
+    config: { plugins: { autopilot: { ephemeral: true } } },
+  })
   t.after(() => cluster.close())
   const { db } = await cluster.leader()
   const guard = { key: 'owner', createRevision: (await db.put('owner', 1)).revision }

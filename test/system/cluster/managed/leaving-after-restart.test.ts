@@ -5,7 +5,11 @@ import { test } from 'node:test'
 import { testCluster } from '../../../../runtime/testing/index.ts'
 
 test('a voter that closes right after its start waits for an election, and hands its vote over', async (t) => {
-  const cluster = await testCluster({ nodes: 2, discovery: true, config: { plugins: { autopilot: true } } })
+  const cluster = await testCluster({
+    nodes: 2,
+    discovery: true,
+    config: { plugins: { autopilot: { ephemeral: true } } },
+  })
   t.after(() => cluster.close())
   await cluster.node('n1').db.put('kept', 1)
   for (const name of ['n1', 'n2']) cluster.crash(name)

@@ -8,7 +8,8 @@ import { type TestCluster, testCluster } from '../../../../runtime/testing/index
 import { rolesOf } from '../../../support/local-cluster.ts'
 
 /** `errors` has the messages that the nodes log at the level `error`. */
-async function managed(t: TestContext, nodes: number, autopilot: true | object = true) {
+async function managed(t: TestContext, nodes: number, timing: object = {}) {
+  const autopilot = { ephemeral: true, ...timing }
   const errors: string[] = []
   const write = (line: string): void => void errors.push((JSON.parse(line) as { msg: string }).msg)
   const log = { logger: pino({ level: 'error' }, { write }) }
@@ -174,7 +175,11 @@ suite('close', () => {
   })
 
   test('a node that has not joined closes at once', async (t) => {
-    const cluster = await testCluster({ nodes: 0, discovery: true, config: { plugins: { autopilot: true } } })
+    const cluster = await testCluster({
+      nodes: 0,
+      discovery: true,
+      config: { plugins: { autopilot: { ephemeral: true } } },
+    })
     t.after(() => cluster.close())
     await cluster.start('n1')
     const { kept, tookMs } = await stop(cluster, 'n1')
@@ -219,7 +224,7 @@ suite('cluster.leave', () => {
         operations: { drain: { summary: 'leaves', access: 'store', effect: 'write', run } },
         setup() {},
       })
-      const config = { use: [drain], plugins: { autopilot: true, auth, drain: true } }
+      const config = { use: [drain], plugins: { autopilot: { ephemeral: true }, auth, drain: true } }
       const cluster = await testCluster({ nodes: 3, discovery: true, config })
       t.after(() => cluster.close())
       await ready(cluster)

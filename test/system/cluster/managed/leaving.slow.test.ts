@@ -14,7 +14,7 @@ import { commands, startNode } from '../../../support/cli/command.ts'
 import { SECRET, localCluster, rolesOf, makeLeader } from '../../../support/local-cluster.ts'
 import { until } from '../../../support/until.ts'
 
-const plugins = { autopilot: true, http: { port: 0 } }
+const plugins = { autopilot: { ephemeral: true }, http: { port: 0 } }
 const readyz = async (db: Concord): Promise<number> => (await fetch(`${db.plugin('http').url}/readyz`)).status
 
 test('/readyz fails while a new cluster awaits its backup', async (t) => {
@@ -73,7 +73,7 @@ test('`concord member leave` hands the vote over, and /readyz then fails', async
 })
 
 test('close resolves when the node fails during its handover', async (t) => {
-  const cluster = await localCluster(t, ['a', 'b'], { plugins: { autopilot: true } })
+  const cluster = await localCluster(t, ['a', 'b'], { plugins: { autopilot: { ephemeral: true } } })
   const [a, b] = (await cluster.startAll()) as [OpenNode, OpenNode]
   const failed = { reason: 'failed', error: new Error('lost') } as const
   // Without a quorum the handover cannot end by itself.
@@ -86,12 +86,12 @@ test('close resolves when the node fails during its handover', async (t) => {
 })
 
 test('`concord start` hands its vote over on SIGTERM', async (t) => {
-  const cluster = await localCluster(t, ['a', 'b'], { plugins: { autopilot: true } })
+  const cluster = await localCluster(t, ['a', 'b'], { plugins: { autopilot: { ephemeral: true } } })
   const { members, dir } = cluster
   const config = {
     node: { id: 'a' },
     cluster: { name: 'test', secret: SECRET, members, listen: members['a'] },
-    plugins: { autopilot: true },
+    plugins: { autopilot: { ephemeral: true } },
   }
   await writeFile(join(dir, 'concord.config.json'), JSON.stringify(config))
   const b = await cluster.start('b')

@@ -14,14 +14,14 @@ const slow = definePlugin({
 })
 
 test('a node that joins under the autopilot is ready only once it has applied the log', async (t) => {
-  const cluster = await localCluster(t, ['a'], { plugins: { autopilot: true } })
+  const cluster = await localCluster(t, ['a'], { plugins: { autopilot: { ephemeral: true } } })
   const a = await cluster.start('a')
   await a.ready()
   const value = 'x'.repeat(32 * 1024)
   for (let n = 0; n < 200; n++) await a.put('key', value)
   const { revision } = await a.status()
   const { b: address } = await addresses(['b'])
-  const plugins = { autopilot: true, slow: true }
+  const plugins = { autopilot: { ephemeral: true }, slow: true }
   const b = await cluster.start('b', {
     cluster: { listen: address, advertise: address },
     use: [slow],

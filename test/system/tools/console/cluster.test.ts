@@ -171,7 +171,7 @@ test('the frame and the Cluster view', MANY_SUBTESTS, async (suite) => {
   await suite.test('shows the zones, and the step by which the autopilot has replaced a voter', async (t) => {
     const cluster = await localCluster(t, ['n1', 'n2', 'n3'], STEADY_LEADER)
     const [spare] = await freePorts(1)
-    const plugins = { autopilot: true, console: true, http: { port: 0 } }
+    const plugins = { autopilot: { ephemeral: true }, console: true, http: { port: 0 } }
     const start = (id: string, zone: string, more = {}) =>
       cluster.start(id, { node: { id, zone }, plugins, cluster: more })
     const stores = await Promise.all(['a', 'b', 'c'].map((zone, at) => start(`n${at + 1}`, zone)))

@@ -70,7 +70,7 @@ withOwnNodes('member promote', 'makes a voter', async (project) => {
 })
 
 withOwnNodes('member leave', 'lets the other member serve alone', async (project) => {
-  const { a, b } = await twoMembers(project, { plugins: { autopilot: true } })
+  const { a, b } = await twoMembers(project, { plugins: { autopilot: { ephemeral: true } } })
   await project.run()
   assert.deepEqual(await rolesOf(b), { voters: ['b'], learners: ['a'] })
   await a.close()
