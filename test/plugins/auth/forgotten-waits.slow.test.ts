@@ -118,7 +118,7 @@ test('a member that restarts without a majority runs the operations that need no
   const effects: string[] = []
   const cluster = await testCluster({
     discovery: true,
-    config: { use: [probe(effects)], plugins: { probe: true, autopilot: true } as object },
+    config: { use: [probe(effects)], plugins: { probe: true, autopilot: { ephemeral: true } } as object },
   })
   t.after(() => cluster.close())
   await Promise.all(cluster.nodes.map(({ db }) => db.ready({ timeoutMs: 60_000 })))

@@ -186,7 +186,7 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
   },
   'cluster.leave': {
     ...MEMBERSHIP,
-    plugins: { autopilot: true },
+    plugins: { autopilot: { ephemeral: true } },
     prepare: () => [],
     check: async (_, db, __, { own }) => (await roleOf(db, own)) !== 'voter',
   },
