@@ -1,5 +1,6 @@
 /** The interface of the config modules, for the rest of Concord and for its users. */
 export { DRIFT_MS } from './validate/checks.ts'
+export { checkMayStart, textOfRefusal } from './validate/findings.ts'
 export { defineConfig, type Config, type ConfigSection, type ConfigWith } from './config.ts'
 export { CLI_VARIABLES, type Environment } from './load/environment.ts'
 export { explain, optionPaths, printable, type Explanation } from './explain.ts'

@@ -56,12 +56,16 @@ async function nameInDirectory(dir: string): Promise<string | undefined> {
   }
 }
 
-/** With the port at which the others look for this node. `[::]` accepts both IP versions, but not every machine has it. */
+/** With the port at which the others look for this node. */
 function allInterfaces({ discovery, advertise }: NonNullable<CoreConfig['cluster']>): string {
   const addresses = [...(discovery?.dns ?? []), advertise ?? DEFAULT_LISTEN, DEFAULT_LISTEN]
   const { port } = addresses.map(parseAddress).find((address) => address !== undefined && address.port > 0)!
-  return `${routableHosts().some((host) => host.includes(':')) ? '[::]' : '0.0.0.0'}:${port}`
+  return allInterfacesAt(port)
 }
+
+/** `[::]` accepts both IP versions, but not every machine has it. */
+export const allInterfacesAt = (port: number): string =>
+  `${routableHosts().some((host) => host.includes(':')) ? '[::]' : '0.0.0.0'}:${port}`
 
 /** The IP addresses of this machine, except those for loopback and those that are valid only on one link. */
 export function routableHosts(): string[] {

@@ -1,7 +1,16 @@
 /** The first step of `open`, which takes its argument before the code of a node is loaded. */
 import { ConcordError } from '../../core/errors.ts'
 import type { BuiltinPlugins } from '../../engine/plugin.ts'
-import { type Config, type ResolvedConfig, loadConfig, resolveConfig } from '../config/index.ts'
+import {
+  type Config,
+  type ResolvedConfig,
+  checkMayStart,
+  loadConfig,
+  resolveConfig,
+} from '../config/index.ts'
+import { unreadVariables } from '../config/load/vital-variables.ts'
+import { unnamedDirectory } from '../config/validate/checks.ts'
+import type { Refusal } from '../config/validate/findings.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { checkTimers } from './fake-timers.ts'
 
@@ -16,9 +25,22 @@ export async function configToOpen(
 ): Promise<ResolvedConfig> {
   if (config?.env !== undefined) throw envOfNoMode()
   const resolved = config === undefined ? await loadConfig(context) : await resolveConfig(config, context)
+  // Checked here as well as in the node, because with `shared` this process may run the node only much later.
+  const ofObject = config === undefined ? [] : refusalsOfObject(resolved)
+  checkMayStart({ file: resolved.file, refusals: [...resolved.refusals, ...ofObject] })
   const { storage, cluster, thread } = resolved
   await checkTimers(systemPorts.clock, storage !== 'memory' || cluster !== undefined || thread)
   return resolved
+}
+
+/** An object takes no options from the environment. But the environment can show that the object lacks one. */
+function refusalsOfObject(config: ResolvedConfig): Refusal[] {
+  const advice = (path: string): string =>
+    `is set, but open({ … }) reads no variables. Set ${path} in that object, or unset the variable`
+  return [
+    ...unreadVariables(process.env, config, advice),
+    ...unnamedDirectory(config, config.sources, process.env['NODE_ENV']),
+  ]
 }
 
 /** The environment is ignored for a config that is passed to `open`, so no section of `env` could ever apply. */

@@ -168,10 +168,9 @@ export function hostPortsOf(
       running()
       return present(late.changeLog)
     },
-    lockDirectory: (dir, pluginLog) =>
+    lockDirectory: (dir) =>
       lockPluginDirectory(dir, {
         storage: present(late.storage),
-        log: pluginLog,
         isRunning: late.node !== undefined,
         isSimulated: description.isSimulated === true,
       }),

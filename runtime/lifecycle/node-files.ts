@@ -2,13 +2,11 @@
 import { assert } from '../../core/base/assert.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { type ResolvedConfig, filesIn } from '../config/index.ts'
-import { buildOutputWarning } from '../storage/file/build-output.ts'
 import { modeWarning } from '../storage/file/directory.ts'
 import { type StorageHost, openFileStorage } from '../storage/file/storage.ts'
 import type { SystemPorts } from '../system/system-ports.ts'
 import type { NodeStorage } from './node-storage.ts'
 
-export { buildOutputWarning }
 export { PLUGIN_LOCK } from '../storage/file/layout.ts'
 export { lockDirectory } from '../storage/file/lock/lock.ts'
 
@@ -37,7 +35,6 @@ export async function filesOf(
   })
   return {
     warning: host === undefined ? await modeWarning(opened.dir) : undefined,
-    unsafe: host === undefined ? await buildOutputWarning('storage.dir', opened.dir) : undefined,
     dir: opened.dir,
     verify: opened.verify,
     watch: (others, onRepair) => opened.watch(others, onRepair),

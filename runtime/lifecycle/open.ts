@@ -9,7 +9,7 @@
  */
 import { type StartAct, checkAct } from './accept-loss.ts'
 import { idOf } from '../../engine/helpers/address.ts'
-import { type ResolvedConfig, filesIn, postgresIn } from '../config/index.ts'
+import { type ResolvedConfig, checkMayStart, filesIn, postgresIn } from '../config/index.ts'
 import { withPackages } from '../config/packages/unmet.ts'
 import {
   type Endpoint,
@@ -86,6 +86,7 @@ export async function openResolved(
   act: StartAct = {},
 ): Promise<OpenNode> {
   checkAct(act)
+  checkMayStart(config)
   const builder = new NodeBuilder(config, { ...SYSTEM, ...system }, act)
   try {
     return await outside(() => builder.open())
@@ -162,7 +163,6 @@ class NodeBuilder {
     const storage = await this.#system.openStorage(config, this.#system)
     late.storage = storage
     if (storage.warning !== undefined) logger.warn(storage.warning)
-    if (storage.unsafe !== undefined) logger.warn(storage.unsafe)
     checkClusterName(storage.identity, config)
     const autopilot = this.#createAutopilot(storage)
     late.firstState = autopilot.firstState

@@ -3,13 +3,13 @@ import fs from 'node:fs'
 import { sep } from 'node:path'
 import { makeDurableDirectory } from '../../engine/helpers/durable-files.ts'
 import { ConcordError } from '../../core/errors.ts'
-import type { LockedDirectory, Log } from '../../engine/plugin-host/context-types.ts'
+import type { LockedDirectory } from '../../engine/plugin-host/context-types.ts'
+import { problemOfBuildOutput } from '../config/validate/build-output.ts'
 import type { SystemLock } from '../storage/file/lock/lock.ts'
 import type { NodeStorage } from './node-storage.ts'
 
 export interface DirectoryOwner {
   readonly storage: NodeStorage
-  readonly log: Log
   readonly isRunning: boolean
   /** A simulated process that is killed cannot release a real lock. */
   readonly isSimulated: boolean
@@ -17,7 +17,9 @@ export interface DirectoryOwner {
 
 /** See `Context.lockDirectory`. */
 export async function lockPluginDirectory(dir: string, owner: DirectoryOwner): Promise<LockedDirectory> {
-  const { storage, log, isRunning } = owner
+  const { storage, isRunning } = owner
+  const problem = isRunning || owner.isSimulated ? undefined : problemOfBuildOutput(dir)
+  if (problem !== undefined) throw new ConcordError('CONFIG_INVALID', `the directory ${problem}`)
   // The directory may lie in a data directory that has been deleted or replaced.
   await storage.verify?.()
   await makeDurableDirectory(dir, fs)
@@ -26,12 +28,10 @@ export async function lockPluginDirectory(dir: string, owner: DirectoryOwner): P
     const { dev, ino } = await fs.promises.stat(path, { bigint: true })
     return { path, id: `${dev}:${ino}`, isHeld: async () => true, release: async () => {} }
   }
-  const { PLUGIN_LOCK, buildOutputWarning, lockDirectory } = await import('./node-files.ts')
+  const { PLUGIN_LOCK, lockDirectory } = await import('./node-files.ts')
   // The kernel's lock is taken by synchronous calls, which must not be the first to meet a disk that hangs.
   await fs.promises.access(path, fs.constants.W_OK)
   const isInData = storage.dir !== undefined && `${path}${sep}`.startsWith(`${storage.dir}${sep}`)
-  const warning = isInData || isRunning ? undefined : await buildOutputWarning('the directory', path)
-  if (warning !== undefined) log.warn(warning)
   return lockedDirectory(
     path,
     await lockDirectory(path, PLUGIN_LOCK, { mayBlock: !isRunning, isCovered: isInData }),

@@ -12,7 +12,7 @@
  */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { type ResolvedConfig, explain, optionPaths, printable } from '../../config/index.ts'
+import { type ResolvedConfig, checkMayStart, explain, optionPaths, printable } from '../../config/index.ts'
 import { warningsOfUsualModes } from '../../config/validate/modes.ts'
 import { lacksOnlyVariables } from '../../config/validate/problems.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -38,7 +38,11 @@ export async function validate(cli: Cli): Promise<void> {
   const check = async (mode: string | undefined): Promise<ResolvedConfig | undefined> => {
     let loaded: ResolvedConfig | undefined
     try {
-      loaded = await loadConfig(cli, { mode, nameFromDir: cli.data })
+      const config = await loadConfig(cli, { mode, nameFromDir: cli.data })
+      // The variables of this process are meant for the active mode.
+      const refusals = config.refusals.filter(({ isOfVariable }) => mode === cli.mode || !isOfVariable)
+      checkMayStart({ file: config.file, refusals })
+      loaded = config
       return await checkFiles(loaded)
     } catch (error) {
       if (!ConcordError.is(error)) throw error

@@ -13,7 +13,7 @@ import { readSync } from 'node:fs'
 import { CONTROL } from '../../../engine/calls/internal.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { openResolved } from '../../lifecycle/open.ts'
-import { type ResolvedConfig, withOperatorLog } from '../../config/index.ts'
+import { type ResolvedConfig, textOfRefusal, withOperatorLog } from '../../config/index.ts'
 import { configOf } from '../../dev/config.ts'
 import { type DevNode, type Facts, type FromNode, PAUSE_FD, type ToNode } from '../../dev/messages.ts'
 import { openTcp, type OpenTransport } from '../../lifecycle/node-peers.ts'
@@ -60,8 +60,10 @@ async function run(node: DevNode): Promise<void> {
   try {
     // The node's config is derived from the user's config. If it leaves the web console off, `consoleOff` says why.
     const { consoleOff, ...resolved } = await configOf(node, process.env, builtins)
+    // A trial cluster has its own data and listens on loopback, so what would stop a real node is only a warning.
+    const warnings = [...resolved.warnings, ...resolved.refusals.map(textOfRefusal)]
     // Log at the level `info`, unless the user has chosen a level.
-    const config = withOperatorLog(resolved)
+    const config = withOperatorLog({ ...resolved, warnings, refusals: [] })
     const db = await openResolved(config, { openTransport: through(node) })
     opening.resolve(db)
     const url = consoleOff === undefined ? db.plugin('console')?.url : undefined

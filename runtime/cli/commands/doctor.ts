@@ -19,7 +19,7 @@ import { checkCertificateDates } from '../../../engine/helpers/certificate-dates
 import { escapeLine } from '../../../engine/helpers/control-characters.ts'
 import { isDirectory } from '../../../engine/helpers/make-directory.ts'
 import { volumeSpace } from '../../../engine/helpers/volume-space.ts'
-import { type ResolvedConfig, filesIn, postgresIn } from '../../config/index.ts'
+import { type ResolvedConfig, filesIn, postgresIn, textOfRefusal } from '../../config/index.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { LOST_MAJORITY } from '../../../engine/node/waiters.ts'
 import { NO_FILE } from '../../config/resolve.ts'
@@ -172,14 +172,17 @@ const okOr = (isOk: boolean, otherwise: 'warning' | 'failed'): Check['result'] =
 
 // ------------------------------------------------------------------------------------------ the config
 
-async function checkConfig(cli: Cli, { file, warnings: all }: ResolvedConfig): Promise<Check> {
-  // If the running node has read no config file, it may have got its options from `open`. Do not warn about the missing
-  // file then.
+async function checkConfig(cli: Cli, { file, warnings: all, refusals }: ResolvedConfig): Promise<Check> {
+  const next = `${COMMAND} config validate${cli.targetFlags}`
+  // If the running node has read no config file, it may have got its options from `open`. Then do not warn about the
+  // missing file, and do not fail for the defaults, with which that node does not run.
   const needsNoFile = file === undefined && (await runsWithoutConfigFile(cli))
-  const warnings = needsNoFile ? all.filter((text) => !text.startsWith(NO_FILE)) : all
+  const findings = [...refusals.map(textOfRefusal), ...all]
+  if (refusals.length > 0 && !needsNoFile)
+    return checkResult('config', 'failed', findings.join('; '), 'a config with which a node starts', next)
+  const warnings = needsNoFile ? findings.filter((text) => !text.startsWith(NO_FILE)) : findings
   const none = needsNoFile ? 'none, and the running node has read none' : 'none, and defaults'
   const finding = warnings.length === 0 ? (file ?? none) : warnings.join('; ')
-  const next = `${COMMAND} config validate${cli.targetFlags}`
   return checkResult('config', okOr(warnings.length === 0, 'warning'), finding, 'no warnings', next)
 }
 

@@ -136,6 +136,12 @@ export function valueAt(tree: unknown, keys: readonly string[]): unknown {
   return at
 }
 
+/** All strings in a value, at any depth of its lists and plain objects. */
+export function stringsIn(value: unknown): string[] {
+  if (typeof value === 'string') return [value]
+  return Array.isArray(value) || isPlainObject(value) ? Object.values(value).flatMap(stringsIn) : []
+}
+
 /** Builds an object that holds one value at a path. For example, `treeOf(['a', 'b'], 1)` is `{ a: { b: 1 } }`. */
 export function treeOf(keys: readonly string[], value: unknown): Tree {
   return keys.reduceRight<unknown>((inner, key) => ({ [key]: inner }), value) as Tree

@@ -2,7 +2,7 @@
  * Finds the mistakes in a config that a schema does not catch. Most of them involve several options. For example,
  * `raft.leaseMs: 100` and `raft.heartbeatMs: 80` are each valid, but a lease must last at least two heartbeats.
  *
- * A `Problem` makes the config invalid. A warning is a plain string, and the config is still accepted.
+ * A `Problem` makes the config invalid. A `Finding` leaves it valid, but may keep a node from starting.
  *
  * The checks share the parameter `sources`. It maps the path of each option that the user has set to where it was set:
  * in the config itself, in a section such as `env.production`, or by an environment variable. An option without an
@@ -11,10 +11,15 @@
 import { isLoopback, parseAddress } from '../../../engine/helpers/address.ts'
 import type { CoreConfig } from '../types.ts'
 import { isThenable } from '../../../core/base/guards.ts'
-import { type Layer, type Tree, isPlainObject, sourceOf, valueAt } from '../load/layers.ts'
+import { type Layer, type Tree, isPlainObject, sourceOf, stringsIn, valueAt } from '../load/layers.ts'
+import type { Place } from '../marks.ts'
 import type { Option } from '../options.ts'
+import { filesIn, type WithStorage } from '../storage.ts'
+import { problemOfBuildOutput } from './build-output.ts'
+import type { Finding, Refusal } from './findings.ts'
+import { isProduction } from './modes.ts'
 import { unreplacedIn } from './odd-paths.ts'
-import { asUnset, describe, placeOf, type Problem } from './problems.ts'
+import { asUnset, describe, placeOf, type Problem, written } from './problems.ts'
 
 /**
  * How far the monotonic clocks of two nodes may drift apart during one lease. A lease is the time in which a leader may
@@ -207,7 +212,7 @@ export function warningsOf(config: CoreConfig, sources: ReadonlyMap<string, Laye
 
 /**
  * Warns if the other members probably cannot reach this node. For example, they connect to `10.0.0.5:4100`, but
- * `cluster.listen` still has its default, which is on loopback. This is not an error, because port forwarding may
+ * `cluster.listen` still has its default, which is on loopback without a secret or TLS. This is not an error, because port forwarding may
  * connect the two addresses. A cluster with a single member gets no warning.
  */
 function unreachable({ node, cluster }: CoreConfig, sources: ReadonlyMap<string, Layer>): string[] {
@@ -232,22 +237,65 @@ function uselessInterval({ storage }: CoreConfig, sources: ReadonlyMap<string, L
   return [`${placeOf('storage.intervalMs', source)} has no effect: storage.fsync is "${storage.fsync}"`]
 }
 
+/** In production, refuses a data directory that nobody has named. The default lies in the folder that a deploy replaces. */
+export function unnamedDirectory(
+  config: WithStorage,
+  sources: ReadonlyMap<string, Layer>,
+  mode: string | undefined,
+): Refusal[] {
+  const dir = filesIn(config)?.dir
+  if (dir === undefined || sources.has('storage.dir') || !isProduction(mode)) return []
+  const message = `expected a directory in production, found none. The default is ${dir}, which a deploy may delete. Set storage.dir to a directory that outlives deploys, and move any data there`
+  return [asUnset({ path: 'storage.dir', message })]
+}
+
+/** Refuses a directory for the data or the backups that the next build would delete. */
+export function directoriesInBuildOutput(
+  config: WithStorage,
+  sources: ReadonlyMap<string, Layer>,
+  plugins: Readonly<Record<string, Tree | false>>,
+): Refusal[] {
+  const directories = {
+    'storage.dir': filesIn(config)?.dir,
+    'plugins.backup.dir': valueAt(plugins, ['backup', 'dir']),
+  }
+  return Object.entries(directories).flatMap(([path, dir]) => {
+    const message = typeof dir === 'string' ? problemOfBuildOutput(dir) : undefined
+    return message === undefined ? [] : [{ path: placeOf(path, sources.get(path)), message }]
+  })
+}
+
 /**
- * Warns about secrets whose whole value is a reference to a variable, such as `${SECRET}`. Concord does not replace
- * such references. So this very text would be the secret, and anyone could guess it.
+ * Refuses a reference to a variable, such as `${SECRET}`, at any of `places`. Concord does not replace such references.
+ * So this very text would be the value: the same in every environment, and known to all who see the config.
  */
-export function unreplacedSecrets(
+export function unreplacedReferences(
   values: Tree,
+  places: readonly Place[],
   options: readonly Option[],
   sources: ReadonlyMap<string, Layer>,
-): string[] {
-  return options.flatMap(({ path, keys, secret, variable }) => {
-    const texts = secret ? [valueAt(values, keys)].flat().filter((part) => typeof part === 'string') : []
-    const value = texts.map(unreplacedIn).find((match) => match?.isWhole)?.reference
-    if (value === undefined) return []
-    const advice = variable === undefined ? '' : `. Leave the option out, and set the variable ${variable}`
-    return [
-      `${placeOf(path, sources.get(path))}: nothing replaces ${value}: that text itself is the secret${advice}`,
-    ]
+): Finding[] {
+  return places.flatMap((keys): Finding[] => {
+    const value = keys.reduce<unknown>((parent, key) => (parent as Tree | undefined)?.[key], values)
+    // A random password may contain `$Ab` or `%Ab%`, but hardly `${Ab}`.
+    const matches = stringsIn(value).flatMap((text) => {
+      const inBraces = /\$\{[A-Za-z_]\w*(?:[-:?+=].*)?\}/.exec(text)?.[0]
+      const match = unreplacedIn(inBraces ?? text)
+      return match?.isWhole ? [match.reference] : []
+    })
+    // `$uperSecretPassword` may be meant as it is written, and a message must not quote it.
+    const reference = matches.find((text) => /^\$[{(]|^[^a-z]+$/.test(text))
+    if (reference === undefined) return []
+    const option = options.findLast((candidate) => candidate.keys.every((key, at) => key === keys[at]))
+    const source = sourceOf(sources, option?.path ?? keys.join('.'))
+    const path = placeOf(written(keys), source)
+    const finding = `nothing replaces ${reference}, so that text itself would be the value`
+    // What was encrypted or signed with such a text must stay readable.
+    if (keys.includes('oldKeys')) return [`${path}: ${finding}`]
+    const advice =
+      option?.variable === undefined || source?.startsWith('CONCORD_')
+        ? 'Write the real value'
+        : `Leave the option out, and set the variable ${option.variable}`
+    return [{ path, message: `${finding}. ${advice}` }]
   })
 }

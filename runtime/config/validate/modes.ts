@@ -1,5 +1,6 @@
-/** Warnings about sections of `env` that were probably meant for a mode in which they do not apply. */
+/** Finds sections of `env` that were probably meant for a mode in which they do not apply. */
 import { closestTo } from '../../../core/base/hints.ts'
+import type { Finding } from './findings.ts'
 
 /** The usual modes, with the other names that people give them. */
 const OTHER_NAMES: Readonly<Record<string, readonly string[]>> = {
@@ -15,6 +16,10 @@ function usualName(name: string): string {
   const plain = name.trim().toLowerCase()
   return Object.keys(OTHER_NAMES).find((usual) => OTHER_NAMES[usual]!.includes(plain)) ?? plain
 }
+
+/** Whether a mode is `production`, or another name for it, such as `prod`. */
+export const isProduction = (mode: string | undefined): boolean =>
+  mode !== undefined && usualName(mode) === 'production'
 
 /**
  * The sections that were probably meant for `mode`. Beside its own section only other spellings count: `production-eu`
@@ -32,22 +37,27 @@ function nearMisses(mode: string, sections: readonly string[]): string[] {
   )
 }
 
-/** For the active mode: sections with a similar name, or no section for a mode whose name is not a usual one. */
-export function warningsOfMode(mode: string | undefined, sections: readonly string[]): string[] {
+/**
+ * Refuses the sections that were probably meant for the active mode. If the mode has a section of its own, the other one
+ * may be deliberate, as `local` is beside `development`. That is only a warning, except in production.
+ */
+export function findingsOfMode(mode: string | undefined, sections: readonly string[]): Finding[] {
   if (mode === undefined || sections.length === 0) return []
   const near = nearMisses(mode, sections)
-  if (sections.includes(mode) || USUAL.includes(mode)) return near.map((section) => ignoredIn(mode, section))
-  const hint = near.length === 0 ? '' : ` Did you mean "${near[0]!}"?`
-  return [`mode "${mode}" has no section in env.${hint}`]
+  const hasOwn = sections.includes(mode)
+  if (near.length === 0) return hasOwn || USUAL.includes(mode) ? [] : [`mode "${mode}" has no section in env`]
+  if (hasOwn && !isProduction(mode))
+    return near.map((section) => `env.${section} ${ignoredIn(mode, section)}`)
+  return near.map((section) => ({ path: `env.${section}`, message: ignoredIn(mode, section) }))
 }
 
-/** For `config validate`, which seldom runs in production: the same for the other usual modes. */
+/** For `config validate`, which seldom runs in production: warns about the near misses of the other usual modes. */
 export const warningsOfUsualModes = (active: string | undefined, sections: readonly string[]): string[] =>
   USUAL.filter((mode) => mode !== active).flatMap((mode) =>
     nearMisses(mode, sections)
       .filter((section) => section !== active)
-      .map((section) => ignoredIn(mode, section)),
+      .map((section) => `env.${section} ${ignoredIn(mode, section)}`),
   )
 
 const ignoredIn = (mode: string, section: string): string =>
-  `env.${section} is ignored in mode "${mode}": a section applies only in the mode of exactly its name. Write env.${mode}, or set NODE_ENV=${section}`
+  `is ignored in mode "${mode}": a section applies only in the mode of exactly its name. Move its options to env.${mode}, or set NODE_ENV=${section}`

@@ -11,6 +11,7 @@
 import { type Layer, type Tree, sourceOf, valueAt } from '../load/layers.ts'
 import { longestPollMs, parsePostgresUrl, postgresIn, type WithStorage } from '../storage.ts'
 import type { CoreConfig } from '../types.ts'
+import type { Finding } from './findings.ts'
 import { isQuoted, unreplacedIn } from './odd-paths.ts'
 import { asUnset, describe, placeOf, type Problem } from './problems.ts'
 
@@ -100,22 +101,31 @@ function problemOfSchema(schema: string): string | undefined {
 }
 
 /**
- * Returns warnings about settings that have no effect with PostgreSQL: the options under `raft`, the options of a data
- * directory, and a `?schema=` in the URL.
+ * Finds the settings that have no effect with PostgreSQL: the options under `raft`, the options of a data directory, and
+ * a schema in the URL.
  */
-export function unusedWithPostgres(config: WithStorage, sources: ReadonlyMap<string, Layer>): string[] {
+export function unusedWithPostgres(config: WithStorage, sources: ReadonlyMap<string, Layer>): Finding[] {
   const postgres = postgresIn(config)
   if (postgres === undefined) return []
-  const warnings = [...sources]
+  const findings: Finding[] = [...sources]
     .filter(([path]) => /^(?:raft\.|storage\.(?!postgres\b))/.test(path))
     .map(([path, layer]) => `${placeOf(path, layer)} has no effect: storage.postgres is set`)
-  // Prisma selects a schema with `?schema=` in the URL, but Concord ignores that parameter. So two environments whose
-  // URLs differ only in it would share one store. Warn, unless the user has chosen a schema or a name for the store.
-  const schemaInUrl = parsePostgresUrl(postgres.url)?.searchParams.get('schema') ?? 'public'
-  const isChosen = sources.has('storage.postgres.schema') || sources.has('storage.postgres.name')
-  if (schemaInUrl !== 'public' && schemaInUrl !== postgres.schema && !isChosen)
-    warnings.push(
-      `the parameter "schema" of storage.postgres.url has no effect: the store is in the schema ${postgres.schema}. Set storage.postgres.schema`,
-    )
-  return warnings
+  // Two environments whose URLs differ only in the schema would share one store. Obeying the URL is no way out, because
+  // an existing store would then seem empty.
+  const schemaInUrl = schemaIn(postgres.url) ?? 'public'
+  if (schemaInUrl !== 'public' && schemaInUrl !== postgres.schema && !sources.has('storage.postgres.schema'))
+    findings.push({
+      path: placeOf('storage.postgres.url', sources.get('storage.postgres.url')),
+      message: `Concord ignores the schema ${describe(schemaInUrl)} in the URL, so URLs that differ only in it share one store. Set storage.postgres.schema: to that name for a new store, or to "${postgres.schema}" to keep an existing one`,
+    })
+  return findings
+}
+
+/** The schema that a URL selects for other programs: `?schema=` for Prisma, `?currentSchema=` for JDBC, or a search path. */
+function schemaIn(url: string): string | undefined {
+  const parameters = parsePostgresUrl(url)?.searchParams
+  if (parameters === undefined) return undefined
+  const inOptions = /search_path=([^\s,]+)/.exec(parameters.get('options') ?? '')?.[1]
+  const named = ['schema', 'currentSchema', 'search_path'].map((name) => parameters.get(name))
+  return named.find(Boolean) ?? inOptions
 }

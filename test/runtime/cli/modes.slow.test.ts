@@ -7,10 +7,9 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { promisify } from 'node:util'
 import { temporary } from '../../support/node.ts'
-import { until } from '../../support/until.ts'
-import { cleanEnvironment, commands, startNode } from '../../support/cli/command.ts'
+import { cleanEnvironment, commands } from '../../support/cli/command.ts'
 
-const IGNORED = /env\.prod is ignored in mode \\?"production/
+const IGNORED = /env\.prod:? is ignored in mode \\?"production/
 const env = { prod: { plugins: { auth: true } } }
 
 async function project(t: TestContext, config: object): Promise<string> {
@@ -20,28 +19,28 @@ async function project(t: TestContext, config: object): Promise<string> {
 }
 
 for (const options of [{}, { thread: true }, { shared: true }]) {
-  test(`open() with ${JSON.stringify(options)} warns about a near miss of the mode`, async (t) => {
+  test(`open() with ${JSON.stringify(options)} refuses a near miss of the mode`, async (t) => {
     const cwd = await project(t, { ...options, storage: { dir: './data', fsync: 'never' }, env })
     const entry = JSON.stringify(new URL('../../../dist/runtime/index.js', import.meta.url))
     await writeFile(join(cwd, 'app.mjs'), `await (await (await import(${entry})).open()).close()`)
-    const { stderr } = await promisify(execFile)(process.execPath, ['app.mjs'], {
+    const opening = promisify(execFile)(process.execPath, ['app.mjs'], {
       cwd,
       env: cleanEnvironment({ NODE_ENV: 'production' }),
     })
-    assert.match(stderr, IGNORED)
+    await assert.rejects(opening, { stderr: IGNORED })
   })
 }
 
-test('concord start warns that `env.prod` is ignored in mode `production`', async (t) => {
-  const node = await startNode(t, await project(t, { env }), ['--env', 'production'])
-  await until('the warning is logged', () => IGNORED.test(node.stderr()))
+test('concord start refuses `env.prod` in mode `production`', async (t) => {
+  const { code, stderr } = await commands(t, await project(t, { env }))(['start', '--env', 'production'])
+  assert.deepEqual([code, IGNORED.test(stderr)], [2, true])
 })
 
-test('config validate warns about a near miss of production in every mode but that of the section', async (t) => {
-  const run = commands(t, await project(t, { env }))
+test('config validate reports a near miss of production in every mode but that of the section', async (t) => {
+  const run = commands(t, await project(t, { storage: { dir: './data' }, env }))
   for (const mode of ['production', 'development', 'prod']) {
     const { code, stderr } = await run(['config', 'validate', '--env', mode])
-    assert.deepEqual([code, IGNORED.test(stderr)], [0, mode !== 'prod'], mode)
+    assert.deepEqual([code, IGNORED.test(stderr)], [mode === 'production' ? 9 : 0, mode !== 'prod'], mode)
   }
 })
 
@@ -62,7 +61,10 @@ test('config validate --env fails for the mistakes of other modes, but not for t
     [{ cluster, snapshot: { keepBytes: 2 ** 34 } }, 9],
   ]
   for (const [at, [production, expected]] of sections.entries()) {
-    await writeFile(join(cwd, `${at}.json`), JSON.stringify({ env: { production } }))
+    await writeFile(
+      join(cwd, `${at}.json`),
+      JSON.stringify({ storage: { dir: './data' }, env: { production } }),
+    )
     const validate = ['config', 'validate', '--config', `${at}.json`]
     const { code, stdout, stderr } = await run([...validate, '--env', 'development', '-o', 'table'])
     assert.equal(code, expected, `${JSON.stringify(production)}: ${stderr}`)

@@ -148,10 +148,10 @@ test('every destructive verb names its store, in its question and under --yes', 
   assert.match(remote.stderr, /^NOT_CONFIRMED: the store at http:\/\/127\.0\.0\.1:4000: /)
 })
 
-test('open() warns if CONCORD_ENV names another mode than its own', async (t) => {
+test('open() is refused if CONCORD_ENV names another mode than its own', async (t) => {
   const cwd = await project(
     t,
-    'export default { thread: !!process.env.THREAD, env: { staging: {}, production: {} } }',
+    'export default { thread: !!process.env.THREAD, storage: { dir: "data" }, env: { staging: {}, production: {} } }',
   )
   const script = `import(${JSON.stringify(ENTRY)}).then(({ open }) => open()).then((db) => db.close())`
   const logOf = async (variables: Record<string, string>) => {
@@ -159,7 +159,9 @@ test('open() warns if CONCORD_ENV names another mode than its own', async (t) =>
     return (await promisify(execFile)(process.execPath, ['-e', script], { cwd, env })).stderr
   }
   for (const THREAD of ['', '1'])
-    assert.match(await logOf({ NODE_ENV: 'production', THREAD }), /CONCORD_ENV .*staging.*production/)
+    await assert.rejects(logOf({ NODE_ENV: 'production', THREAD }), {
+      stderr: /CONCORD_ENV: .*staging.*production/,
+    })
   assert.doesNotMatch(await logOf({ NODE_ENV: 'staging' }), /CONCORD_ENV/)
   const validated = await commands(t, cwd)(['config', 'validate', '--env', 'production'], {
     env: { CONCORD_ENV: 'staging' },

@@ -15,7 +15,7 @@ import {
   resolveConfig,
 } from '../../../runtime/config/index.ts'
 import type { ResolvedConfig } from '../../../runtime/config/index.ts'
-import { failure, type Files, project } from './project.ts'
+import { failure, type Files, project, refusalsOf } from './project.ts'
 
 const TEXT = { type: 'string' }
 const object = (properties: object, more = {}): object => ({ type: 'object', properties, ...more })
@@ -123,19 +123,19 @@ test('in a union, a text is a path only by the branches that it fits', async (t)
   assert.match(message, /plugins\.acme\.to\[1]: found "~\/out"/)
 })
 
-test('a path in a list that exists only in the working directory stays there, with a warning', async (t) => {
+test('a path in a list that exists only in the working directory stays there, and is refused', async (t) => {
   const [cwd, dir] = [project(t, { files: '' }), project(t, {})]
   const path = { ...TEXT, 'x-path': true }
   const before = process.cwd()
   process.chdir(cwd)
-  const { plugins, warnings } = await resolved(
+  const config = await resolved(
     object({ one: path, list: { type: 'array', items: path } }),
     { one: 'files', list: ['files'] },
     dir,
   ).finally(() => process.chdir(before))
-  assert.deepEqual(plugins['acme'], { one: join(dir, 'files'), list: [join(cwd, 'files')] })
-  assert.deepEqual(warnings, [
-    `plugins.acme.list[0]: ${join(dir, 'files')} does not exist, so ${join(cwd, 'files')} is used. Write that path`,
+  assert.deepEqual(config.plugins['acme'], { one: join(dir, 'files'), list: [join(cwd, 'files')] })
+  assert.deepEqual(refusalsOf(config), [
+    `plugins.acme.list[0]: ${join(dir, 'files')} does not exist, but ${join(cwd, 'files')} does, which a start from another directory would miss. Write the absolute path that you mean`,
   ])
 })
 
@@ -177,10 +177,11 @@ async function switchedOn(t: TestContext, files: Files, env: object = {}) {
     'app/concord.config.json': '{ "use": ["./acme.js"] }',
   })
   const variables = { CONCORD_PLUGINS_ACME: 'true', ...env }
-  const { plugins, warnings } = await loadConfig({ cwd, file: 'app/concord.config.json', env: variables })
+  const config = await loadConfig({ cwd, file: 'app/concord.config.json', env: variables })
   return {
-    options: plugins['acme'],
-    warnings,
+    options: config.plugins['acme'],
+    warnings: config.warnings,
+    refusals: refusalsOf(config),
     inCwd: join(cwd, 'journal'),
     inApp: join(cwd, 'app', 'journal'),
   }
@@ -197,19 +198,16 @@ test('a default path is relative to the config, and only a path in a variable is
   assert.deepEqual(options, { dir: inApp, copies: [{ dir: inApp }, { dir: inCwd }] })
 })
 
-test('a default path that exists in the working directory gets a warning with both places', async (t) => {
+test('a default path that exists in the working directory is reported with both places', async (t) => {
   const single = await switchedOn(t, { 'journal/1': '' })
   assert.deepEqual(single.options, { dir: single.inCwd })
   const both = await switchedOn(t, { 'journal/1': '', 'app/journal/1': '' })
   assert.deepEqual(both.options, { dir: both.inApp })
-  for (const { warnings, inApp, inCwd } of [single, both])
-    assert.ok(
-      warnings.some((text) => text.includes(inApp) && text.includes(inCwd)),
-      warnings.join(),
-    )
+  assert.ok([single.inApp, single.inCwd].every((place) => single.refusals.join().includes(place)))
+  assert.ok([both.inApp, both.inCwd].every((place) => both.warnings.join().includes(place)))
 })
 
-test('a variable with a default is refused as a path, unless that folder exists', async (t) => {
+test('a variable with a default is refused as a path, and only stops a node if that folder exists', async (t) => {
   const baseDir = project(t, {})
   const load = (dir: string): Promise<ResolvedConfig> => resolveConfig({ storage: { dir } }, { baseDir })
   for (const dir of [
@@ -227,13 +225,15 @@ test('a variable with a default is refused as a path, unless that folder exists'
   mkdirSync(literal)
   const config = await load('${DIR-volume}')
   assert.equal(filesIn(config)?.dir, literal)
-  assert.match(config.warnings.join(), /^storage\.dir: nothing replaces .* exists under that very name/)
+  assert.match(refusalsOf(config).join(), /^storage\.dir: nothing replaces .* exists under that very name/)
 })
 
 test('a variable with a default is reported as a secret, without the default', async () => {
   const cluster = { name: 'app', members: { n1: '127.0.0.1:4100' }, secret: '${SECRET:-hunter2}' }
-  const { warnings } = await resolveConfig({ cluster })
-  assert.match(warnings.join(), /^cluster\.secret: nothing replaces \$\{SECRET:-\.\.\.\}: that text/)
+  assert.match(
+    refusalsOf(await resolveConfig({ cluster })).join(),
+    /^cluster\.secret: nothing replaces \$\{SECRET:-\.\.\.\}, so that text/,
+  )
   const loading = resolveConfig({ storage: { postgres: { url: '${URL:-postgres://app:hunter2@db/app}' } } })
   assert.match((await failure('CONFIG_INVALID', loading)).message, /nothing replaces \$\{URL:-\.\.\.\} here/)
 })

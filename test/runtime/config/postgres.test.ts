@@ -20,7 +20,7 @@ import { reasonsOf, specifiersOf, unmetPackages } from '../../../runtime/config/
 import { storeKeyOf } from '../../../runtime/config/storage.ts'
 import { connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { failure, lines, project } from './project.ts'
+import { failure, lines, project, refusalsOf } from './project.ts'
 
 const url = 'postgres://app:hunter2@db.invalid/shop?sslmode=require'
 const storage = { postgres: { url } }
@@ -67,8 +67,8 @@ describe('storage.postgres', () => {
     const production = postgresIn(await loadConfig({ cwd, env, mode: 'production' }))
     assert.deepEqual([production?.url, production?.tls], [url, { ca: join(cwd, 'ca.pem'), verify: true }])
     assert.deepEqual(
-      (await loadConfig({ cwd, env })).warnings,
-      Object.keys(env).map((name) => `${name} has no effect: the config has no "storage.postgres"`),
+      (await loadConfig({ cwd, env })).refusals.map(({ path }) => path),
+      Object.keys(env),
     )
   })
 
@@ -90,15 +90,17 @@ describe('storage.postgres', () => {
     ])
   })
 
-  test('a schema in the URL causes a warning, unless the config chooses the store', async () => {
-    const warningsOf = async (schemaInUrl: string, options = {}): Promise<string> => {
-      const postgres = { url: `${url}&schema=${schemaInUrl}`, ...options }
-      return (await resolveConfig({ storage: { postgres } }, { builtins })).warnings.join('\n')
+  test('a schema in the URL is refused, unless the config names a schema', async () => {
+    const refusal = async (parameter: string, options = {}): Promise<string> => {
+      const postgres = { url: `${url}&${parameter}`, ...options }
+      return refusalsOf(await resolveConfig({ storage: { postgres } }, { builtins })).join('\n')
     }
-    assert.match(await warningsOf('staging'), /"schema" of storage.postgres.url has no effect/)
-    assert.equal(await warningsOf('public'), '')
-    assert.equal(await warningsOf('staging', { schema: 'concord' }), '')
-    assert.equal(await warningsOf('staging', { name: 'staging' }), '')
+    for (const parameter of ['schema=staging', 'currentSchema=staging', 'options=-c%20search_path%3Dstaging'])
+      assert.match(await refusal(parameter), /ignores the schema "staging".*Set storage\.postgres\.schema/)
+    assert.equal(await refusal('schema=public'), '')
+    assert.equal(await refusal('schema=staging', { schema: 'concord' }), '')
+    assert.notEqual(await refusal('schema=staging', { name: 'app' }), '')
+    assert.match(await refusal('schema=public', { schema: '${STAGE}' }), /nothing replaces \$\{STAGE\}/)
   })
 
   test('mistakes are named, and no message contains the password', async () => {

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import type { TestContext } from 'node:test'
 import type { ConcordError, ErrorCode } from '../../../core/errors.ts'
+import { type ResolvedConfig, textOfRefusal } from '../../../runtime/config/index.ts'
 import { atEnd } from '../../support/node.ts'
 import { fails } from '../../support/outcome.ts'
 
@@ -28,6 +29,9 @@ export function put(dir: string, files: Files): void {
 /** The ConcordError of this code that the promise rejects with. */
 export const failure = (code: ErrorCode, promise: Promise<unknown>): Promise<ConcordError> =>
   fails(promise, code)
+
+/** The mistakes for which a node with this config would not start. */
+export const refusalsOf = ({ refusals }: ResolvedConfig): string[] => refusals.map(textOfRefusal)
 
 /** The lines about single problems, without the file. */
 export const lines = (error: ConcordError): string[] =>

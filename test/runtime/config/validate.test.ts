@@ -334,9 +334,9 @@ describe('options that have to fit together', () => {
     await resolveConfig({ node, cluster: { name: 'app', members, listen: '0.0.0.0:4100', insecure: true } })
   })
 
-  test('the default of `cluster.listen` warns when other members connect to another address', async () => {
+  test('the default of `cluster.listen` warns without a secret, when other members connect to another address', async () => {
     const warnings = async (cluster: object): Promise<readonly string[]> =>
-      (await resolveConfig({ node, cluster: { name: 'app', secret, ...cluster } })).warnings
+      (await resolveConfig({ node, cluster: { name: 'app', ...cluster } })).warnings
     const at = (host: string, port: number) => ({
       members: { n1: `${host}:${port}`, n2: `${host}:${port + 1}` },
     })
@@ -349,7 +349,7 @@ describe('options that have to fit together', () => {
     assert.deepEqual(await warnings({ members: { n1: '10.0.0.1:4100' } }), [])
   })
 
-  test('a node listens at its own address in `members` only if that is on loopback', async () => {
+  test('a node with a secret listens where the other members connect to it', async () => {
     const listen = async (n1: string, more: object = {}): Promise<string | undefined> => {
       const cluster = { name: 'app', secret, members: { n1, n2: '127.0.0.1:4109' }, ...more }
       return (await resolveConfig({ node, cluster })).cluster?.listen
@@ -357,7 +357,10 @@ describe('options that have to fit together', () => {
     assert.equal(await listen('127.0.0.1:4102'), '127.0.0.1:4102')
     assert.equal(await listen('localhost:4102'), '127.0.0.1:4102')
     assert.equal(await listen('[::1]:4102'), '[::1]:4102')
-    assert.equal(await listen('host:14100'), '127.0.0.1:4100')
+    assert.match((await listen('host:14100'))!, /^(?:0\.0\.0\.0|\[::]):14100$/)
+    assert.match((await listen('host:1', { advertise: 'host:2' }))!, /^(?:0\.0\.0\.0|\[::]):2$/)
+    assert.equal(await listen('host:14100', { secret: undefined, insecure: true }), '127.0.0.1:4100')
+    assert.equal(await listen('host:14100', { listen: '127.0.0.1:4100' }), '127.0.0.1:4100')
     assert.equal(await listen('127.0.0.1:14100', { listen: '0.0.0.0:4100' }), '0.0.0.0:4100')
     assert.equal(await listen('127.0.0.1:14100', { advertise: '127.0.0.1:14100' }), '127.0.0.1:4100')
   })

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { builtins } from '../../../plugins/index.ts'
 import { loadConfig } from '../../../runtime/config/index.ts'
-import { project } from './project.ts'
+import { project, refusalsOf } from './project.ts'
 
 const SECRET = 'a secret of some length'
 const cluster = { name: 'app', members: { n1: '127.0.0.1:4100' } }
@@ -27,7 +27,7 @@ test('variables turn on a section if they give its required options', async (t) 
   assert.equal(config.cluster!.tls!.key, join(config.baseDir, 'key'))
 })
 
-test('variables that would make the config invalid, or the store another one, only cause a warning', async (t) => {
+test('variables that would make the config invalid, or the store another one, have no effect', async (t) => {
   const { CONCORD_BACKUP_S3_ENDPOINT } = S3
   for (const [config, env, reason] of [
     [
@@ -40,8 +40,10 @@ test('variables that would make the config invalid, or the store another one, on
     [{ cluster }, { ...TLS, CONCORD_CLUSTER_SECRET: SECRET }, 'cluster.secret is set'],
     [{}, { CONCORD_CLUSTER_NAME: 'app', ...TLS }, 'the config has no "cluster"'],
   ] as const) {
-    const { warnings } = await load(t, config, env)
-    assert.deepEqual([...new Set(warnings.map((text) => text.split(' has no effect: ')[1]))], [reason])
+    const loaded = await load(t, config, env)
+    const findings = [...loaded.warnings, ...refusalsOf(loaded)]
+    const reasons = findings.map((text) => text.split(' has no effect: ')[1]!.split(', so ')[0])
+    assert.deepEqual([...new Set(reasons)], [reason])
   }
 })
 
