@@ -65,7 +65,7 @@ test('the history and the audit log name the caller, on every way in', async (t)
     authors.push(`token:${id}`)
   }
   const { changes } = await root.history({ key })
-  const entries = await Array.fromAsync(root.audit.query({ key }))
+  const entries = await root.audit.query({ key }).toArray()
   assert.deepEqual(changes.map(({ actor }) => actor).toSorted(), authors.toSorted())
   assert.deepEqual(entries.map(({ user }) => user).toSorted(), authors.toSorted())
 })

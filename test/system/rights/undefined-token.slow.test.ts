@@ -90,7 +90,7 @@ for (const [kind, start] of Object.entries(STORES)) {
     }
     await anonymous.with({ token }).put(key, 2)
     assert.equal(await anonymous.get(key, { token }), 2)
-    const inTransaction = db.txn((tx) => tx.get(key, { token: undefined } as object))
+    const inTransaction = db.txn((tx) => Reflect.apply(tx.get, tx, [key, { token: undefined }]))
     await assert.rejects(inTransaction, { code: 'INVALID_OPTION', message: /db\.with\(\{ token \}\)/ })
   })
 
@@ -100,7 +100,7 @@ for (const [kind, start] of Object.entries(STORES)) {
       await call(db, { token: undefined })
       await call(db.with({ token: undefined }), {})
     }
-    assert.equal(await db.txn((tx) => tx.get(key, { token: undefined } as object)), 1)
+    assert.equal(await db.txn((tx) => Reflect.apply(tx.get, tx, [key, { token: undefined }])), 1)
   })
 }
 
