@@ -20,7 +20,7 @@ import type { NeededPackage } from './needed-package.ts'
 import type { CheckResult, ChecksCall } from './verbs/plugin-checks.ts'
 import type { CommandOption, PluginCommand } from './verbs/plugin-command.ts'
 import type { Slice } from './state/slice.ts'
-import { checkFields, isNonArrayObject, invalid, CORE_VERBS } from './definition-checks.ts'
+import { checkFields, isNonArrayObject, invalid, CORE_FLAGS, CORE_VERBS } from './definition-checks.ts'
 import { type Operation, operation } from './operations/operation.ts'
 import { checkMethods, checkOperations } from './operations/operation-definition.ts'
 import { PERMISSIONS } from './routes/routes.ts'
@@ -186,6 +186,7 @@ function checkRecords(plugin: string, kinds: unknown): void {
     if (typeof prefix !== 'string' || prefix === '')
       throw invalid(plugin, `records[${at}].prefix`, prefix, 'a prefix of keys, such as "jobs/"')
     if (typeof matches !== 'function') throw invalid(plugin, `records[${at}].matches`, matches, 'a function')
+    checkFields(plugin, `records[${at}].`, kind, ['prefix', 'matches'])
   }
 }
 
@@ -319,6 +320,8 @@ function checkCommandOptions(plugin: string, field: string, options: unknown): v
   if (!isNonArrayObject(options)) throw invalid(plugin, field, options, 'an object of options by long name')
   for (const [name, option] of Object.entries(options)) {
     if (!OPTION_NAME.test(name)) throw invalid(plugin, field, name, 'names such as "dry-run"')
+    if (CORE_FLAGS.includes(name))
+      throw invalid(plugin, field, name, `another name, because every verb has the flag --${name}`)
     if (!isNonArrayObject(option)) throw invalid(plugin, `${field}.${name}`, option, '{ type, summary }')
     checkFields(plugin, `${field}.${name}.`, option, ['type', 'summary', 'default', 'short'])
     const { short } = option

@@ -1,7 +1,9 @@
 /**
- * Checks the options of a plugin's scans. Unknown options are only logged. The scan of a slice refuses nothing, because
- * a slice must apply the commands in existing logs as it did before.
+ * Checks the options of a plugin's scans. An ignored option, such as `end`, would make a scan return more keys than its
+ * caller expects, so it is refused. Inside a slice it is only logged, because a slice must apply the commands in existing
+ * logs as it did before, and as the other members do.
  */
+import { checkFields } from '../../../core/base/arguments.ts'
 import { quote } from '../../../core/base/quote.ts'
 import { copyOf, invalidOption } from '../../calls/call-options.ts'
 import type { Log } from '../context-types.ts'
@@ -13,9 +15,18 @@ export type ScanCheck = (options: object | undefined, more?: readonly string[]) 
 const RANGE: ReadonlySet<string> = new Set(['prefix', 'after', 'limit'])
 const MAX_WARNINGS = 16
 
-/** Checks the range of a scan outside a slice, and returns a copy of the options. */
-export function checkRange(options: ScanOptions = {}): ScanOptions {
+/**
+ * Checks the options of a scan outside a slice, and returns a copy.
+ *
+ * @param more the options that this kind of scan has besides its range.
+ */
+export function checkRange(options: ScanOptions = {}, more: readonly string[] = []): ScanOptions {
   const range: ScanOptions = copyOf(options, RANGE)
+  checkFields(range, [...RANGE, ...more], 'options', {
+    code: 'INVALID_OPTION',
+    prefix: 'scan',
+    details: (option) => ({ option }),
+  })
   const { prefix = '', after, limit } = range as Readonly<Record<string, unknown>>
   if (typeof prefix !== 'string') throw invalidOption('prefix', prefix, 'a string')
   if (typeof (after ?? '') !== 'string') throw invalidOption('after', after, 'a key')
@@ -23,7 +34,7 @@ export function checkRange(options: ScanOptions = {}): ScanOptions {
   return range
 }
 
-/** Warns once for each option. */
+/** Checks the scans inside a slice. Warns once for each unknown option. */
 export function scanCheckOf(plugin: string, log: Log): ScanCheck {
   const warned = new Set<string>()
   return (options, more = []) => {

@@ -3,7 +3,6 @@ import { isUnused } from '../../../core/machine/index.ts'
 import type { CallRules } from '../../calls/call-options.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { OwnWrites } from './own-writes.ts'
-import type { ScanCheck } from './scan-options.ts'
 import type { SpaceReads } from './space-reads.ts'
 
 /** What a `PluginState` needs from the host, the part of Concord that loads and runs the plugins. */
@@ -17,7 +16,6 @@ interface StateHost {
    * to finish their work.
    */
   isServing(): boolean
-  readonly checkScan: ScanCheck
 }
 
 /** Shared by the plugin's own `PluginState` and the views that it creates for calls of operations. */

@@ -30,7 +30,7 @@ import { type Call, checkLocalRead } from '../../calls/call-options.ts'
 import { readPointOf } from '../../calls/deferred-check.ts'
 import { toEntry } from '../../calls/results.ts'
 import type { PluginSpace } from '../context-types.ts'
-import { type ScanCheck, checkRange } from './scan-options.ts'
+import { checkRange } from './scan-options.ts'
 import type { ScanOptions } from './slice.ts'
 
 /** The number of keys that an asynchronous scan reads in one step. */
@@ -41,8 +41,7 @@ export class SpaceReads {
   readonly #plugin: string
   readonly #log: () => ReplicatedLog
 
-  /** @param checkScan logs a warning about unknown options of a local scan. */
-  constructor(plugin: string, log: () => ReplicatedLog, checkScan: ScanCheck | undefined) {
+  constructor(plugin: string, log: () => ReplicatedLog) {
     this.#plugin = plugin
     this.#log = log
     this.local = {
@@ -57,11 +56,7 @@ export class SpaceReads {
         const { bytes, heapBytes } = space === undefined ? noUse() : memoryUseOfSpace(space)
         return { usedBytes: bytes, heapUsedBytes: heapBytes, store: this.#running().status().memory }
       },
-      scan: <T>(options?: ScanOptions) => {
-        const range = checkRange(options)
-        checkScan?.(options)
-        return this.#scanNow<T>(range)
-      },
+      scan: <T>(options?: ScanOptions) => this.#scanNow<T>(checkRange(options)),
     }
   }
 

@@ -54,7 +54,7 @@ export class PluginState implements PluginSpace {
 
   /** Creates the state that writes in the plugin's own name. */
   static create(options: Omit<SpaceParts, 'reads' | 'ownWrites'>): PluginState {
-    const reads = new SpaceReads(options.plugin, options.log, options.host?.checkScan)
+    const reads = new SpaceReads(options.plugin, options.log)
     return new PluginState({ ...options, reads, ownWrites: new OwnWrites() })
   }
 
@@ -140,8 +140,7 @@ export class PluginState implements PluginSpace {
   scan<T = unknown>(
     options: ScanOptions & ReadOptions = {},
   ): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
-    checkRange(options)
-    this.#parts.host?.checkScan(options, READ_OPTIONS)
+    checkRange(options, READ_OPTIONS)
     // While the node opens or closes, a plugin's own scan by default reads this node's state without asking a leader.
     // `open` and `close` wait for the functions of plugins, and must work when there is no leader.
     const isLocal = this.#writer.authority === undefined && this.#parts.host?.isServing() === false
