@@ -18,7 +18,6 @@ import { ConcordError } from '../../core/errors.ts'
 import type { HostPorts } from '../../engine/plugin-host/context.ts'
 import { PluginStore } from '../../engine/plugin-host/plugin-store.ts'
 import { pluginIndexes } from '../../engine/plugin-host/state/plugin-indexes.ts'
-import type { ScanCheck } from '../../engine/plugin-host/state/scan-options.ts'
 import { PluginState } from '../../engine/plugin-host/state/space.ts'
 import type { TransientFlags } from '../../engine/plugin-host/state/transient-spaces.ts'
 import { StateOfCluster } from '../../engine/plugin-host/restore/whole-state.ts'
@@ -54,7 +53,6 @@ export interface OpeningNode {
   readonly host: () => {
     readonly hooks: Hooks
     readonly isServing: boolean
-    scanCheckOf(plugin: string): ScanCheck
   }
   /** Limits the memory that the results of reads may take. */
   readonly reads: ReadBudget
@@ -111,7 +109,6 @@ export function hostPortsOf(
       dataDir: description.dataDir,
       isTransient: opening.config.definitions[plugin]?.isTransient,
       isServing: () => opening.host().isServing,
-      checkScan: opening.host().scanCheckOf(plugin),
     }
     const parts = { plugin, log: logOfPlugins, rules: rules(), sliceVersion: sliceVersion(plugin), host }
     const state = PluginState.create(parts)

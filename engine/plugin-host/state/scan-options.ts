@@ -10,7 +10,7 @@ import type { Log } from '../context-types.ts'
 import type { ScanOptions } from './slice.ts'
 
 /** @param more the options that this kind of scan has besides its range. */
-export type ScanCheck = (options: object | undefined, more?: readonly string[]) => void
+type ScanCheck = (options: object | undefined, more?: readonly string[]) => void
 
 const RANGE: ReadonlySet<string> = new Set(['prefix', 'after', 'limit'])
 const MAX_WARNINGS = 16
