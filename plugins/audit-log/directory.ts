@@ -15,11 +15,10 @@ export function directoryOf(config: Pick<AuditConfig, 'dir'>, dataDir: string | 
   )
 }
 
-/** The next process with this `node.id` would find an anchor without its log, and report that as tampering. */
-export const anchorsNeedDirectory = (): ConcordError =>
+export const postgresNeedsDirectory = (): ConcordError =>
   new ConcordError(
     'CONFIG_INVALID',
-    'plugins.audit-log.dir: found none, expected a directory with anchorMs, because a node on PostgreSQL has no data directory',
+    'plugins.audit-log.dir: found none, expected a directory, because a node on PostgreSQL has no data directory for the audit log. Set it to a directory that outlives this process, and that no other process uses',
   )
 
 const directories = new Set<string>()
@@ -34,7 +33,7 @@ const removeAll = (): void => {
 }
 
 /**
- * A temporary directory for the log of a node without a data directory. It is removed when the node is closed, or else
+ * A temporary directory for the log of a node in memory. It is removed when the node is closed, or else
  * when the process exits.
  */
 export function makeTemporary(): string {

@@ -203,17 +203,19 @@ test('a process whose config forgets auth does not bypass the tokens of the stor
   assert.match((await rejection(forgetful.get('a'))).message, /plugins.auth is not on here/)
 })
 
-test('an audit log without a directory is reported as unsafe, and cannot have anchors', async (t) => {
+test('an audit log needs a directory, in which its entries outlive the process', async (t) => {
   const withAudit = (options: object): Config =>
     configOf({ name: 'audit' }, { plugins: { 'audit-log': options } })
-  const temporarily = await opened(t, withAudit({}))
-  assert.match((await temporarily.status()).unsafe.join(), /^plugins.audit-log: dir is not set/)
-  assert.match(
-    (await rejection(open(withAudit({ anchorMs: 1000 })))).message,
-    /expected a directory with anchorMs/,
-  )
-  const lasting = await opened(t, withAudit({ dir: await temporary(t), anchorMs: 1000 }))
-  assert.deepEqual((await lasting.status()).unsafe, [])
+  const { code, message } = await rejection(open(withAudit({})))
+  assert.equal(code, 'CONFIG_INVALID')
+  assert.match(message, /plugins\.audit-log\.dir: found none/)
+  const config = withAudit({ dir: await temporary(t) })
+  const first = await opened(t, config)
+  await first.put('a', 1)
+  await first.close()
+  const second = await opened(t, config)
+  assert.equal((await second.audit.query({ operation: 'put' }).toArray()).length, 1)
+  assert.deepEqual((await second.status()).unsafe, [])
 })
 
 test('HTTP redirects to no leader, probes follow the database, and metrics report no quorum', async (t) => {
