@@ -283,8 +283,7 @@ export interface AuditMethods {
   /**
    * Tells this node to accept its audit log as it is now, although entries are missing.
    *
-   * You need this only if you set the plugin's option `anchorMs`. The node then regularly saves the hash of its newest
-   * log entry in the store. This saved hash is called an anchor.
+   * The node regularly saves the hash of its newest log entry outside of the log. This saved hash is called an anchor.
    *
    * If that entry later disappears from the log, the node reports an error and stops saving anchors. Once you have
    * looked into the loss, call this method. The node then saves anchors again.

@@ -127,8 +127,8 @@ interface Gap {
 
 /** Reference data that is stored outside of the log. */
 export interface VerifyReferences {
-  /** The sequence number and hash of the entry that was the newest at some earlier time. */
-  readonly anchor?: Head | undefined
+  /** The sequence numbers and hashes of entries that were the newest at some earlier time. Undefined items are skipped. */
+  readonly anchors?: readonly (Head | undefined)[] | undefined
   /** The signing keys that the node has used, oldest first: each key's id, and the first entry that it signed. */
   readonly keyUses?: readonly KeyUse[] | undefined
 }
@@ -140,7 +140,7 @@ export interface VerifyReferences {
 class ChainCheck {
   /** The hash function for each key id. The id `undefined` stands for unsigned entries, which use plain SHA-256. */
   readonly #digests: ReadonlyMap<string | undefined, Digest>
-  readonly #anchor: Head | undefined
+  readonly #anchors: readonly Head[]
   readonly #keyUses: readonly KeyUse[]
   readonly #problems: Problem[] = []
   readonly #gaps: Gap[] = []
@@ -163,13 +163,13 @@ class ChainCheck {
     | undefined
   #lastTime: string | null = null
 
-  constructor(keys: readonly string[], { anchor, keyUses = [] }: VerifyReferences) {
+  constructor(keys: readonly string[], { anchors = [], keyUses = [] }: VerifyReferences) {
     const signed = keys.map((key) => new Digest(key))
     this.#digests = new Map([
       [undefined, new Digest()],
       ...signed.map((digest) => [digest.keyId, digest] as const),
     ])
-    this.#anchor = anchor
+    this.#anchors = anchors.filter((anchor) => anchor !== undefined)
     this.#keyUses = keyUses
   }
 
@@ -206,7 +206,7 @@ class ChainCheck {
     else if (digest.of(covered) !== hash) this.#add('altered', seq)
     else this.#checkKey(seq, keyId)
     this.#isSigned ||= keyId !== undefined
-    if (seq === this.#anchor?.seq && hash !== this.#anchor.hash) this.#add('altered', seq)
+    if (this.#anchors.some((anchor) => anchor.seq === seq && anchor.hash !== hash)) this.#add('altered', seq)
     if (seq > this.#head.seq) this.#head = { seq, hash }
     if (line.includes(CLEANUP)) this.#noteRemoved(line)
   }
@@ -225,7 +225,7 @@ class ChainCheck {
       this.#problems.unshift({ kind: 'missing', file: first.file, line: 1, seq: 1, to: first.seq - 1 })
     for (const { from, to, file, line } of this.#gaps)
       this.#problems.push({ kind: 'missing', file, line, seq: from, to })
-    const anchored = this.#anchor?.seq ?? 0
+    const anchored = Math.max(0, ...this.#anchors.map(({ seq }) => seq))
     if (anchored > this.#head.seq) {
       const { seq } = this.#head
       this.#problems.push({

@@ -103,7 +103,8 @@ export async function containsEnd(dir: string, { head, file, bytes }: LogEnd): P
  */
 export async function hasEntry(dir: string, { seq, hash }: Head): Promise<boolean> {
   let oldest: number | undefined
-  for (const file of (await listFiles(dir)).reverse()) {
+  const files = await listFiles(dir)
+  for (const file of files.toReversed()) {
     for await (const lines of linesFromEnd(file.path)) {
       for (const line of lines) {
         const link = linkOf(line)
@@ -115,7 +116,10 @@ export async function hasEntry(dir: string, { seq, hash }: Head): Promise<boolea
       }
     }
   }
-  return oldest !== undefined && oldest > 1
+  if (oldest !== undefined) return oldest > 1
+  // A prune may have started a new file, and removed all listed files before they were read.
+  const hasNewFile = (await listFiles(dir)).at(-1)?.name !== files.at(-1)?.name
+  return hasNewFile && hasEntry(dir, { seq, hash })
 }
 
 /** Yields the matching entries oldest first, as the lines of a JSONL or CSV file, including their line ends. */

@@ -222,12 +222,14 @@ export class LogQueue {
 
   /**
    * Lets the writer finish and stop. If it cannot, logs an error. Entries that are sent later are ignored, and
-   * `written` does not wait for them.
+   * `written` does not wait for them. Resolves with whether all earlier entries are on disk.
    */
-  async close(): Promise<void> {
+  async close(): Promise<boolean> {
+    let isOnDisk = true
     try {
       await this.request({ kind: 'close' })
     } catch {
+      isOnDisk = false
       this.#options.log.error({ bytes: this.bytes }, 'the last entries of the audit log could not be written')
       // A thread that has received `close` and answered every message ends by itself. Stop any other by force.
       if (this.#pending.length > 0 || !this.#isClosed) this.#writer.abandon()
@@ -236,6 +238,7 @@ export class LogQueue {
     this.#options.clock.cancel(this.#timer)
     this.#pending = []
     this.#release()
+    return isOnDisk
   }
 
   #post(message: Message, bytes: number, onAnswer?: PendingMessage['onAnswer']): void {

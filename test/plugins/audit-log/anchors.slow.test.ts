@@ -97,11 +97,10 @@ test('truncation of the open log blocks the next anchor', async (t) => {
 
 test('closing cancels the retry of an anchor read', async () => {
   const ctx = {
-    node: { id: 'n1' },
-    space: { get: () => Promise.reject(new Error('stopped')) },
     signal: AbortSignal.abort(),
     clock: { after: () => assert.fail('a timer that nothing ends') },
   }
-  const unused = (): never => assert.fail('the log is not needed')
-  await new Anchors(ctx as unknown as Context, '', 10, unused, unused).begin()
+  const stopped = (): Promise<never> => Promise.reject(new Error('stopped'))
+  const log = { dir: '', end: stopped, sync: stopped }
+  await new Anchors(ctx as unknown as Context, log, { read: stopped, write: stopped }, 10).begin()
 })

@@ -218,15 +218,15 @@ describe('verify', () => {
     const { head } = await verify(dir, [])
     // An older head, which a restore of the store may bring back, is also in the log.
     const old = linkOf((await readFile(join(dir, SECOND), 'utf8')).split('\n')[0]!) as Link
-    assert.deepEqual(await found(dir, [], { anchor: old }), ['intact'])
+    assert.deepEqual(await found(dir, [], { anchors: [old] }), ['intact'])
     await edit(dir, THIRD, (lines) => lines.slice(0, 1))
     assert.deepEqual(
-      [await found(dir), await found(dir, [], { anchor: head })],
+      [await found(dir), await found(dir, [], { anchors: [head] })],
       [['intact'], ['altered', 'missing 10-11']],
     )
     const other = await threeFiles(t)
     assert.deepEqual(
-      [await found(other), await found(other, [], { anchor: head })],
+      [await found(other), await found(other, [], { anchors: [head] })],
       [['intact'], ['altered', 'altered 11']],
     )
   })
