@@ -99,9 +99,13 @@ for (const kept of ['an anchor', 'the head of a verification']) {
     if (kept === 'an anchor') await db.audit.accept()
     const head = kept === 'an anchor' ? undefined : (await db.audit.verify()).head
     const { file } = await db.audit.stats()
+    const anchorFile = join(dir, 'data', 'audit-anchor.json')
+    const anchor = await until('there is an anchor', () => readFile(anchorFile).catch(() => undefined))
     const syncedBytes = Number((await readFile(join(dir, 'synced'), 'utf8')).split('\n').at(-2))
     await db.close()
+    // Undo what the close has written.
     await truncate(join(log, file!), syncedBytes)
+    await writeFile(anchorFile, anchor)
 
     const { db: again } = await reopened(t, dir)
     assert.deepEqual((await again.audit.verify({ head: head && `${head.seq}:${head.hash}` })).problems, [])
