@@ -60,14 +60,14 @@ export interface AuditEntry {
   readonly within?: string
   /**
    * What the call acted on, if that is not a store key. Examples are a cluster member, the id of a token, or the name
-   * of a role.
+   * of a role. What the application names, such as a rate limit or a channel, is here only with `plainKeys`.
    */
   readonly target?: string
   /** The node on which the call was made. */
   readonly node: string
   /** The store key that the call acted on. Present only with `plainKeys`. */
   readonly key?: string
-  /** The pseudonym of that store key. */
+  /** The pseudonym of that store key, or of a `target` that the application has named. */
   readonly key_hash?: string
   /** The store keys of a call that acted on several. Present only with `plainKeys`. */
   readonly keys?: readonly string[]

@@ -15,6 +15,7 @@
  */
 import { channelOfKey } from '../../engine/helpers/message-keys.ts'
 import type { Clock, TelemetryEvents, Timer } from '../../engine/plugin.ts'
+import { hasKeyAsTarget } from './targets.ts'
 import { nameAsText } from './text.ts'
 import { BatchBuilder, type Extra, type Keys, type Kind, OWN, type Trace, shortened } from './writer/batch.ts'
 import type { LogQueue } from './writer/log-queue.ts'
@@ -59,6 +60,8 @@ export interface RecorderOptions {
   readonly reads: number
   /** Whether each published message is logged. */
   readonly messages: boolean
+  /** Whether keys are logged in plain text. */
+  readonly plainKeys: boolean
   readonly clock: Clock
   /** Counts the lost entries, and knows how many of them the log has not reported yet. */
   readonly losses: Losses
@@ -121,8 +124,11 @@ export class Recorder {
       this.#readShare -= 1
     }
     if (!this.#hasRoom()) return
-    const kind = this.#kindOf(call)
-    const { keys, revision = 0, endedMs } = call
+    const target = nameAsText(call.target)
+    // The writer makes pseudonyms only of keys, so a target that needs one is passed as the entry's key.
+    const isTargetHidden = target !== undefined && !this.#options.plainKeys && hasKeyAsTarget(call.operation)
+    const kind = this.#kindOf(call, isTargetHidden ? undefined : target)
+    const { keys = isTargetHidden ? target : undefined, revision = 0, endedMs } = call
     if (endedMs !== this.#endedMs) {
       this.#endedMs = endedMs
       this.#endedAtMs = this.#wallMsAt(endedMs)
@@ -231,13 +237,12 @@ export class Recorder {
    * Returns the call's `Kind`, which holds the fields that many entries share. Most calls have the same values as the
    * previous call. They then get the same object, which the batch stores only once.
    */
-  #kindOf(call: Finished): Kind {
+  #kindOf(call: Finished, wholeTarget: string | undefined): Kind {
     const { operation, outcome, actor, caller, within, hasTtl, ttl, compressed } = call
     const code = call.isRefused === true ? 'REFUSED' : call.code
     const user = nameAsText(actor)
-    const named = nameAsText(call.target)
     const last = this.#last
-    const target = named === undefined ? undefined : shortened(named)
+    const target = wholeTarget === undefined ? undefined : shortened(wholeTarget)
     if (
       last !== undefined &&
       last.operation === operation &&

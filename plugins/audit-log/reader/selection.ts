@@ -13,6 +13,7 @@ import { ConcordError, dateIn, describe, invalidArgument, quote } from '../../..
 import { type LogFile, dayOf } from '../files.ts'
 import type { AuditEntry, AuditFilter } from '../methods.ts'
 import { PSEUDONYM_KEY, isPseudonym, type Pseudonyms } from '../pseudonyms.ts'
+import { hasKeyAsTarget } from '../targets.ts'
 import { jsonOf } from '../text.ts'
 
 const DAY_MS = 86_400_000
@@ -80,6 +81,7 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
     const { keys = [], key_hashes: hashes = [] } = entry
     if (key === undefined || isNamed(key, keyHashes, [entry.key, ...keys], [entry.key_hash, ...hashes]))
       return true
+    if (entry.target === key && hasKeyAsTarget(entry.operation)) return true
     if (keyHashes.length === 0 && (entry.key_hash !== undefined || hashes.length > 0)) hidden = 'key'
     return false
   }

@@ -28,7 +28,7 @@ for (const options of [{ limits: true }, { reads: 1 }]) {
 }
 
 test('a call that amounts to a reset has an entry, unlike those that limiters make for each request', async (t) => {
-  const { db } = await audited(t, {}, { plugins: { coordination: true } })
+  const { db } = await audited(t, { plainKeys: true }, { plugins: { coordination: true } })
   const ttl = 3600
   for (const cost of [5, 0, -1, -2]) {
     await db.limit(`take ${cost}`, { limit: 5, window: ttl, cost })
