@@ -134,7 +134,7 @@ test('a caller or a target that is not a string is logged as text, and the log s
       }),
   })
   const plugins = { auth: { embedded: 'trusted' }, identify: true } as object
-  const { db } = await audited(t, { failClosed: true }, { plugins, use: [identify] })
+  const { db } = await audited(t, { failClosed: true, plainKeys: true }, { plugins, use: [identify] })
   const auth = db.plugin('auth')
   await auth.createToken({ name: 'app' }, 42n as never)
   await assert.rejects(auth.createToken({ name: 'app' }, { id: 1, save() {} } as never))
