@@ -125,6 +125,7 @@ const ofAuth: OperationNames = {
   'tokens.grant': 'promise',
   'roles.list': 'promise',
   'roles.create': 'promise',
+  'roles.update': 'promise',
   'roles.delete': 'promise',
   'roles.grant': 'promise',
   'roles.revoke': 'promise',

@@ -65,8 +65,17 @@ export interface RoleMethods {
    */
   create(role: Role & GuardedOptions): Promise<Role>
   /**
-   * Deletes a role. The tokens that have the role lose the permissions that it gave them. `deleted` is false if the
-   * role did not exist.
+   * Replaces the grants of a role. The change takes effect at once for all tokens that have the role.
+   *
+   * @throws `INVALID_ARGUMENT` - the role does not exist.
+   * @throws `CHANGE_REFUSED` - the role is one of the predefined roles, which cannot be changed.
+   * @throws `CHANGE_REFUSED` - the change would leave no permanent (non-expiring) token with the permission `admin`.
+   *   Nothing was changed. Pass `force: true` to make the change anyway.
+   */
+  update(input: OfRole & { readonly grants: readonly Grant[] } & Forced & GuardedOptions): Promise<Role>
+  /**
+   * Deletes a role, and takes it from all tokens. They do not get it back if a role with the same name is created.
+   * `deleted` is false if the role did not exist.
    *
    * @throws `CHANGE_REFUSED` - the role is one of the predefined roles, which cannot be deleted.
    * @throws `CHANGE_REFUSED` - the change would leave no permanent (non-expiring) token with the permission `admin`.

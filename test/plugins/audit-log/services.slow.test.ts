@@ -14,6 +14,7 @@ import { audited, entriesOf, inWords, reopened } from './log.ts'
 /** Every change that the service can make to the token `id`. Each can succeed after the ones before it. */
 const changesOf = (auth: AuthService, id: string): (() => Promise<unknown>)[] => [
   () => auth.createRole('cook', []),
+  () => auth.updateRole('cook', []),
   () => auth.grantRole(id, 'cook'),
   () => auth.revokeRole(id, 'cook'),
   () => auth.deleteRole('cook'),
@@ -44,6 +45,7 @@ test('each change of the service of auth has one entry and one event', async (t)
     `tokens.create ${created} zoe`,
     `tokens.grant ${id} -`,
     'roles.create cook -',
+    'roles.update cook -',
     `roles.grant cook ${id} -`,
     `roles.revoke cook ${id} -`,
     'roles.delete cook -',

@@ -48,6 +48,7 @@ test('each kind of removal takes few commands for 100 calls at once', async (t) 
   await times(100, (at) => db.roles.grant({ role: `r${at}`, id: tokens[0]!.id }))
   const kinds = {
     'roles.revoke': (at: number) => db.roles.revoke({ role: 'editor', id: tokens[at]!.id }),
+    'roles.update': (at: number) => db.roles.update({ role: `r${at}`, grants }),
     'roles.delete': (at: number) => db.roles.delete({ role: `r${at}` }),
     'tokens.grant': (at: number) => db.tokens.grant({ id: tokens[at]!.id, grants }),
     'tokens.rotate': (at: number) => db.tokens.rotate({ id: tokens[at]!.id }),
@@ -58,9 +59,9 @@ test('each kind of removal takes few commands for 100 calls at once', async (t) 
     await times<unknown>(100, call)
     const commands = (await db.put('mark', 1)).revision - before.revision - 1
     assert.ok(commands >= 1 && commands <= 3, `${name}: ${commands} commands`)
-    if (name !== 'tokens.rotate') continue
+    if (!name.startsWith('roles.')) continue
     const { roles } = (await db.tokens.list()).find(({ id }) => id === tokens[0]!.id)!
-    assert.equal(roles.length, 100, 'no change of the same token was lost')
+    assert.equal(roles.length, name === 'roles.delete' ? 0 : 100, 'no change of the same token was lost')
   }
   assert.equal((await db.tokens.list()).length, 1)
 })

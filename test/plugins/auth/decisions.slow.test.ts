@@ -73,11 +73,12 @@ async function change(
   if (kind === 2) {
     const grants = anyGrants(chance)
     if (!expected.roles.has(role)) await auth.createRole(role, grants)
-    else return
+    else await auth.updateRole(role, grants)
     expected.roles.set(role, grants)
   } else if (kind === 3) {
     await auth.deleteRole(role)
     expected.roles.delete(role)
+    for (const token of expected.tokens) token.roles = token.roles.filter((name) => name !== role)
   } else {
     const living = expected.tokens.filter(({ endsAt }) => endsAt > now() + MARGIN_MS)
     if (living.length > 0) await changeOne(chance, auth, expected, pick(chance, living), now)

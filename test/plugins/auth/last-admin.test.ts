@@ -36,6 +36,8 @@ test('removing the last token that can create others is 409 on every route, and 
   await auth.grantRole(id, 'boss')
   assert.equal((await call('PUT', `/tokens/${id}/grants`, none)).status, 200)
   await refused('DELETE', '/roles/boss')
+  await refused('PUT', '/roles/boss', none)
+  assert.equal((await call('PUT', '/roles/boss', { grants: BOSS })).status, 200)
   assert.equal((await auth.listRoles()).length, 5)
 
   assert.equal((await call('DELETE', '/roles/boss?force=true')).status, 200)

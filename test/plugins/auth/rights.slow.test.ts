@@ -168,6 +168,11 @@ const ROUTES: Record<
   },
   'GET /api/v1/roles': { needs: { cluster: 'admin' } },
   'POST /api/v1/roles': { needs: { cluster: 'admin' }, body: { name: 'some-role', grants: [] } },
+  'PUT /api/v1/roles/{role}': {
+    needs: { cluster: 'admin' },
+    path: '/api/v1/roles/some-role',
+    body: { grants: [] },
+  },
   'DELETE /api/v1/roles/{role}': { needs: { cluster: 'admin' }, path: '/api/v1/roles/some-role' },
   'GET /api/v1/can-i': { needs: 'token', path: '/api/v1/can-i?permission=read' },
 }

@@ -85,6 +85,7 @@ const ARGUMENTS: Readonly<Record<string, Arguments>> = {
   'tokens.grant': async (db, id) => [{ id: await token(db, id), grants: GRANTS }],
   'roles.list': none,
   'roles.create': (_, name) => [{ name, grants: GRANTS }],
+  'roles.update': async (db, id) => [{ role: await role(db, id), grants: GRANTS }],
   'roles.delete': async (db, id) => [{ role: await role(db, id) }],
   'roles.grant': async (db, id) => [{ role: await role(db, id), id: await token(db, id) }],
   async 'roles.revoke'(db, id) {

@@ -16,6 +16,7 @@ const STANDS_ALONE: Readonly<Record<string, string>> = {
   'tokens.revoke': REMOVES_PERMISSIONS,
   'tokens.rotate': REMOVES_PERMISSIONS,
   'tokens.grant': REMOVES_PERMISSIONS,
+  'roles.update': REMOVES_PERMISSIONS,
   'roles.delete': REMOVES_PERMISSIONS,
   'roles.revoke': REMOVES_PERMISSIONS,
   'cluster.addMember': CHANGES_MEMBERS,

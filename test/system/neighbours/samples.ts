@@ -229,6 +229,7 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
   },
   'roles.list': { check: has('length') },
   'roles.create': { check: has('name') },
+  'roles.update': { check: has('name') },
   'roles.delete': { check: is('deleted') },
   'roles.grant': { prepare: onToken([]), check: tokenHas('roles', 1) },
   'roles.revoke': { prepare: onToken(['viewer']), check: tokenHas('roles', 0) },

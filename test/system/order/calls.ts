@@ -63,6 +63,7 @@ export const CALLS: Readonly<Record<string, RandomCall>> = {
   'tokens.rotate': (_, s) => s.admin.tokens.rotate({ id: s.tokenId() }),
   'tokens.grant': (_, s) => s.admin.tokens.grant({ id: s.tokenId(), grants: s.grants() }),
   'roles.create': (_, s) => s.admin.roles.create({ name: s.name(), grants: s.grants() }),
+  'roles.update': (_, s) => s.admin.roles.update({ role: s.name(), grants: s.grants() }),
   'roles.delete': (_, s) => s.admin.roles.delete({ role: s.name() }),
   'roles.grant': (_, s) => s.admin.roles.grant({ id: s.tokenId(), role: s.role() }),
   'roles.revoke': (_, s) => s.admin.roles.revoke({ id: s.tokenId(), role: s.role() }),

@@ -108,6 +108,7 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   })),
   'roles.list': admin(),
   'roles.create': admin({ name: 'another', grants: [] }),
+  'roles.update': admin({ role: 'spare', grants: [] }),
   'roles.delete': admin({ role: 'spare' }),
   'roles.grant': adminWith(({ spareToken }) => ({ role: 'admin', id: spareToken })),
   'roles.revoke': adminWith(({ spareToken }) => ({ role: 'spare', id: spareToken })),

@@ -69,6 +69,11 @@ asAdmin('role create', 'creates a role that opens keys', async (project, reader)
   assert.equal(await readable(project, reader, 'user/'), COUNT)
 })
 
+asAdmin('role update', 'opens further keys to the tokens of the role', async (project, reader) => {
+  await project.run('readers', 'read:user/', '--yes')
+  assert.equal(await readable(project, reader, 'user/'), COUNT)
+})
+
 asAdmin('role list', 'lists all roles', async (project) => {
   const roles: Printed[] = await project.json()
   assert.deepEqual(
