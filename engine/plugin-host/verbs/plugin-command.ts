@@ -83,7 +83,7 @@ export interface PluginCommand<Service = unknown> {
    * Says who may use the command when access control is on. The default is `admin`.
    * - A permission such as `admin`: users who have that permission for the whole cluster.
    * - `token`: any user with a valid token.
-   * - `store`: anyone, but each read and write through `call.store` is checked.
+   * - `store`: any user with a valid token, and each read and write through `call.store` is checked.
    * - `public`: anyone. The command can check permissions itself with `call.authorize`.
    */
   readonly permission?: RoutePermission | undefined

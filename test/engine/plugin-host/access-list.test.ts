@@ -119,6 +119,13 @@ test('a malformed demand refuses the call, wherever a plugin states it', async (
   }
 })
 
+test("a command with the permission 'store' needs a valid token", async (t) => {
+  const command = { name: 'sample show', summary: 'Show', permission: 'store', run: () => 'secret' } as const
+  const { db, token } = await start(t, {}, [command])
+  assert.equal(await runCommand(db, 'sample show', token), 'secret')
+  await fails(runCommand(db, 'sample show', ''), 'UNAUTHORIZED')
+})
+
 test('an async access function is refused without access control too, even if it rejects', async (t) => {
   const db = await nodeWith(t, { look: declared({ access: () => Promise.reject(new Error('too late')) }) })
   await fails(
