@@ -157,10 +157,10 @@ export class Anchors {
     return anchor === undefined || (await hasEntry(dir, anchor)) ? undefined : anchor
   }
 
-  async #save(log: AnchoredLog, end: LogEnd): Promise<void> {
+  async #save({ sync }: AnchoredLog, end: LogEnd): Promise<void> {
     // Flush the log to disk first. Otherwise a power cut could lose the entry but keep its anchor, which would look
     // like tampering.
-    await log.sync()
+    await sync()
     await this.#place.write(end.head)
     this.#last = end
   }
