@@ -16,6 +16,7 @@
  * The file also has helpers that bound the length of error messages, and `refusedAs`. That function builds the error
  * for a command (a write in the Raft log) that the replicated state machine has refused to apply.
  */
+import { hideCredentials } from './credentials.ts'
 
 /**
  * Whether the operation was applied. `not-applied`: it was not, and never will be. `unknown`: it may have been, or
@@ -318,11 +319,12 @@ export const abridge = (text: string): string =>
   text.length <= QUOTED_LENGTH ? text : `${text.slice(0, QUOTED_LENGTH).toWellFormed()}…`
 
 /**
- * Shortens a message that is longer than `MAX_MESSAGE_LENGTH`. It cuts out the middle, because the start names the
- * subject, and the end says what was expected. This is needed for messages from plugins and libraries, which may
- * contain a caller's text that `quote` has not shortened.
+ * Makes a message fit for a log. It hides credentials, such as the password of a URL, and shortens a message that is
+ * longer than `MAX_MESSAGE_LENGTH`. It cuts out the middle, because the start names the subject, and the end says what
+ * was expected. Messages from plugins and libraries need this, because they may repeat a caller's text without `quote`.
  */
-export function boundMessage(message: string): string {
+export function boundMessage(text: string): string {
+  const message = hideCredentials(text)
   if (message.length <= MAX_MESSAGE_LENGTH) return message
   const endLength = MAX_MESSAGE_LENGTH / 2 - 32
   const gap = `… (${message.length - 2 * endLength} more characters) …`

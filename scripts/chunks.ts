@@ -21,6 +21,7 @@ export const CHUNKS: readonly Chunk[] = [
     'engine/helpers/',
     'engine/private-interfaces/',
     'core/hooks/only-records.ts',
+    'core/credentials.ts',
     'core/errors.ts',
     'core/codec/tagged-json.ts',
   ),

@@ -1,11 +1,10 @@
 /**
  * Removes the secrets from a config that is printed: values that a schema marks `x-secret` and, as a safety net, text
- * under a name that looks like a secret, and passwords in URLs.
+ * under a name that looks like a secret, and credentials in any other text.
  */
+import { HIDDEN, hideCredentials } from '../../core/credentials.ts'
 import { isPlainObject, setOwn, type Tree } from './load/layers.ts'
 import { isWithin, type Place } from './marks.ts'
-
-export const HIDDEN = '[secret]'
 
 const secretName =
   /(?:^|[a-z_-])(?:secret|password|passwd|passphrase|token|credentials?|api_?key|private_?key)s?$/i
@@ -18,7 +17,7 @@ export const looksSecret = (place: Place): boolean =>
 export function redact(value: unknown, secrets: readonly Place[], path: Place = []): unknown {
   if (isWithin(secrets, path)) return value === undefined ? undefined : HIDDEN
   if (typeof value === 'string' && looksSecret(path)) return HIDDEN
-  if (typeof value === 'string') return value.replace(/(:\/\/)[^/@\s]+@/g, `$1${HIDDEN}@`)
+  if (typeof value === 'string') return hideCredentials(value)
   if (typeof value === 'bigint') return `${value}n`
   if (typeof value === 'function') return `[function ${value.name || 'anonymous'}]`
   if (Array.isArray(value)) return value.map((item, at) => redact(item, secrets, [...path, String(at)]))

@@ -2,8 +2,8 @@
  * Creates the log of one node, based on pino. It writes to stderr as JSON or as text, or through a logger of the
  * application. There is no global logger: code that logs gets one as an argument.
  *
- * Secrets in fields are redacted (redacting-logger.ts). Messages are not searched, so put variable data into fields.
- * Messages and texts in fields are cut at 8192 characters.
+ * Secrets in fields are redacted (redacting-logger.ts). In a message, only credentials are hidden, so put variable
+ * data into fields. Messages and texts in fields are cut at 8192 characters.
  */
 import { isatty } from 'node:tty'
 import type { DestinationStream, Level, Logger } from 'pino'

@@ -1,10 +1,11 @@
 /**
- * Keeps secrets out of the log, by making redacted copies of the fields of a line. There are two rules:
+ * Keeps secrets out of the log, by making redacted copies of the fields of a line. There are three rules:
  *
+ * - In every text, `boundMessage` hides credentials, such as the password of a URL.
  * - A field whose name indicates a value of the store, a token or a secret is redacted at any depth.
- * - A "foreign" error, which is any but a `ConcordError`, keeps only its name, message, code, stack and causes. The first
- *   rule is not enough for it: an error of an HTTP client may hold its whole request, under names that nobody can foresee.
- *   The exception is an error for which the application has a serializer. It stays "whole", so only the first rule applies.
+ * - A "foreign" error, which is any but a `ConcordError`, keeps only its name, message, code, stack and causes. The other
+ *   rules are not enough for it: an error of an HTTP client may hold its whole request, under names that nobody can foresee.
+ *   The exception is an error for which the application has a serializer. It stays "whole", so only they apply.
  */
 import { isNativeError } from 'node:util/types'
 import { stdSerializers } from 'pino'

@@ -13,6 +13,7 @@
 import { readFileSync } from 'node:fs'
 import * as nodeModule from 'node:module'
 import { pathToFileURL } from 'node:url'
+import { hideCredentials } from '../../../core/credentials.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { type AnyDefinition, checkDefinition } from '../../../engine/plugin-host/definition.ts'
 import {
@@ -173,9 +174,11 @@ function locate(specifier: string, place: string, from: string): string {
     const advice = isPath(specifier)
       ? realFileAdvice(error) || '.'
       : `. Install it there: ${addCommand(packageManagerOf(from), [specifier])}`
+    // The specifier may be the URL of a repository, with a password that the error of Node.js would repeat.
+    const shown = hideCredentials(specifier)
     throw new ConcordError('PLUGIN_UNKNOWN', `${place}: cannot find "${specifier}" from ${from}${advice}`, {
-      cause: error,
-      details: { specifier, from },
+      cause: shown === specifier ? error : undefined,
+      details: { specifier: shown, from },
     })
   }
 }

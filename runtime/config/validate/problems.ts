@@ -20,6 +20,7 @@ import { inObject, instanceHint, placeElsewhere, rewritten, wordFor } from './hi
 import { isWithin, type Place } from '../marks.ts'
 import { looksSecret } from '../redact.ts'
 import { isConnectionString } from '../storage.ts'
+import { hideCredentials } from '../../../core/credentials.ts'
 import { didYouMean } from '../../../core/base/hints.ts'
 import { quote, withoutCredentials } from '../../../core/base/quote.ts'
 
@@ -58,7 +59,8 @@ export const isUnset = ({ keyword, data, parentSchema, instancePath }: ErrorObje
 const MAX_LISTED = 40
 
 /** Makes one error that lists the problems. `where` is the config file, or a description of the config object. */
-export function invalid(where: string, problems: readonly Problem[]): ConcordError {
+export function invalid(where: string, rawProblems: readonly Problem[]): ConcordError {
+  const problems = rawProblems.map(withHiddenCredentials)
   const lines = problems
     .slice(0, MAX_LISTED)
     .map(({ path, message }) => (path === '' ? message : `${path}: ${message}`))
@@ -68,6 +70,12 @@ export function invalid(where: string, problems: readonly Problem[]): ConcordErr
       ? `${where}: ${lines[0]!}`
       : `${where}: ${problems.length} problems\n${lines.map((line) => `  ${line}`).join('\n')}`
   return new ConcordError('CONFIG_INVALID', message, { details: { where, problems } })
+}
+
+/** An error hides the credentials in its message, but not those in its `details`. */
+function withHiddenCredentials(problem: Problem): Problem {
+  const copy = { ...problem, path: hideCredentials(problem.path), message: hideCredentials(problem.message) }
+  return unsetProblems.has(problem) ? asUnset(copy) : copy
 }
 
 /** Removes duplicate problems, and keeps the order. */
@@ -85,13 +93,15 @@ export function placeOf(path: string, layer: Layer | undefined): string {
   return layer.startsWith('env.') ? (path === '' ? layer : `${layer}.${path}`) : `${layer} (${path})`
 }
 
+const isPem = (text: string): boolean => text.includes('-----BEGIN ')
+
 /** Describes a value briefly, for a message. Does not quote credentials, nor any value if `secret` is true. */
 export function describe(value: unknown, secret = false): string {
   if (typeof value === 'string') {
     if (secret) return `a secret of ${value.length} characters`
     if (isConnectionString(value)) return 'a connection string'
     if (value.includes('sk_concord_')) return 'a token'
-    if (value.includes('-----BEGIN ')) return 'PEM text'
+    if (isPem(value)) return 'PEM text'
     const text = withoutCredentials(value)
     return JSON.stringify(text.length > 60 ? `${text.slice(0, 57)}...` : text)
   }
@@ -110,16 +120,14 @@ const HARMLESS = /^(?:[a-z _-]{0,15}\d?|[\d.:]{1,21}|(?:\.{0,2}|~|[a-z]:)[/\\][^
 
 /** Whether a value in place of a section may be a secret of that section, as in `cluster: process.env.SECRET`. */
 const mayBeSecret = (value: unknown): boolean =>
-  typeof value === 'string' && !HARMLESS.test(value) && !isConnectionString(value)
+  typeof value === 'string' && !HARMLESS.test(value) && !isConnectionString(value) && !isPem(value)
 
 /** Describes a value that stands in place of a section. */
 export const describeSection = (value: unknown): string =>
   mayBeSecret(value) ? `a text of ${(value as string).length} characters` : describe(value)
 
-const isSectionWithSecrets = (schema: Schema): boolean =>
-  [...Object.values(schema.properties ?? {}), ...(schema.anyOf ?? schema.oneOf ?? [])].some(
-    (part) => part['x-secret'] === true || isSectionWithSecrets(part),
-  )
+const isSection = (schema: Schema): boolean =>
+  schema.properties !== undefined || (schema.anyOf ?? schema.oneOf ?? []).some(isSection)
 
 /**
  * Converts the errors of ajv to problems.
@@ -268,7 +276,7 @@ function messageOf(
 }
 
 const foundText = (data: unknown, schema: Schema, secret: boolean): string =>
-  !secret && isSectionWithSecrets(schema) ? describeSection(data) : describe(data, secret)
+  !secret && isSection(schema) ? describeSection(data) : describe(data, secret)
 
 /** Suggests how to write a value of the wrong type, or returns ''. It does not repeat a secret. */
 function correction(data: unknown, schema: Schema, secret: boolean): string {

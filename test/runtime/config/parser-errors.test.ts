@@ -45,6 +45,10 @@ const mistakes: readonly (readonly [extension: string, text: string, expected: R
   ['yaml', `plugins:\n  backup:\n    key:${SECRET}`, /plugins\.backup: .*a text of 24 characters/],
   ['yaml', `plugins: { backup: { s3: "s3://KEY:a/${SECRET}@bucket" } }`, /"s3:\/\/\[secret]@bucket"/],
   ['yaml', `cluster: { tls: -----BEGIN ${SECRET} }`, /found PEM text/],
+  ['yaml', `cluster: { tls: ${SECRET} }`, /cluster\.tls: .*a text of 20 characters/],
+  ['yaml', `node: ${SECRET}`, /node: .*a text of 20 characters/],
+  ['yaml', `use: ["git+https://app:a/${SECRET}@db/a.git"]`, /cannot find "git\+https:\/\/\[secret]@db/],
+  ['yaml', `plugins: { "https://app:${SECRET}@db": true }`, /\[secret]@db/],
   ['yaml', `storage: "redis://app:${SECRET}@db"`, /"redis:\/\/\[secret]@db"/],
   ['yaml', `cluster: { members: ["n1=https://app:${SECRET}@db"] }`, /with a name for each/],
   ['yaml', `plugins: { auth: { embedded: sk_concord_${SECRET} } }`, /a token is not allowed/],
@@ -67,6 +71,26 @@ for (const [extension, text, expected] of mistakes) {
     }
   })
 }
+
+test('a variable with a list of members is refused without its password', async (t) => {
+  const cwd = project(t, { 'concord.config.yaml': 'cluster: { name: shop }' })
+  for (const members of [
+    `https://app:${SECRET}@db:4100?tls=true`,
+    `n1=https://app:${SECRET}@db:4100`,
+    `n1=app:${SECRET}@db:4100`,
+    `n1=app:${SECRET}@db`,
+    `https://app:${SECRET}=a@db:4100`,
+    `https://app:${SECRET},a@db:4100`,
+  ]) {
+    await assert.rejects(
+      loadConfig({ cwd, env: { CONCORD_CLUSTER_MEMBERS: members }, builtins }),
+      (error) => {
+        assertHidden(error)
+        return true
+      },
+    )
+  }
+})
 
 test('a plugin does not show the secret in an endpoint or a header that it refuses', async (t) => {
   const endpoint = `https://app:a/${SECRET}@127.0.0.1`
