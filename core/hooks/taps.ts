@@ -33,7 +33,12 @@ export function wrapAuthorize(tap: Tap): (request: CallRequest) => void {
   const fn = tap.fn as (request: CallRequest) => unknown
   return (request) => {
     try {
-      const { visible: earlier, visiblePrefixes: earlierPrefixes } = request
+      const {
+        visible: earlier,
+        visiblePrefixes: earlierPrefixes,
+        decidedBy: earlierKey,
+        credential,
+      } = request
       const returned = fn(request)
       // The log stores the actor as text, but a plugin without types may set a user's numeric id, or null for none.
       const actor: unknown = request.actor
@@ -42,6 +47,8 @@ export function wrapAuthorize(tap: Tap): (request: CallRequest) => void {
       if (request.visible !== earlier) request.visible = narrowed(tap, earlier, request.visible)
       if (earlierPrefixes !== undefined && request.visiblePrefixes !== earlierPrefixes)
         request.visiblePrefixes = sharedPrefixes(earlierPrefixes, request.visiblePrefixes ?? [''])
+      if (earlierKey !== undefined && request.decidedBy !== earlierKey)
+        keepBothKeys(request, earlierKey, credential === undefined && request.credential !== undefined)
       if (returned === undefined) return
       if (discardPromise(returned)) throw returnedPromise()
       // A tap that returns false probably means to refuse, so the call must not pass.
@@ -50,6 +57,31 @@ export function wrapAuthorize(tap: Tap): (request: CallRequest) => void {
       throw refusal(tap, error)
     }
   }
+}
+
+/** The key in a plugin's space on which an `authorize` tap has based its decision. */
+export type DecidedBy = NonNullable<CallRequest['decidedBy']>
+
+/** The field of a request that holds the keys of all taps, except for the one in `decidedBy`. */
+const OTHER_KEYS = Symbol('otherKeys')
+
+type WithOtherKeys = CallRequest & { [OTHER_KEYS]?: readonly DecidedBy[] }
+
+/** The keys by which a request was decided, besides `decidedBy`. Undefined if there are none. */
+export const otherKeysOf = (request: WithOtherKeys): readonly DecidedBy[] | undefined => request[OTHER_KEYS]
+
+/**
+ * Called when a tap has replaced `decidedBy`. The decision of the earlier tap must still be checked, or a plugin could
+ * let a revoked token write.
+ *
+ * @param hasIdentified whether this tap has identified the caller. Its key then stays in `decidedBy`, which is the only
+ *   key that a change of the cluster takes to the leader.
+ */
+function keepBothKeys(request: WithOtherKeys, earlier: DecidedBy, hasIdentified: boolean): void {
+  const later = request.decidedBy ?? earlier
+  request.decidedBy = hasIdentified ? later : earlier
+  if (later.plugin === earlier.plugin && later.key === earlier.key) return
+  request[OTHER_KEYS] = [...(request[OTHER_KEYS] ?? []), hasIdentified ? earlier : later]
 }
 
 type Visible = CallRequest['visible']

@@ -7,17 +7,18 @@
  *
  * The plugin `auth`, for example, names one key that changes whenever any token loses a permission. Such a key is in
  * the plugin's space, a set of keys that is separate from the users' keys. The key together with its revision is the
- * call's "permissions revision".
+ * call's "permissions revision". If several taps name a key each, the permissions revision has all of them.
  */
 import type { Access, CallRequest } from '../../core/api/hook-events.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { Hooks } from '../../core/hooks/hooks.ts'
+import { type DecidedBy, otherKeysOf } from '../../core/hooks/taps.ts'
 import {
   type Machine,
   type PermissionsRevision,
-  find,
+  permissionsHold,
   pluginSpace,
-  revisionAt,
+  revisionIn,
 } from '../../core/machine/index.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import type { Call } from './call-options.ts'
@@ -32,15 +33,13 @@ import { MEMORY, type ReadMemory, memoryIn } from './read-memory.ts'
 const NODE_STATUS_CALLS: ReadonlySet<string> = new Set(['status', 'members'])
 
 /**
- * An admitted call with its permissions revision. `permissions` is undefined if no tap has set `decidedBy`, or if the plugin's
- * space has not been written to yet.
+ * An admitted call with its permissions revision. `permissions` is undefined if no tap has set `decidedBy`, or if none of
+ * these plugins has written to its space yet.
  */
 export interface Admitted {
   readonly request: CallRequest
   readonly permissions: PermissionsRevision | undefined
 }
-
-type DecidedBy = NonNullable<CallRequest['decidedBy']>
 
 interface Lookup {
   readonly decidedBy: DecidedBy
@@ -103,7 +102,12 @@ export class Authorizer {
     // If this call is made by a plugin's operation whose own check was deferred, check that operation too. It may need
     // more permissions than this call, and the permissions revision returned here has to vouch for both.
     deferredCheckIn(request.options)?.recheck()
-    return { request, permissions: this.#permissionsNow(decidedBy) }
+    const otherKeys = otherKeysOf(request)
+    const permissions =
+      otherKeys === undefined
+        ? this.#permissionsNow(decidedBy)
+        : this.#permissionsOfAll([decidedBy, ...otherKeys])
+    return { request, permissions }
   }
 
   /** Whether this error of `admit` was based on the node's state. A more recent state may lead to another decision. */
@@ -114,7 +118,19 @@ export class Authorizer {
   /** Whether the stored permissions that admitted a call have changed on this node since. */
   isOutdated({ request, permissions }: Admitted): boolean {
     if (permissions === undefined || request.decidedBy === undefined) return false
+    if (permissions.otherKeys !== undefined) return !permissionsHold(this.#machine(), permissions)
     return this.#permissionsNow(request.decidedBy)?.revision !== permissions.revision
+  }
+
+  /** Like `#permissionsNow`, for several keys. A command names its first key by the id of a space, which must exist. */
+  #permissionsOfAll(keys: readonly DecidedBy[]): PermissionsRevision | undefined {
+    const machine = this.#machine()
+    const first = keys.find(({ plugin }) => pluginSpace(machine, plugin) !== undefined)
+    if (first === undefined) return undefined
+    const otherKeys = keys
+      .toSpliced(keys.indexOf(first), 1)
+      .map(({ plugin, key }) => ({ plugin, key, revision: revisionIn(pluginSpace(machine, plugin), key) }))
+    return { ...this.#permissionsNow(first)!, otherKeys }
   }
 
   /** Returns the permissions revision in this node's state, or undefined if the space has not been written to yet. */
@@ -126,8 +142,7 @@ export class Authorizer {
     const space = pluginSpace(machine, decidedBy.plugin)
     if (space === undefined) return undefined
     const { key } = decidedBy
-    const slot = find(space, key)
-    const revision = slot === -1 ? 0 : revisionAt(space, slot)
+    const revision = revisionIn(space, key)
     // Most writes leave this key alone. Reusing the object then saves an allocation.
     const permissions =
       last?.permissions.revision === revision ? last.permissions : { space: space.id, key, revision }

@@ -12,7 +12,7 @@
 import { Reader, Writer } from '../../codec/bytes.ts'
 import { type Encoded, type Packed, isCompressible, readEncoded, writeStored } from '../../codec/index.ts'
 import { FLAG, KIND, OP } from './command.ts'
-import { readGuards } from './decode.ts'
+import { readGuards, readPermissions } from './decode.ts'
 
 /**
  * Returns the values worth compressing in the command at `buffer[from .. to)`, in order. A value qualifies if it
@@ -110,11 +110,7 @@ function skipHeader(reader: Reader, flags: number): number {
   if ((flags & FLAG.actor) !== 0) skipText(reader)
   if ((flags & FLAG.requestId) !== 0) skipText(reader)
   if ((flags & FLAG.trace) !== 0) skipText(reader)
-  if ((flags & FLAG.permissions) !== 0) {
-    reader.varint()
-    skipText(reader)
-    reader.varint()
-  }
+  if ((flags & FLAG.permissions) !== 0) readPermissions(reader)
   if ((flags & FLAG.fingerprint) !== 0) skipText(reader)
   if ((flags & FLAG.guard) !== 0) readGuards(reader)
   return space

@@ -17,6 +17,7 @@ import {
   COMMAND_VERSION,
   type Compare,
   FLAG,
+  PERMISSION_LIST,
   type PermissionsRevision,
   type HashTable,
   type Header,
@@ -307,11 +308,21 @@ function writeGuards(writer: Writer, guards: Guards): void {
   }
 }
 
-function writePermissions(writer: Writer, { space, key, revision }: PermissionsRevision): void {
+function writePermissions(writer: Writer, { space, key, revision, otherKeys }: PermissionsRevision): void {
+  if (otherKeys !== undefined) {
+    writer.varint(otherKeys.length)
+    writer.varint(PERMISSION_LIST)
+  }
   writer.varint(space)
   // A plugin has chosen this key, and no node could decode a command with an invalid one.
   writer.utf8(checkKey(key))
   writer.varint(revision)
+  if (otherKeys === undefined) return
+  for (const other of otherKeys) {
+    writer.utf8(checkKey(other.plugin))
+    writer.utf8(checkKey(other.key))
+    writer.varint(other.revision)
+  }
 }
 
 function writeOps(writer: Writer, ops: readonly Op<unknown>[], maxBytes: number): void {

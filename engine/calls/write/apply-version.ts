@@ -1,5 +1,6 @@
-/** Raises the cluster's apply version for a write that needs a newer one: the first with a guard, or with a `Buffer`. */
+/** Raises the cluster's apply version for a write that needs a newer one, such as the first write with a guard. */
 import { ConcordError } from '../../../core/errors.ts'
+import { type PermissionsRevision, SEVERAL_PERMISSION_KEYS_VERSION } from '../../../core/machine/index.ts'
 import type { CallDeadline, ReplicatedLog } from '../../node/replicated-log.ts'
 
 interface Attempt {
@@ -38,6 +39,17 @@ export async function requireApplyVersion(
     }
   }
 }
+
+/** Whether a command with these permissions has to wait for `enablePermissionKeys`. */
+export const mustEnablePermissionKeys = (
+  log: ReplicatedLog,
+  permissions: PermissionsRevision | undefined,
+): boolean =>
+  permissions?.otherKeys !== undefined && log.machine.settings.applyVersion < SEVERAL_PERMISSION_KEYS_VERSION
+
+/** Lets the permissions of a command depend on several keys. Throws like `requireApplyVersion`. */
+export const enablePermissionKeys = (log: ReplicatedLog, deadline: CallDeadline): Promise<void> =>
+  requireApplyVersion(log, SEVERAL_PERMISSION_KEYS_VERSION, 'several hooks that set decidedBy', deadline)
 
 /** An unknown outcome is that of the change of the version: the write itself was not proposed. */
 function asErrorOfWrite(error: unknown, feature: string): unknown {

@@ -127,7 +127,20 @@ export class PermissionsOrder {
 export const isSameRevision = (
   a: PermissionsRevision | undefined,
   b: PermissionsRevision | undefined,
-): boolean => a?.revision === b?.revision && a?.key === b?.key && a?.space === b?.space
+): boolean =>
+  a?.revision === b?.revision && a?.key === b?.key && a?.space === b?.space && hasSameOtherKeys(a, b)
+
+function hasSameOtherKeys(a: PermissionsRevision | undefined, b: PermissionsRevision | undefined): boolean {
+  if (a?.otherKeys === undefined || b?.otherKeys === undefined) return a?.otherKeys === b?.otherKeys
+  const { otherKeys } = b
+  return (
+    a.otherKeys.length === otherKeys.length &&
+    a.otherKeys.every(({ plugin, key, revision }, at) => {
+      const other = otherKeys[at]!
+      return plugin === other.plugin && key === other.key && revision === other.revision
+    })
+  )
+}
 
 const tooManyWait = (): ConcordError =>
   new ConcordError('OVERLOADED', 'too many writes wait while rights change; slow down and try again')

@@ -31,6 +31,7 @@ import {
   USERS,
 } from '../../../core/machine/index.ts'
 import type { Observer } from '../../node/waiters.ts'
+import { enablePermissionKeys, mustEnablePermissionKeys } from './apply-version.ts'
 
 /** Encodes the command with the given header. It is called again for each new proposal, whose header may differ. */
 export type EncodeUnder = (writer: Writer, header: Header) => void
@@ -94,6 +95,7 @@ export class RevocableWrite<R> implements Observer {
    */
   propose(): Promise<R> {
     const { request, permissions } = this.#admitted
+    if (mustEnablePermissionKeys(this.#backend.log, permissions)) return this.#proposeWhenEnabled()
     const { encode, call, map, isOfPlugin } = this.#command
     const trace = isOfPlugin ? undefined : this.#backend.admission.values.traceOf(request.operation, call)
     const header =
@@ -127,6 +129,29 @@ export class RevocableWrite<R> implements Observer {
     if (error === undefined) return undefined
     this.#end()
     return Promise.resolve(lateRejection(error)) as Promise<R>
+  }
+
+  /**
+   * Raises the apply version for the cluster's first write whose permissions depend on several keys. Meanwhile the write
+   * waits like a refused one, so that no later write overtakes it.
+   */
+  #proposeWhenEnabled(): Promise<R> {
+    const { log, admission, writeState } = this.#backend
+    const { permissionsOrder } = writeState
+    const { call } = this.#command
+    let failure: unknown
+    permissionsOrder.begin(this.#admitted.permissions)
+    void enablePermissionKeys(log, call)
+      .catch((error: unknown) => (failure = error))
+      .finally(() => permissionsOrder.end())
+    return permissionsOrder.retry(
+      (turn) => log.within(turn, call),
+      () => {
+        if (failure !== undefined) throw failure
+        this.#admitted = admission.recheck(this.#admitted)
+        return this.propose()
+      },
+    )
   }
 
   /** Waits for the other writes in progress, authorizes this write again, and proposes it if it is still allowed. */

@@ -27,6 +27,7 @@ import {
   findRecord,
   pluginSpace,
 } from '../../../core/machine/index.ts'
+import { enablePermissionKeys, mustEnablePermissionKeys } from '../../calls/write/apply-version.ts'
 import type { Clock, Deadline } from '../../ports.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Admitted } from '../../calls/admission.ts'
@@ -89,6 +90,7 @@ async function raise(
   deadline: Deadline,
 ): Promise<void> {
   const admitted = await admit()
+  if (mustEnablePermissionKeys(log, admitted?.permissions)) await enablePermissionKeys(log, deadline)
   const caller = { actor: actor ?? admitted?.request.actor, permissions: admitted?.permissions }
   // `freesMemory` exempts the writes from the memory quota. A full store must be able to forget a secret, too.
   const call = { ...deadline, freesMemory: true }

@@ -490,7 +490,7 @@ describe('settings', () => {
   })
 
   for (const values of [
-    { applyVersion: 8 },
+    { applyVersion: 9 },
     { valueBytes: 2 ** 25 },
     { batch: 0.5 },
     { auth: 1 },
