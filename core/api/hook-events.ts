@@ -59,9 +59,9 @@ export interface CallRequest {
    * effect, Concord authorizes the call again. A write takes effect when it is applied, and a linearizable
    * read when the node has confirmed that its state is current.
    *
-   * A call has only one such key, and `auth` sets it for each call with a token. If you replace that key, a
-   * token that has just been revoked may still read and write. So set this field with `??=`. Your own key is
-   * then checked only for calls without a token.
+   * Assign your key even if the field is set already, as `auth` does for each call with a token. Concord checks
+   * the keys of all functions. A write with several keys fails with `UNSUPPORTED` while the cluster has a member
+   * of version 0.1.
    */
   decidedBy: { readonly plugin: string; readonly key: Key } | undefined
   /**
