@@ -362,7 +362,8 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
    *
    * @param dir an absolute path.
    * @throws `DIRECTORY_LOCKED` - someone else holds the lock, and the error names the holder. If `setup`
-   *   rejects with this error, `open` does too. `STORAGE_FAILED` - the node has lost its data directory. Also
+   *   rejects with this error, `open` does too. `STORAGE_FAILED` - the node has lost its data directory.
+   *   `CONFIG_INVALID` - during `setup`, `dir` is in the output of a build, such as `.next`. Also
    *   `INVALID_ARGUMENT`, `STOPPED`, or an error of the file system.
    */
   lockDirectory(dir: string): Promise<LockedDirectory>

@@ -90,8 +90,8 @@ export interface HostPorts {
    * that has called `keepChanges`.
    */
   changes(): ChangeLog
-  /** See `Context.lockDirectory`. `log` is the plugin's logger. */
-  lockDirectory(dir: string, log: Log): Promise<LockedDirectory>
+  /** See `Context.lockDirectory`. */
+  lockDirectory(dir: string): Promise<LockedDirectory>
   readonly endpoint: EndpointPort
   state(plugin: string): WholeState
   indexes(plugin: string): PluginIndexes

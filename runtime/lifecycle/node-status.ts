@@ -47,7 +47,6 @@ export function statusOf(node: StatusSources, reader: StatusReader): Status {
 function warningsOf(node: StatusSources, { ready, memory }: Pick<Status, 'ready' | 'memory'>): string[] {
   const { config, host, replicatedLog, storage, firstState, tokenGuard } = node
   const warnings = [...unsafeSettings(config)]
-  if (storage.unsafe !== undefined) warnings.push(storage.unsafe)
   warnings.push(...(replicatedLog.unsafe ?? []))
   warnings.push(...host.unsafe.flatMap((line) => line() ?? []))
   warnings.push(...(firstState?.unsafe ?? []))

@@ -22,8 +22,6 @@ export interface NodeStorage extends Partial<
   readonly tailInDoubt: boolean
   /** A warning for the operator about the directory; undefined if there is none. */
   readonly warning?: string | undefined
-  /** Why the location of the directory endangers its data, for the log and the status; undefined if it does not. */
-  readonly unsafe?: string | undefined
   readonly log: LogStore
   readonly snapshots: SnapshotStore
   /** Takes no space until it is used. */
