@@ -118,7 +118,7 @@ test('one node grows to three, and a lost admin token is replaced on a member', 
   const config = program.replaceAll(/10\.0\.0\.(\d):4100/g, (_, n: string) => addresses[Number(n) - 1]!)
   await Promise.all(
     all.map(async (one, n) => {
-      one.at.write('concord.config.mjs', config.replace('0.0.0.0:4100', addresses[n]!))
+      one.at.write('concord.config.mjs', config)
       one.env['CONCORD_CLUSTER_SECRET'] = 'the same secret for all'
       one.env['CONCORD_TOKEN'] = first.token
       await one.start(lines[n])
