@@ -85,19 +85,18 @@ export function checkReplay(
  * including one write, and then tries other values at the key of that write.
  */
 function replaysOf(slice: Slice, history: readonly SliceInput[]): Action[][] {
-  // Find the point at which a real node would turn the slice on. A slice with settings (replicated options) is on from
-  // the start. Any other slice is turned on by its first command, and does not see earlier writes.
-  const activeAt = slice.settings === undefined ? history.findIndex((input) => 'command' in input) : 0
+  // Find the point at which a real node would turn the slice on. A slice with settings (replicated options) or with
+  // `change` is on from the start. Any other slice is turned on by its first command.
+  const isOnFromStart = slice.settings !== undefined || slice.change !== undefined
+  const activeAt = isOnFromStart ? 0 : history.findIndex((input) => 'command' in input)
   if (activeAt < 0) return []
   const activation: Action = { what: 'the activation', run: (machine) => activate(machine, slice) }
   const actions = history.map(actionOf)
   const upTo = (end: number): Action[] => actions.slice(0, end).toSpliced(activeAt, 0, activation)
   const prefixes = slice.change === undefined ? [] : [slice.prefix ?? ''].flat()
-  // The writes that reach `change`: those after the activation whose key has one of the slice's prefixes.
+  // The writes that reach `change`: those whose key has one of the slice's prefixes.
   const seen = history.flatMap((input, at) =>
-    at >= activeAt && 'key' in input && prefixes.some((prefix) => input.key.startsWith(prefix))
-      ? [{ input, at }]
-      : [],
+    'key' in input && prefixes.some((prefix) => input.key.startsWith(prefix)) ? [{ input, at }] : [],
   )
   // Pick at most `MAX_VARIED` evenly spaced writes, counting back from the last. Of 40 writes, for example, every third
   // is picked.

@@ -41,10 +41,7 @@ export interface MethodUse {
   readonly mayWait: boolean
 }
 
-/**
- * A command for the plugin's slice. The checks must repeat these commands as well as the puts. A slice that has no
- * settings sees no puts until it has had its first command.
- */
+/** A command for the plugin's slice. The checks must repeat these commands as well as the puts. */
 export interface Proposal {
   readonly command: unknown
 }

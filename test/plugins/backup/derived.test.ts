@@ -82,9 +82,11 @@ suite('a restore', () => {
   })
 
   test('is refused, with the name of the plugin, when a slice fails for a key', async (t) => {
-    const db = await opened(t, await temporary(t), withQuota(quotaOf(true)))
-    await db.put('a', 'bug')
-    const { name } = await db.backup.create()
+    const dir = await temporary(t)
+    const source = await opened(t, dir)
+    await source.put('a', 'bug')
+    const { name } = await source.backup.create()
+    const db = await opened(t, dir, withQuota(quotaOf(true)))
     await db.put('a', 'fine')
     await db.plugin(quota).limit(5)
     await assert.rejects(db.backup.restore({ name }), { code: 'PLUGIN_FAILED', message: /"quota".* "a"/ })

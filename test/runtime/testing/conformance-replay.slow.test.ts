@@ -110,7 +110,7 @@ for (const name of ['check', 'configure'] as const) {
   })
 }
 
-test('a slice gets neither the writes before its first command nor those that the store refuses', async () => {
+test('a slice gets the writes before its first command, but not those that the store refuses', async () => {
   const plugin = definePlugin({
     name: 'counter',
     version: '1.0.0',
@@ -120,7 +120,7 @@ test('a slice gets neither the writes before its first command nor those that th
       storedValues: true,
       apply: (space, _command: null) => space.put('state', { changes: 0 }),
       change: (space) => {
-        space.put('state', { changes: space.get<{ changes: number }>('state')!.changes + 1 })
+        space.put('state', { changes: (space.get<{ changes: number }>('state')?.changes ?? 0) + 1 })
         return undefined
       },
     },

@@ -6,7 +6,7 @@ import { type AddressInfo, connect, createServer } from 'node:net'
 import { hostname } from 'node:os'
 import { dirname } from 'node:path'
 import { type TestContext, after, test } from 'node:test'
-import { type SliceSpace, definePlugin, optionsSchema } from '../../../../engine/plugin.ts'
+import { type SliceChange, type SliceSpace, definePlugin, optionsSchema } from '../../../../engine/plugin.ts'
 import { CONTROL } from '../../../../engine/calls/internal.ts'
 import { type Concord, type Config, open } from '../../../../runtime/index.ts'
 import type { OpenNode } from '../../../../runtime/lifecycle/embedded-node.ts'
@@ -227,8 +227,8 @@ test('a rolling deploy: a slice, and then its next version, wait for the last ol
 test('a plugin that every member needs changes values after the last process without it has left', async (t) => {
   const store = newStore(t)
   const [old, first] = [await store.start('old'), await store.start('first', withWrapping)]
-  assert.equal(await wraps(first), false)
-  assert.equal(await old.get('secret/probe'), 'x')
+  await assert.rejects(wraps(first), { code: 'NOT_READY', message: /"wrapping" would change.*old/ })
+  assert.equal(await old.get('secret/probe'), undefined)
   const members = await first.cluster.status()
   assert.deepEqual(
     members.map(({ state }) => state?.valuePlugins),
@@ -238,6 +238,19 @@ test('a plugin that every member needs changes values after the last process wit
   assert.equal(await wraps(await store.start('second', withWrapping)), true)
   assert.equal(await wraps(first), true)
   await assert.rejects(store.start('old'), { code: 'SLICE_MISSING', message: /needs the plugin "wrapping"/ })
+})
+
+test('the rule of a slice without commands holds from the first write of each process', async (t) => {
+  const change = (_: unknown, { value }: SliceChange) => (value === 'bad' ? 'a bad value' : undefined)
+  const slice = { version: 1, apply() {}, change }
+  const rule = definePlugin({ name: 'rule', version: '1.0.0', apiVersion: 1, slice, setup() {} })
+  const store = newStore(t)
+  const writeFirst = async (id: string): Promise<void> => {
+    const db = await store.start(id, { use: [rule], plugins: { rule: true } as never })
+    await assert.rejects(db.put('k', 'bad'), { code: 'RULE_BROKEN' })
+  }
+  await Promise.all(['a', 'b', 'c'].map(writeFirst))
+  await assert.rejects(store.start('old'), { code: 'SLICE_MISSING' })
 })
 
 test('an old process that starts during the first command of a slice either prevents it, or does not open', async (t) => {
