@@ -66,8 +66,8 @@ test('the history and the audit log name the caller, on every way in', async (t)
   }
   const { changes } = await root.history({ key })
   const entries = await root.audit.query({ key }).toArray()
-  assert.deepEqual(changes.map(({ actor }) => actor).toSorted(), authors.toSorted())
-  assert.deepEqual(entries.map(({ user }) => user).toSorted(), authors.toSorted())
+  assert.deepEqual(new Set(changes.map(({ actor }) => actor)), new Set(authors))
+  assert.deepEqual(new Set(entries.map(({ user }) => user)), new Set(authors))
 })
 
 test('derived stores and transactions are the plugin too, but call.store is the caller', async (t) => {

@@ -23,7 +23,9 @@ const CALLS: Readonly<Record<string, Call>> = {
   'count with a surplus argument': (db, options) =>
     Reflect.apply(db.count, db, [{ prefix: 'other/' }, options]),
   watch: async (db, options) => {
-    for await (const _batch of db.watch({ prefix: 'other/', snapshot: true, ...options })) break
+    const watch = db.watch({ prefix: 'other/', snapshot: true, ...options })
+    await watch.next()
+    await watch.return()
   },
   mirror: async (db, options) => (await db.mirror({ prefix: 'other/', ...options })).close(),
   services: async (db, options) => (await db.services('other', options)).close(),
