@@ -70,6 +70,15 @@ type WithOtherKeys = CallRequest & { [OTHER_KEYS]?: readonly DecidedBy[] }
 /** The keys by which a request was decided, besides `decidedBy`. Undefined if there are none. */
 export const otherKeysOf = (request: WithOtherKeys): readonly DecidedBy[] | undefined => request[OTHER_KEYS]
 
+/** Makes `request` depend on all keys by which `source` was decided. Call it before any tap has seen `request`. */
+export function inheritKeys(
+  request: WithOtherKeys,
+  source: Pick<WithOtherKeys, 'decidedBy' | typeof OTHER_KEYS>,
+): void {
+  request.decidedBy = source.decidedBy
+  if (source[OTHER_KEYS] !== undefined) request[OTHER_KEYS] = source[OTHER_KEYS]
+}
+
 /**
  * Called when a tap has replaced `decidedBy`. The decision of the earlier tap must still be checked, or a plugin could
  * let a revoked token write.

@@ -6,6 +6,7 @@
  * caller, which runs whenever the write is authorized.
  */
 import type { CallRequest } from '../../core/api/hook-events.ts'
+import { inheritKeys } from '../../core/hooks/taps.ts'
 
 const CHECK_CALLER = Symbol('checkCaller')
 
@@ -25,6 +26,8 @@ export const onBehalfOf = <O extends object>(defaults: O, check: CheckCaller): O
 export function inheritCaller(request: CallRequest): void {
   const check = (request.options as { readonly [CHECK_CALLER]?: CheckCaller })[CHECK_CALLER]
   if (check === undefined) return
-  const { actor, credential, decidedBy } = check()
-  Object.assign(request, { actor, credential, decidedBy })
+  const caller = check()
+  request.actor = caller.actor
+  request.credential = caller.credential
+  inheritKeys(request, caller)
 }

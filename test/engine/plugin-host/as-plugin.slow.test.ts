@@ -21,6 +21,11 @@ async function protectedNode(t: TestContext, run: Run, auth: object | boolean = 
   let ctx!: Context
   const setup = (given: Context): void => {
     ctx = given
+    ctx.hooks.authorize.tap((request) => {
+      if (request.caller === 'plugin') return
+      request.decidedBy = { plugin: ctx.name, key: 'frozen' }
+      if (ctx.space.local.get('frozen') === true) throw new ConcordError('FORBIDDEN', 'approvals are frozen')
+    })
     ctx.hooks.write.tap(async ({ plugin, writes }) => {
       if (!writes.some((write) => write.key === key)) return
       if (plugin !== ctx.name) throw new ConcordError('RULE_BROKEN', 'needs an approval')
@@ -97,6 +102,15 @@ for (const operation of ['approve', 'approveAtOnce', 'approveForMembers']) {
     assert.equal(await ctx.store.get(key), undefined)
   })
 }
+
+test("a write is not applied if a second plugin's hook refuses the caller on its way", async (t) => {
+  const { node, ctx, control, newToken } = await protectedNode(t, put)
+  const { token } = await newToken('admin')
+  await ctx.space.put('frozen', false)
+  control.beforeWrite = () => ctx.space.put('frozen', true)
+  await assert.rejects(call(node, 'approve', { token }), { code: 'FORBIDDEN' })
+  assert.equal(await ctx.store.get(key), undefined)
+})
 
 test("a write obeys the caller's guard, which the caller must be allowed to read", async (t) => {
   const { node, newToken } = await protectedNode(t, put)
