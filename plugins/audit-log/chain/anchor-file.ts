@@ -24,7 +24,8 @@ export class AnchorFile implements AnchorPlace {
   readonly #log: string
 
   constructor(dataDir: string, logDir: string) {
-    this.#path = join(dataDir, 'audit-anchor.json')
+    // The name does not end in `.json`, because nodemon would restart the application at each anchor.
+    this.#path = join(dataDir, 'audit.anchor')
     this.#log = relative(dataDir, logDir)
   }
 

@@ -18,7 +18,7 @@ interface Report {
 }
 
 const reportOf = async (db: Concord): Promise<Report> => (await db.status()).reports['audit-log'] as Report
-const anchorIn = (dir: string): string => join(dir, 'data', 'audit-anchor.json')
+const anchorIn = (dir: string): string => join(dir, 'data', 'audit.anchor')
 
 /** Writes two entries, and closes the node. `cut` removes the second entry. */
 async function closedLog(t: TestContext, options: object = {}) {
@@ -72,6 +72,12 @@ test('the command compares the files of a stopped node with its anchor', async (
 test('a deleted log is reported', async (t) => {
   const { dir, log } = await closedLog(t)
   await rm(log, { recursive: true })
+  assert.deepEqual((await restarted(t, dir)).finding, CUT)
+})
+
+test('an anchor in the released format is read', async (t) => {
+  const { dir } = await closedLog(t)
+  await writeFile(anchorIn(dir), `{"log":"audit","seq":99,"hash":"${'0'.repeat(64)}"}\n`)
   assert.deepEqual((await restarted(t, dir)).finding, CUT)
 })
 

@@ -99,7 +99,7 @@ for (const kept of ['an anchor', 'the head of a verification']) {
     if (kept === 'an anchor') await db.audit.accept()
     const head = kept === 'an anchor' ? undefined : (await db.audit.verify()).head
     const { file } = await db.audit.stats()
-    const anchorFile = join(dir, 'data', 'audit-anchor.json')
+    const anchorFile = join(dir, 'data', 'audit.anchor')
     const anchor = await until('there is an anchor', () => readFile(anchorFile).catch(() => undefined))
     const syncedBytes = Number((await readFile(join(dir, 'synced'), 'utf8')).split('\n').at(-2))
     await db.close()
