@@ -145,7 +145,7 @@ test('every destructive verb names its store, in its question and under --yes', 
   }
   assert.equal((await run(['backup', 'restore', name, '--force'])).stderr, `Acting on ${store}\n`)
   const remote = await run(['member', 'remove', 'n2', '--endpoint', 'http://me:secret@127.0.0.1:4000'])
-  assert.match(remote.stderr, /^NOT_CONFIRMED: the store at http:\/\/127\.0\.0\.1:4000: /)
+  assert.match(remote.stderr, /^NOT_CONFIRMED: the store at http:\/\/\[secret]@127\.0\.0\.1:4000: /)
 })
 
 test('open() is refused if CONCORD_ENV names another mode than its own', async (t) => {
