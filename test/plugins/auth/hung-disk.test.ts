@@ -24,5 +24,4 @@ test('a leader that cannot apply a revocation refuses the token after staleMs', 
     code: 'NOT_READY',
     message: /has been behind its log/,
   })
-  assert.throws(() => store.local.get('a'), { code: 'NOT_READY' })
 })

@@ -86,7 +86,8 @@ test('an update of a role ends the watches and writes in progress that it no lon
     version: '1.0.0',
     apiVersion: 1,
     setup({ hooks }) {
-      hooks.write.tap(async () => {
+      hooks.write.tap(async ({ writes }) => {
+        if (writes[0]?.key !== 'a/1') return
         reached.resolve()
         await resumed.promise
       })
@@ -98,11 +99,10 @@ test('an update of a role ends the watches and writes in progress that it no lon
   })
   await db.roles.create({ name: 'cook', grants: [{ prefix: 'a/', permissions: ['read', 'write'] }] })
   const app = db.with({ token: (await db.tokens.create({ name: 'app', roles: ['cook'] })).token })
-  const watch = app.watch({ prefix: 'a/' })
-  await watch.ready
-  const refusals = [watch[Symbol.asyncIterator]().next(), app.put('a/1', 1)].map((call) =>
-    assert.rejects(call, FORBIDDEN),
-  )
+  await app.put('a/0', 0)
+  const watch = app.watch({ prefix: 'a/', snapshot: true })
+  await watch.next()
+  const refusals = [Array.fromAsync(watch), app.put('a/1', 1)].map((call) => assert.rejects(call, FORBIDDEN))
   await reached.promise
   await db.plugin('auth').updateRole('cook', [{ prefix: 'b/', permissions: ['write'] }])
   resumed.resolve()
