@@ -8,6 +8,7 @@ import { until } from '../../../support/until.ts'
 import { checkHistory } from '../checker/checker.ts'
 import type { Hashed } from '../history.ts'
 import { readObservedHistories } from '../observed-changes.ts'
+import { renumbered } from '../postgres/consecutive.ts'
 import { EXPECTED, Recorder } from '../recorder.ts'
 import type { Failure, Probed } from './application.ts'
 
@@ -97,11 +98,13 @@ export class Evidence {
     const histories = await Promise.all(
       this.#sources.map((source) => readObservedHistories(source, this.#changesFile(source))),
     )
+    // A cluster that was founded with autopilot takes its first revision from the clock, but the checker counts from 1.
+    const observed = { operations: this.recorder.operations, histories: histories.flat() }
+    const skipped = Math.min(...observed.histories.map(({ changes }) => changes[0]?.revision ?? Infinity)) - 1
     const problems = checkHistory({
       keylessRevisions: KEYLESS_REVISIONS,
       foreignPrefixes: FOREIGN_PREFIXES,
-      operations: this.recorder.operations,
-      histories: histories.flat(),
+      ...renumbered(observed, (revision) => Math.max(0, revision - skipped)),
       hashes: this.#hashes,
     })
     for (const { rule, message, evidence } of problems)

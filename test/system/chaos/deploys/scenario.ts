@@ -2,7 +2,7 @@
  * The steps of a run. Deploys come first, and no request may fail during them; they wait only for readiness, as a platform
  * does. Kills and partitions follow, each once the votes are with running instances again.
  */
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Config } from '../../../../runtime/index.ts'
@@ -18,13 +18,19 @@ const secretOf = (serial: number): string => `secret ${serial} of the deploys`
 const CLUSTER = { name: 'app', secret: secretOf(0) }
 const PLUGINS = { autopilot: { ephemeral: true } }
 
+/** A build without the option `ephemeral` refuses it, and does not need it. */
+function pluginsOf(build: string): Config['plugins'] {
+  const hasOption = readFileSync(join(build, 'plugins/autopilot/options.ts'), 'utf8').includes('ephemeral')
+  return hasOption ? PLUGINS : { autopilot: true }
+}
+
 /** All that a user writes. Every two releases rotate the secret: one adds the new secret, and the next drops the old one. */
-function configOf(release: number): Config {
+function configOf(release: number, build: string): Config {
   const [old, next] = [secretOf(Math.floor(release / 2)), secretOf(Math.ceil(release / 2))]
   const secret = old === next ? old : [old, next]
   return {
     cluster: { ...CLUSTER, secret, discovery: { dns: [`${PEERS_NAME}:${PEER_PORT}`] } },
-    plugins: PLUGINS,
+    plugins: pluginsOf(build),
   }
 }
 
@@ -236,7 +242,12 @@ export class Scenario {
     const start = (): Promise<Pod> => {
       const serial = this.#started + 1
       const name = `app-${this.#random.below(36 ** 5).toString(36)}-${serial}`
-      return this.#start({ name, address: addressOf(serial), version, config: configOf(this.#release) })
+      return this.#start({
+        name,
+        address: addressOf(serial),
+        version,
+        config: configOf(this.#release, version),
+      })
     }
     await Promise.all(Array.from({ length: count }, start))
   }

@@ -47,7 +47,7 @@ function withoutReportedJumps(events: readonly WatchEvent[]): WatchEvent[] {
 }
 
 /** A copy in which every field that is named after a revision, and the text of a refusal, has no jumps. */
-function renumbered<T>(value: T, renumber: (revision: number) => number, field = ''): T {
+export function renumbered<T>(value: T, renumber: (revision: number) => number, field = ''): T {
   if (typeof value === 'number') return (/revisions?$/i.test(field) ? renumber(value) : value) as T
   if (typeof value === 'string' && field === 'text')
     return value.replaceAll(/\d{7,}/g, (digits) => String(renumber(Number(digits)))) as T
