@@ -28,7 +28,6 @@ interface Backup {
 
 interface Plan extends Readonly<Record<'added' | 'changed' | 'removed' | 'expired', number>> {
   readonly leftOut?: readonly { readonly message: string }[]
-  readonly warnings?: readonly string[]
 }
 
 const pathOf = ({ name }: Backup): string => `backups/${encodeURIComponent(name)}`
@@ -75,9 +74,6 @@ async function restore(
       {plan.expired > 0 && <p class="muted">Left out because they have expired: {count(plan.expired)}.</p>}
       {plan.leftOut?.map(({ message }) => (
         <p class="muted">Left out: {message}</p>
-      ))}
-      {plan.warnings?.map((warning) => (
-        <p class="notice warn">{warning}</p>
       ))}
     </div>
   )
