@@ -14,7 +14,6 @@
  * They are built in two steps. `autopilotPartsOf` creates `FirstState`, which is needed to set up the plugins. The
  * watches need the network, which is set up later, so `watchesOf` creates them then. `EndWatch` also needs the Raft node.
  */
-import { ConcordError } from '../../../core/errors.ts'
 import type { Log } from '../../../engine/plugin-host/context-types.ts'
 import { PluginState } from '../../../engine/plugin-host/state/space.ts'
 import type { ReplicatedLog, StartableLog } from '../../../engine/node/replicated-log.ts'
@@ -24,6 +23,8 @@ import type { RaftNode } from '../../../engine/raft-driver/node.ts'
 import type { Peering } from '../../../engine/raft-driver/peers/peering.ts'
 import type { CallRules } from '../../../engine/calls/call-options.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
+import { NO_LASTING_DESTINATION } from '../../config/validate/backup-checks.ts'
+import { invalid } from '../../config/validate/problems.ts'
 import { leaveMsOf } from './departure.ts'
 import { EndWatch, type EndWatchParts } from './end-watch.ts'
 import { FirstStateLog } from './first-state-log.ts'
@@ -128,7 +129,8 @@ export function autopilotPartsOf(node: OpeningNode): AutopilotParts {
     restrictFounding(bootstrap) {
       if (firstState?.hasKeepingPlugin === true)
         bootstrap.acceptor.restrict({ obstacle: () => undefined, awaitsState: true })
-      else if (config.membershipPlugin === 'autopilot') throw noDestination()
+      else if (config.membershipPlugin === 'autopilot')
+        throw invalid(config.file ?? 'config', [NO_LASTING_DESTINATION])
       if (endParts !== undefined) requireFoundingClaim(endParts, bootstrap)
     },
     createEndWatch(raftNode) {
@@ -144,15 +146,6 @@ export function autopilotPartsOf(node: OpeningNode): AutopilotParts {
     saveLast: async (spentMs) =>
       firstState && saveLast(node, firstState, Math.max(closeMs - spentMs, config.pluginTimeoutMs)),
   }
-}
-
-function noDestination(): ConcordError {
-  const path = 'plugins.autopilot'
-  const message =
-    'found no backup destination outside the data directory, so the store would be empty once all instances are replaced. Set plugins.backup.s3, or plugins.backup.dir to a directory that outlives the instances. If the data may be lost, set plugins.autopilot.ephemeral: true'
-  return new ConcordError('CONFIG_INVALID', `${path}: ${message}`, {
-    details: { problems: [{ path, message }] },
-  })
 }
 
 /**

@@ -25,7 +25,7 @@ test('a node with autopilot does not start without a destination outside its dat
   for (const backup of [false, true, { dir: join(cluster.dir, 'a', 'backups') }])
     await assert.rejects(cluster.start('a', { plugins: { autopilot: true, backup } }), {
       code: 'CONFIG_INVALID',
-      message: /^plugins.autopilot: found no backup destination.*plugins.autopilot.ephemeral: true/,
+      message: /plugins.autopilot: found no backup destination.*plugins.autopilot.ephemeral: true/,
     })
   const alone = await cluster.start('a', { cluster: null, plugins: { autopilot: true } })
   await alone.put('without a cluster', 1)

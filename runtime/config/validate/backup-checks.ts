@@ -1,0 +1,36 @@
+/** Refuses the configs in which the data or its backups would vanish together with the node's disk. */
+import type { Tree } from '../load/layers.ts'
+import type { CoreConfig } from '../types.ts'
+import type { Refusal } from './findings.ts'
+
+type Plugins = Readonly<Record<string, Tree | false>>
+
+export const NO_LASTING_DESTINATION: Refusal = {
+  path: 'plugins.autopilot',
+  message:
+    'found no backup destination outside the data directory, so the store would be empty once all instances are replaced. Set plugins.backup.s3, or plugins.backup.dir to a directory that outlives the instances. If the data may be lost, set plugins.autopilot.ephemeral: true',
+}
+
+/**
+ * Refuses `autopilot` if no plugin is there to keep its data. If there is one, only its setup shows whether it does, so
+ * the node checks this again when it starts.
+ *
+ * @param usedPlugins the names of the plugins in `use`, any of which may keep the data.
+ */
+export function unkeptData(config: CoreConfig, plugins: Plugins, usedPlugins: readonly string[]): Refusal[] {
+  const { autopilot } = plugins
+  if (!autopilot || config.cluster === undefined) return []
+  const mayBeLost = autopilot['ephemeral'] === true || config.storage === 'memory'
+  const mayBeKept = ['backup', ...usedPlugins].some((name) => plugins[name])
+  return mayBeLost || mayBeKept ? [] : [NO_LASTING_DESTINATION]
+}
+
+/** Backups that the node makes by itself are meant to outlive its disk, so they never go to the default directory. */
+export function unnamedDestination({ backup }: Plugins): Refusal[] {
+  if (!backup || (backup['dir'] ?? backup['s3'] ?? backup['place']) !== undefined) return []
+  const option = ['schedule', 'afterChangeMs'].find((name) => backup[name] !== undefined)
+  if (option === undefined) return []
+  const message =
+    'found no destination for these backups, and in the data directory they would be lost with the data. Set plugins.backup.dir to a directory on another disk, or set plugins.backup.s3'
+  return [{ path: `plugins.backup.${option}`, message }]
+}
