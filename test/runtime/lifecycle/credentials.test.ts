@@ -56,7 +56,7 @@ test('a log line hides credentials in its message, its fields and its errors', a
         log.warn({ reason: text, err: new Error(text, { cause: new Error(text) }) }, `quoted: ${text}`)
     },
   })
-  await memoryNode(t, { log: { logger }, use: [quoter], plugins: { quoter: true } })
+  await memoryNode(t, { log: { logger }, use: [quoter], plugins: { quoter: true } as object })
   assert.equal(lines.filter((line) => line.includes('quoted: ')).length, HIDDEN.length)
   assert.doesNotMatch(lines.join(''), /hun/)
 })
