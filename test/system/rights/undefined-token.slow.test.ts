@@ -25,7 +25,7 @@ const CALLS: Readonly<Record<string, Call>> = {
   watch: async (db, options) => {
     const watch = db.watch({ prefix: 'other/', snapshot: true, ...options })
     await watch.next()
-    await watch.return()
+    await watch.return?.()
   },
   mirror: async (db, options) => (await db.mirror({ prefix: 'other/', ...options })).close(),
   services: async (db, options) => (await db.services('other', options)).close(),
