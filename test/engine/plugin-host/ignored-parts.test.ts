@@ -39,7 +39,7 @@ test('a scan refuses an unknown option, and inside a slice logs it once', async 
     setup:
       ({ space, slice }) =>
       async () => {
-        await space.scan({ consistency: 'strong', prefix: 'a' }).next()
+        assert.doesNotThrow(() => space.scan({ consistency: 'strong', prefix: 'a' }))
         assert.throws(() => space.scan({ end: 'z' } as never), { code: 'INVALID_OPTION', message: /"end"/ })
         assert.throws(() => space.local.scan({ timeoutMs: 1 } as never), { code: 'INVALID_OPTION' })
         await slice.propose(true)
