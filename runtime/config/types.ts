@@ -57,7 +57,7 @@ export interface NodeOptions {
 }
 export interface StorageOptions {
   /**
-   * The directory in which the node keeps its data (the log of writes and the snapshots). Only one process can use the directory at a time, unless you set `shared`. (default "./data")
+   * The directory in which the node keeps its data (the log of writes and the snapshots). Only one process can use the directory at a time, unless you set `shared`. In production (`NODE_ENV=production`), you must set it. (default "./data")
    */
   readonly dir?: string | undefined
   /**
@@ -168,7 +168,7 @@ export interface ClusterOptions {
   readonly secret?: string | string[] | undefined
   readonly tls?: PeerTlsOptions | undefined
   /**
-   * The address on which this node listens for the other members. Two setups have a different default. In the first, you list this node in `cluster.members` with a loopback address, such as `127.0.0.1:4102`, and do not set `cluster.advertise`. The node then listens on the listed address. In the second, you use the plugin `autopilot` without `cluster.members`, and set `cluster.secret` or `cluster.tls`. The node then listens on all interfaces. Its port is 4100, unless `cluster.discovery.dns` or `cluster.advertise` names another port. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
+   * The address on which this node listens for the other members. The default follows the address of this node in `cluster.advertise` or `cluster.members`. If that address is remote and you set `cluster.secret` or `cluster.tls`, the node listens at its port on all interfaces. If `cluster.members` has a loopback address, such as `127.0.0.1:4102`, the node listens there. With `autopilot` and a secret or TLS, it listens on all interfaces, at port 4100 or the port in `cluster.discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */
   readonly listen?: string | undefined
   /**
@@ -368,7 +368,7 @@ export interface NodeConfig {
 }
 export interface StorageConfig {
   /**
-   * The directory in which the node keeps its data (the log of writes and the snapshots). Only one process can use the directory at a time, unless you set `shared`. (default "./data")
+   * The directory in which the node keeps its data (the log of writes and the snapshots). Only one process can use the directory at a time, unless you set `shared`. In production (`NODE_ENV=production`), you must set it. (default "./data")
    */
   readonly dir: string
   /**
@@ -479,7 +479,7 @@ export interface ClusterConfig {
   readonly secret?: string | string[] | undefined
   readonly tls?: PeerTlsConfig | undefined
   /**
-   * The address on which this node listens for the other members. Two setups have a different default. In the first, you list this node in `cluster.members` with a loopback address, such as `127.0.0.1:4102`, and do not set `cluster.advertise`. The node then listens on the listed address. In the second, you use the plugin `autopilot` without `cluster.members`, and set `cluster.secret` or `cluster.tls`. The node then listens on all interfaces. Its port is 4100, unless `cluster.discovery.dns` or `cluster.advertise` names another port. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
+   * The address on which this node listens for the other members. The default follows the address of this node in `cluster.advertise` or `cluster.members`. If that address is remote and you set `cluster.secret` or `cluster.tls`, the node listens at its port on all interfaces. If `cluster.members` has a loopback address, such as `127.0.0.1:4102`, the node listens there. With `autopilot` and a secret or TLS, it listens on all interfaces, at port 4100 or the port in `cluster.discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */
   readonly listen: string
   /**
