@@ -102,7 +102,10 @@ test('an update of a role ends the watches and writes in progress that it no lon
   await app.put('a/0', 0)
   const watch = app.watch({ prefix: 'a/', snapshot: true })
   await watch.next()
-  const refusals = [Array.fromAsync(watch), app.put('a/1', 1)].map((call) => assert.rejects(call, FORBIDDEN))
+  const readToEnd = async (): Promise<void> => {
+    while ((await watch.next()).done !== true);
+  }
+  const refusals = [readToEnd(), app.put('a/1', 1)].map((call) => assert.rejects(call, FORBIDDEN))
   await reached.promise
   await db.plugin('auth').updateRole('cook', [{ prefix: 'b/', permissions: ['write'] }])
   resumed.resolve()
