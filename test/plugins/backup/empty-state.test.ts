@@ -15,7 +15,8 @@ const probe = definePlugin({
 })
 
 test('a restore from a stream without bytes is refused, unless it replaces no keys', async (t) => {
-  const db = await open({ storage: 'memory', use: [probe], plugins: { probe: true } })
+  const config = { use: [probe], plugins: { probe: true } as object }
+  const db = await open({ storage: 'memory', ...config })
   atEnd(t, () => db.close())
   await db.put('users/ada', 1)
   const { state } = db.plugin(probe)
