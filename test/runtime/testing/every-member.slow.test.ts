@@ -110,6 +110,23 @@ test('a retired plugin still reads its values, changes no writes, and can be tur
   for (const { name } of cluster.nodes) await restart(cluster, name, WITHOUT)
 })
 
+test('a member that was down during the retirement stores plain values too', async (t) => {
+  const cluster = await testCluster({ config: withWrapping })
+  t.after(() => cluster.close())
+  assert.equal(await wraps(cluster.node('n1').db), true)
+  await cluster.stop('n3')
+  await cluster.leader()
+  await cluster.node('n1').db.cluster.retire('wrapping')
+  const { db } = await cluster.start('n3')
+  await db.ready()
+  assert.equal(await wraps(db), false)
+  await restart(cluster, 'n3', withWrapping)
+  assert.equal(await wraps(cluster.node('n3').db), false)
+  // The plugin comes back when every member has restarted with it.
+  for (const name of ['n1', 'n2']) await restart(cluster, name, withWrapping)
+  assert.equal(await wraps(cluster.node('n3').db), true)
+})
+
 test('a plugin with a slice of its own is active without a command, and the slice keeps its settings', async (t) => {
   const plugin = definePlugin({
     name: 'own',

@@ -117,6 +117,18 @@ test('a retired rule does not come back with one restarted member, and can be tu
   for (const { name } of cluster.nodes) await restart(cluster, name, WITHOUT)
 })
 
+test('a retired rule does not come back while the last member that saw it retired is down', async (t) => {
+  const cluster = await testCluster({ config: withSeats() })
+  t.after(() => cluster.close())
+  await cluster.node('n1').db.put('seats/a', 1)
+  await cluster.node('n1').db.cluster.retire('seats')
+  for (const name of ['n2', 'n3']) await restart(cluster, name, withSeats())
+  await cluster.stop('n1')
+  await cluster.advance(8000)
+  await cluster.node('n2').db.put('seats/a', -1)
+  await (await cluster.start('n1', {}, WITHOUT)).db.ready()
+})
+
 test('a store that has never published a message does not need event-stream', async (t) => {
   const dir = await temporary(t)
   await (await fileNode(t, dir, { plugins: { 'event-stream': true } })).close()
