@@ -1,5 +1,6 @@
 /** The permissions that a plugin demands: a malformed demand admits no caller, and `read` on a route means all keys. */
 import assert from 'node:assert/strict'
+import { PassThrough } from 'node:stream'
 import { type TestContext, test } from 'node:test'
 import type { Access, Context, OperationCall, PluginCommand } from '../../../engine/plugin.ts'
 import { CONTROL } from '../../../engine/calls/internal.ts'
@@ -124,6 +125,17 @@ test("a command with the permission 'store' needs a valid token", async (t) => {
   const { db, token } = await start(t, {}, [command])
   assert.equal(await runCommand(db, 'sample show', token), 'secret')
   await fails(runCommand(db, 'sample show', ''), 'UNAUTHORIZED')
+})
+
+test("the stream of a command with the permission 'store' ends when the token is revoked", async (t) => {
+  const run = () => new PassThrough({ objectMode: true })
+  const { db, token } = await start(t, {}, [
+    { name: 'sample tail', summary: 'Tail', permission: 'store', run },
+  ])
+  const records = (await runCommand(db, 'sample tail', token)) as AsyncIterable<unknown>
+  const ended = fails(all(records), 'UNAUTHORIZED')
+  await db.plugin('auth').revokeToken(token)
+  await ended
 })
 
 test('an async access function is refused without access control too, even if it rejects', async (t) => {

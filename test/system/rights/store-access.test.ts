@@ -1,8 +1,9 @@
 // `'store'` demands a valid token, because the plugin's code can reveal its space without a call of the store.
 
 import assert from 'node:assert/strict'
+import { PassThrough } from 'node:stream'
 import { type TestContext, test } from 'node:test'
-import { definePlugin, operation } from '../../../engine/plugin.ts'
+import { answer, definePlugin, operation } from '../../../engine/plugin.ts'
 import { type Config, type Store, connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { all, call } from '../../engine/plugin-host/surfaces.ts'
@@ -33,6 +34,19 @@ const notes = definePlugin({
       tag: 'Notes',
       responses: { 200: { description: 'The note.' } },
       handle: () => ctx.space.get('note'),
+    })
+    ctx.routes.add({
+      method: 'GET',
+      path: '/own-feed',
+      permission: 'store',
+      summary: 'A stream without an end',
+      tag: 'Notes',
+      responses: { 200: { description: 'The notes.' } },
+      handle() {
+        const body = new PassThrough()
+        body.write('secret')
+        return answer({ raw: { type: 'text/plain', body } })
+      },
     })
     return { write: () => ctx.space.put('note', 'secret') }
   },
@@ -72,6 +86,16 @@ test('a caller needs a valid token, but no permission', async (t) => {
     const callers = [{}, { 'x-api-key': revoked }, { 'x-api-key': token }]
     assert.deepEqual(await Promise.all(callers.map(statusWith)), [401, 401, 200], path)
   }
+})
+
+test("a route's own stream ends when the token is revoked", async (t) => {
+  const db = await memoryNode(t, configWith({ http: { port: 0 } }))
+  const { id, token } = await db.tokens.create({ name: 'none', grants: [] })
+  const headers = { 'x-api-key': token }
+  const response = await fetch(`${db.plugin('http').url}/api/v1/own-feed`, { headers })
+  assert.equal(response.status, 200)
+  await db.tokens.revoke({ id })
+  await assert.rejects(response.text())
 })
 
 async function followerWithToken(t: TestContext) {
