@@ -70,6 +70,7 @@ test('other variables without an effect cause at most a warning', async (t) => {
     ['CONCORD_BOOTSTRAP_TOKEN', TOKEN, { plugins: { auth: false } }],
     ['CONCORD_BACKUP_KEY', KEY, { storage: 'memory' }],
     ['CONCORD_STORAGE_POSTGRES_URL', 'postgres://127.0.0.1:1/app', { storage: 'memory' }],
+    ['CONCORD_CLUSTER_NAME', 'app', { storage: { postgres: { url: 'postgres://127.0.0.1:1/app' } } }],
     ['CONCORD_AUTH', 'true', { plugins: { auth: true } }],
     ['CONCORD_DATA_PATH', 'volume', { storage: { dir: 'volume' } }],
     ['CONCORD_DATADIR', '', {}],
