@@ -9,7 +9,7 @@ import type { ResolvedConfig } from '../resolve.ts'
 import { configSchema } from '../schema.ts'
 import { type Refusal, refuseVariable } from '../validate/findings.ts'
 import type { Environment } from './environment.ts'
-import { sourceOf, valueAt } from './layers.ts'
+import { sourceOf, type Tree, valueAt } from './layers.ts'
 import { ORIGINAL_NAMES } from './original-variables.ts'
 
 /** The plugins whose absence loses data or lets someone in. */
@@ -98,6 +98,21 @@ const GUESSES: readonly (readonly [RegExp, string])[] = [
   [/^(?:PLUGINS?_)?BACKUPS?_(?:ENCRYPT|KEY|SECRET|PASS)/, 'CONCORD_BACKUP_KEY'],
   [/^(?:PLUGINS?_)?AUDIT_?(?:LOG_)?(?:KEY|SECRET)/, 'CONCORD_AUDIT_LOG_KEY'],
 ]
+
+/** For some vital variables, the options that provide the same. A place of the data is not listed: it may be the wrong one. */
+const PROVIDED_BY: ReadonlyMap<string, readonly string[]> = new Map([
+  ['CONCORD_CLUSTER_MEMBERS', ['cluster']],
+  ['CONCORD_BOOTSTRAP_TOKEN', ['plugins.auth.bootstrapToken']],
+  ['CONCORD_BACKUP_KEY', ['plugins.backup.key', 'plugins.backup.keyFile']],
+  ['CONCORD_AUDIT_LOG_KEY', ['plugins.audit-log.key']],
+])
+
+/**
+ * Whether the config has what the vital variable `meant` would provide. An unknown variable that looks like it is then
+ * harmless. A config script may well have read it, as it reads the file in CONCORD_CLUSTER_SECRET_FILE.
+ */
+export const isProvided = (meant: string, values: Tree): boolean =>
+  (PROVIDED_BY.get(meant) ?? []).some((path) => valueAt(values, path.split('.')) !== undefined)
 
 const MAX_TYPING_ERRORS = 2
 

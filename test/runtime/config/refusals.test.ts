@@ -73,6 +73,12 @@ test('other variables without an effect cause at most a warning', async (t) => {
     ['CONCORD_CLUSTER_NAME', 'app', { storage: { postgres: { url: 'postgres://127.0.0.1:1/app' } } }],
     ['CONCORD_AUTH', 'true', { plugins: { auth: true } }],
     ['CONCORD_DATA_PATH', 'volume', { storage: { dir: 'volume' } }],
+    [
+      'CONCORD_CLUSTER_SECRET_FILE',
+      'secret',
+      { cluster: { name: 'app', members: { n1: '127.0.0.1:1' }, secret: KEY } },
+    ],
+    ['CONCORD_BOOTSTRAP_TOKEN_FILE', 'token', { plugins: { auth: { bootstrapToken: TOKEN } } }],
     ['CONCORD_DATADIR', '', {}],
     ['CONCORD_DIR', '/opt/concord', {}],
     ['CONCORD_HTTP_HOST', '::', {}],
