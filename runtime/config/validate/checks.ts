@@ -277,14 +277,9 @@ export function unreplacedReferences(
 ): Finding[] {
   return places.flatMap((keys): Finding[] => {
     const value = keys.reduce<unknown>((parent, key) => (parent as Tree | undefined)?.[key], values)
-    // A random password may contain `$Ab` or `%Ab%`, but hardly `${Ab}`.
-    const matches = stringsIn(value).flatMap((text) => {
-      const inBraces = /\$\{[A-Za-z_]\w*(?:[-:?+=].*)?\}/.exec(text)?.[0]
-      const match = unreplacedIn(inBraces ?? text)
-      return match?.isWhole ? [match.reference] : []
-    })
-    // `$uperSecretPassword` may be meant as it is written, and a message must not quote it.
-    const reference = matches.find((text) => /^\$[{(]|^[^a-z]+$/.test(text))
+    const reference = stringsIn(value)
+      .map(referenceInSecret)
+      .find((text) => text !== undefined)
     if (reference === undefined) return []
     const option = options.findLast((candidate) => candidate.keys.every((key, at) => key === keys[at]))
     const source = sourceOf(sources, option?.path ?? keys.join('.'))
@@ -296,6 +291,23 @@ export function unreplacedReferences(
       option?.variable === undefined || source?.startsWith('CONCORD_')
         ? 'Write the real value'
         : `Leave the option out, and set the variable ${option.variable}`
-    return [{ path, message: `${finding}. ${advice}` }]
+    const hasOldKeys = /^plugins\.(?:backup|audit-log)\.key$/.test(keys.join('.'))
+    const keepOld = hasOldKeys ? '. If a node has already used that text, add it to oldKeys' : ''
+    return [{ path, message: `${finding}. ${advice}${keepOld}` }]
   })
+}
+
+/** Returns the reference that a secret consists of, in a form that a message may quote. Undefined if it is none. */
+function referenceInSecret(rawText: string): string | undefined {
+  const text = rawText.trim()
+  // The templates of Helm, Ansible and GitHub Actions, and the properties of Spring.
+  if (/^\$?\{\{.+\}\}$/.test(text)) return '{{ … }}'
+  if (/^\$\{[\w.]+\}$/.test(text)) return text
+  // A random password may contain `$Ab` or `%Ab%`, but hardly `${Ab}`.
+  const inBraces = /\$\{[A-Za-z_]\w*(?:[-:?+=].*)?\}/.exec(text)?.[0]
+  const match = unreplacedIn(inBraces ?? text)
+  if (match?.isWhole !== true) return undefined
+  // `$uperSecretPassword` may be meant as it is written, unless there is a variable of that name.
+  const isReference = /^\$[{(]|^[^a-z]+$/.test(match.reference) || match.replaced !== undefined
+  return isReference ? match.reference : undefined
 }

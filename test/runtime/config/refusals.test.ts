@@ -146,7 +146,21 @@ test('a reference to a variable is refused as a key, but old backups stay readab
   const dir = project(t, {})
   const refused = (keys: object): Promise<string[]> =>
     refusedByOpen({}, { storage: 'memory', plugins: { backup: { dir, ...keys } } })
-  assert.deepEqual(await refused({ key: '${THE_KEY_OF_BACKUPS}' }), ['plugins.backup.key'])
+  const references = [
+    '${THE_KEY_OF_BACKUPS}',
+    '${shop.backups.key}',
+    '{{ .Values.backupKey }}',
+    '${{ secrets.BACKUP_KEY }}',
+    '$THE_KEY_OF_BACKUPS\n',
+  ]
+  for (const key of references) assert.deepEqual(await refused({ key }), ['plugins.backup.key'], key)
+  const inLowerCase = { storage: 'memory', plugins: { backup: { dir, key: '$the_key_of_backups' } } } as const
+  assert.deepEqual(await refusedByOpen({ the_key_of_backups: KEY }, inLowerCase), ['plugins.backup.key'])
+  const error = await failure(
+    'CONFIG_INVALID',
+    open({ storage: 'memory', plugins: { backup: { dir, key: references[0] } } }),
+  )
+  assert.match(error.message, /add it to oldKeys/)
   assert.deepEqual(await refused({ key: '5f'.repeat(32), oldKeys: ['${THE_KEY_OF_BACKUPS}'] }), [])
 })
 
