@@ -19,7 +19,9 @@ const SECRET_PARAMETER =
 /** The password of a connection string such as `host=db password=abc`. The group is the part before the value. */
 const PASSWORD_SETTING = /((?:^|[\s"';])password=)(?:'[^']*'?|[^\s";]+)/gi
 /** The credentials of an address without a scheme, as in `ada:abc@proxy:3128`. The port tells it from a store key. */
-const BEFORE_ADDRESS = /(?<![^\s"'])[\w.%=-]+:(?!\/\/)[^\s"']*@(?=[\w.-]+:\d)/g
+const BEFORE_ADDRESS = /(?<![^\s"'])[\w.%=-]+:(?!\/\/)[^\s"']*@(?=[\w.-]+:\d{2,5}(?!:?\w))/g
+/** A host that is no name of a user, with its port: `localhost:4000`, `10.0.0.1:4000`, `[::1]:4000`, `example.com:8443`. */
+const HOST_AND_PORT = /^(?:localhost|\[[\da-f:]+\]|[\w-]+\.[\w.-]+):\d{2,5}$/i
 /** How a message begins the URL that it expects. */
 const EXAMPLE = 'user:password@host:'
 
@@ -46,7 +48,7 @@ export function hideCredentials(message: string): string {
 function withoutUser(rest: string): string {
   // In `file:///node_modules/@scope` and `https://host/users/ada@example.com`, the `@` belongs to the path.
   const [authority] = /^[^\s/?#]*/.exec(rest)!
-  if (!/[:@]/.test(authority) || rest.startsWith(EXAMPLE)) return rest
+  if (!/[:@]/.test(authority) || HOST_AND_PORT.test(authority) || rest.startsWith(EXAMPLE)) return rest
   const [url] = /^\S*/.exec(rest)!
   const hasSpaceInPassword = !url.includes('@') && !/:\d+\W*$|^\[/.test(authority)
   const withCredentials = hasSpaceInPassword ? /^[^\n"@]*(?:@\S*)?/.exec(rest)![0] : url
