@@ -78,19 +78,19 @@ export class BuiltinRecords {
    * Whether the hook `write` is skipped for this write, because it concerns only a record. The hook must see a write that
    * replaces, deletes or touches a value of the application, whatever the new value looks like.
    *
-   * The answer rests on this node's state, so the node has to be up to date if `mayHideWrite` is true. An absent key
+   * The answer rests on this node's state, so a node that is behind must catch up before it hides a write. An absent key
    * counts as a record, because the release of a lock that has expired must not be refused.
    *
    * This is an arrow function, so that it can be passed to `some` and `map`.
    */
   readonly hidesWrite = (write: Write): boolean => {
-    if (!this.mayHideWrite(write) || this.#arriving.has(write.key)) return false
+    if (!this.#looksLikeRecord(write) || this.#arriving.has(write.key)) return false
     const stored = this.#storedValue(write.key)
     return stored === undefined || isRecord(this.#kindAt(write.key)!, write.key, stored)
   }
 
   /** Whether this could be the write of a record, as far as the write itself shows. */
-  readonly mayHideWrite = (write: Write): boolean => {
+  #looksLikeRecord(write: Write): boolean {
     const kind = this.#kindAt(write.key)
     if (kind === undefined || write.op === 'increment') return false
     return write.op === 'put' ? isRecord(kind, write.key, write.value) : hasId(kind, write.key)
@@ -100,7 +100,7 @@ export class BuiltinRecords {
   readonly storesOtherValue = (write: Write): boolean =>
     (write.op === 'put' || write.op === 'increment') &&
     this.#kindAt(write.key) !== undefined &&
-    !this.mayHideWrite(write)
+    !this.#looksLikeRecord(write)
 
   /**
    * Counts the keys to which these writes give another value as the application's, until `callEnd` resolves. The state

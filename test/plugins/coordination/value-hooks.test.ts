@@ -152,6 +152,16 @@ test('taps on a member that is behind see a write over a value that it does not 
   for (const { key } of RECORDS) assert.equal(await leader.db.get(key), 'own')
 })
 
+test('on a follower, the delete of another value keeps its place before a later write', async (t) => {
+  const cluster = await testCluster({ config: configWith(rewriting((write) => write)) })
+  t.after(() => cluster.close())
+  const leader = await cluster.leader()
+  const { db } = cluster.nodes.find(({ name }) => name !== leader.name)!
+  await db.put('services/db/primary', 'own')
+  const [deleted, put] = await Promise.all([db.delete('services/db/primary'), db.put('later', 1)])
+  assert.ok(deleted.revision < put.revision)
+})
+
 test('a value below locks/ that a read tap refuses stops no lock', async (t) => {
   const cluster = await testCluster({ nodes: 1, config: configWith(TAPS['refuse every read']!) })
   t.after(() => cluster.close())
