@@ -12,7 +12,9 @@ export const HIDDEN = '[secret]'
 /** Most messages have none of these, and need no further look. */
 const MAY_HAVE_SECRET = /[@=]|sk_concord_|PRIVATE KEY-----/
 const TOKEN = /sk_concord_[\w.~-]{16}[\w.~-]*/g
-const PRIVATE_KEY = /-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----(?:.*?-----END [A-Z ]{0,20}PRIVATE KEY-----|.*)/gs
+/** A message may quote the first line alone, to say what it has found. That line is no secret. */
+const PRIVATE_KEY =
+  /-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----(?!")(?:.*?-----END [A-Z ]{0,20}PRIVATE KEY-----|.*)/gs
 /** A parameter of a URL whose name indicates a secret. The group is the part before the value. */
 const SECRET_PARAMETER =
   /([?&][\w-]{0,32}(?:password|pwd|secret|token|credential|signature|sig|(?:api|access)[-_]?key)=)[^\s&"]+/gi
@@ -20,8 +22,8 @@ const SECRET_PARAMETER =
 const PASSWORD_SETTING = /((?:^|[\s"';])password=)(?:'[^']*'?|[^\s";]+)/gi
 /** The credentials of an address without a scheme, as in `ada:abc@proxy:3128`. The port tells it from a store key. */
 const BEFORE_ADDRESS = /(?<![^\s"'])[\w.%=-]+:(?!\/\/)[^\s"']*@(?=[\w.-]+:\d{2,5}(?!:?\w))/g
-/** A host that is no name of a user, with its port: `localhost:4000`, `10.0.0.1:4000`, `[::1]:4000`, `example.com:8443`. */
-const HOST_AND_PORT = /^(?:localhost|\[[\da-f:]+\]|[\w-]+\.[\w.-]+):\d{2,5}$/i
+/** A host that is no name of a user, with its port: `localhost:4000`, `10.0.0.1:4000`, `[::1]:4000`. */
+const HOST_AND_PORT = /^(?:localhost|\[[\da-f:]+\]|(?:\d{1,3}\.){3}\d{1,3}):\d{2,5}$/i
 /** How a message begins the URL that it expects. */
 const EXAMPLE = 'user:password@host:'
 
