@@ -192,7 +192,9 @@ async function openStore({
       ? await open(config === true ? undefined : config)
       : await connect(target, { token, ca, timeoutMs, lazy: true })
   try {
-    return { view: db.with({ token, timeoutMs }), close: () => db.close() }
+    // `token: undefined` would make the calls of a trusted application anonymous.
+    const defaults = token === undefined ? { timeoutMs } : { token, timeoutMs }
+    return { view: db.with(defaults), close: () => db.close() }
   } catch (error) {
     await db.close()
     throw error

@@ -254,6 +254,12 @@ describe('the default export for unstorage', () => {
     assert.deepEqual(await keysOf(node), ['nuxt/a'])
   })
 
+  test('needs no token for a store that it opens as a trusted application', async (t) => {
+    const storage = mount(t, { open: { storage: 'memory', plugins: { auth: { embedded: 'trusted' } } } })
+    await storage.setItem('m:a', 1)
+    assert.equal(await storage.getItem('m:a'), 1)
+  })
+
   test('refuses bad options when it is created', () => {
     for (const [options, message] of [
       [{}, /connect, open: found neither, expected one of them/],
