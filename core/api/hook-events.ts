@@ -61,7 +61,7 @@ export interface CallRequest {
    *
    * Assign your key even if the field is set already, as `auth` does for each call with a token. Concord checks
    * the keys of all functions. A write with several keys fails with `UNSUPPORTED` while the cluster has a member
-   * of version 0.1.
+   * of version 0.1. Until then, use `??=` in a function that runs after that of `auth`.
    */
   decidedBy: { readonly plugin: string; readonly key: Key } | undefined
   /**
