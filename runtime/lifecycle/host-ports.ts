@@ -110,7 +110,9 @@ export function hostPortsOf(
       isTransient: opening.config.definitions[plugin]?.isTransient,
       isServing: () => opening.host().isServing,
     }
-    const parts = { plugin, log: logOfPlugins, rules: rules(), sliceVersion: sliceVersion(plugin), host }
+    // With this origin, a call refuses the option `token`, which nothing would check.
+    const ownRules = { ...rules(), origin: { caller: 'plugin', plugin } } as const
+    const parts = { plugin, log: logOfPlugins, rules: ownRules, sliceVersion: sliceVersion(plugin), host }
     const state = PluginState.create(parts)
     states.set(plugin, state)
     return state

@@ -141,6 +141,8 @@ for (const auth of [{ embedded: 'trusted' }, false]) {
     const run: Run = (given) => refusesTokens(given.asPlugin).then(() => put(given))
     const { node, ctx } = await protectedNode(t, run, auth)
     await refusesTokens(ctx.store)
+    await assert.rejects(ctx.space.put('note', 1, { token: 'sk_concord_any' } as never), TOKEN_REFUSED)
+    await assert.rejects(ctx.space.get('note', { token: undefined } as never), TOKEN_REFUSED)
     await call(node, 'approve')
     assert.equal(await node.get(key), 1)
   })
