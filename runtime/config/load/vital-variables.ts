@@ -29,6 +29,8 @@ const VITAL: ReadonlyMap<string, string> = new Map([
   ['CONCORD_BACKUP_KEY_FILE', 'plugins.backup.keyFile'],
   ['CONCORD_BACKUP_DIR', 'plugins.backup.dir'],
   ['CONCORD_BACKUP_S3_BUCKET', 'plugins.backup.s3.bucket'],
+  ['CONCORD_BACKUP_S3_ENDPOINT', 'plugins.backup.s3.endpoint'],
+  ['CONCORD_PLUGINS_BACKUP_S3_PREFIX', 'plugins.backup.s3.prefix'],
   ['CONCORD_BACKUP_SCHEDULE', 'plugins.backup.schedule'],
   ['CONCORD_PLUGINS_AUDIT_LOG', 'plugins.audit-log'],
   ['CONCORD_AUDIT_LOG_KEY', 'plugins.audit-log.key'],
@@ -80,6 +82,8 @@ function decides(config: ResolvedConfig, path: string): boolean {
     if (section === 'storage' || (isAbsent && plugin !== 'auth')) return true
   }
   if (path === 'storage' || path === 'storage.dir') return isSet('storage.dir') || isSet('storage.postgres')
+  // Processes on PostgreSQL share their store without a cluster.
+  if (section === 'cluster' && isSet('storage.postgres')) return true
   const isTurnedOff = keys.some((_, at) => valueAt(config, keys.slice(0, at)) === false)
   const isInside = (option: string): boolean => `${path}.`.startsWith(`${option}.`)
   const others = ALTERNATIVES.find((group) => group.some(isInside))?.filter((option) => !isInside(option))

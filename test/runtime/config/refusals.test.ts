@@ -5,7 +5,8 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { definePlugin } from '../../../engine/plugin.ts'
 import { builtins } from '../../../plugins/index.ts'
-import { loadConfig } from '../../../runtime/config/index.ts'
+import { loadConfig, resolveConfig } from '../../../runtime/config/index.ts'
+import { unreadVariables } from '../../../runtime/config/load/vital-variables.ts'
 import { type Config, open } from '../../../runtime/index.ts'
 import { failure, project } from './project.ts'
 
@@ -127,6 +128,23 @@ test('open({ … }) refuses a variable that it would ignore, unless the object s
     await refusedByOpen({ CONCORD_PLUGINS_AUTH: 'false', CONCORD_LOG_LEVEL: 'info' }, memory),
     [],
   )
+})
+
+test('an object must set the place in a bucket that a variable names, and needs no cluster on PostgreSQL', async () => {
+  const refused = async (variables: Variables, config: Config): Promise<string[]> =>
+    unreadVariables(variables, await resolveConfig(config, { builtins }), String).map(({ path }) => path)
+  const place = {
+    CONCORD_BACKUP_S3_ENDPOINT: 'http://127.0.0.1:1',
+    CONCORD_PLUGINS_BACKUP_S3_PREFIX: 'staging',
+  }
+  const inBucket = (options: object): Config => ({
+    plugins: { backup: { s3: { bucket: 'shop', ...options } } },
+  })
+  assert.deepEqual(await refused(place, inBucket({})), Object.keys(place))
+  assert.deepEqual(await refused(place, inBucket({ endpoint: 'http://127.0.0.1:1', prefix: 'staging' })), [])
+  assert.deepEqual(await refused(place, { plugins: { backup: { dir: 'backups' } } }), [])
+  const onPostgres = { storage: { postgres: { url: 'postgres://127.0.0.1:1/app' } } }
+  assert.deepEqual(await refused({ CONCORD_CLUSTER_SECRET: KEY }, onPostgres), [])
 })
 
 test('in production, the data directory must be named', async (t) => {
