@@ -52,6 +52,7 @@ test('closing the node ends a verification', async (t) => {
 })
 
 test('a search that finds nothing stops reading when its call is aborted, or the node closes', async (t) => {
+  stopSystemClock(t) // Each new anchor would read the log too.
   const { db, log } = await audited(t)
 
   for (let at = 0; at < 50; at++) await db.audit.rotate()
@@ -61,9 +62,9 @@ test('a search that finds nothing stops reading when its call is aborted, or the
     if (++reads === 1) await stop()
   })
   /** Reads all files, which gives a search that has not stopped the time to read another one. */
-  async function assertStopped(): Promise<void> {
+  async function assertStopped(readsOfAnchors = 0): Promise<void> {
     for (const name of await readdir(log)) if (name.endsWith('.jsonl')) await readFile(join(log, name))
-    assert.equal(reads, 1)
+    assert.equal(reads, 1 + readsOfAnchors)
     reads = 0
   }
   for (const method of ['query', 'export'] as const) {
@@ -76,7 +77,7 @@ test('a search that finds nothing stops reading when its call is aborted, or the
   stop = () => db.close()
   await assert.rejects(db.audit.query({ key: 'none' }).toArray(), { code: 'STOPPED' })
   await db.closed
-  await assertStopped()
+  await assertStopped(1)
 })
 
 test('ending the command audit tail ends its search on the node', async (t) => {
