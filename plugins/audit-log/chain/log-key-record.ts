@@ -9,6 +9,7 @@
  * 1. A record of the same place. The log may have lost its id.
  * 2. A record with the same id. The directory was moved.
  * 3. The record of the `node.id`, which earlier versions have written. COMPAT(data, 9ecd9075)
+ * 4. A record of another `node.id` with the same id, or else of the same place. The default `node.id` changes at each start.
  *
  * Inheriting does no harm to a new log, because all its entries have the current key, which is valid for every entry.
  */
@@ -40,7 +41,7 @@ export class LogKeyRecord {
     this.#key = `${this.#keyOfNode}/${identity.place}/${identity.id ?? ''}`
     this.#identity = identity
     this.#keyId = keyId
-    this.#ttl = (config.dir === undefined ? 1 : config.retentionDays + 2) * DAY_SECONDS
+    this.#ttl = (config.retentionDays + 2) * DAY_SECONDS
   }
 
   /** All recorded keys, oldest first. */
@@ -70,12 +71,14 @@ export class LogKeyRecord {
     // This read also brings the local state up to date for the scan.
     const ofNode = await this.#space.get<KeyUse[]>(this.#keyOfNode, { consistency: 'leader' })
     const { local } = this.#space
-    const records = [...local.scan<KeyUse[]>({ prefix: `${this.#keyOfNode}/` })]
+    const records = [...local.scan<KeyUse[]>({ prefix: KEY_USES })]
     const start = (uses: KeyUse[]): number => withKey(uses, this.#keyId, Number.MAX_VALUE).at(-1)!.from
     records.sort((a, b) => start(a.value) - start(b.value) || local.revision(b.key) - local.revision(a.key))
-    const record =
-      records.find(({ key }) => key.includes(`/${place}/`)) ??
-      records.find(({ key }) => key.endsWith(`/${id}`))
-    return record?.value ?? ofNode ?? []
+    const hasPlace = ({ key }: { key: string }): boolean => key.includes(`/${place}/`)
+    const hasId = ({ key }: { key: string }): boolean => key.endsWith(`/${id}`)
+    const recordsOfNode = records.filter(({ key }) => key.startsWith(`${this.#keyOfNode}/`))
+    const ofThisNode = recordsOfNode.find(hasPlace) ?? recordsOfNode.find(hasId)
+    const ofAnyNode = records.find(hasId) ?? records.find(hasPlace)
+    return ofThisNode?.value ?? ofNode ?? ofAnyNode?.value ?? []
   }
 }

@@ -82,6 +82,18 @@ test('each log changes its key at its own entry, and keeps that record whatever 
   assert.deepEqual(await problems(t, 'paths', moved, NEW), ['unsigned'])
 })
 
+test('a log keeps its record of keys if its node.id changes at each start, as the default does', async (t) => {
+  const dir = join(await temporary(t), 'audit')
+  assert.deepEqual(await problems(t, 'host-1', dir, undefined, 1), [])
+  assert.deepEqual(await problems(t, 'host-2', dir, OLD), [])
+  assert.deepEqual(await problems(t, 'host-3', dir, NEW), [])
+  await rewrite(dir, OLD)
+  assert.deepEqual(await problems(t, 'host-4', dir, NEW), ['old-key'])
+  await rm(join(dir, 'log.id'))
+  await rewrite(dir, undefined)
+  assert.deepEqual(await problems(t, 'host-5', dir, NEW), ['unsigned'])
+})
+
 test('volumes that are mounted at one path turn on signing and change their keys independently', async (t) => {
   const volumes = [await temporary(t), await temporary(t)]
   const mount = join(await temporary(t), 'audit')
