@@ -15,12 +15,6 @@ export function directoryOf(config: Pick<AuditConfig, 'dir'>, dataDir: string | 
   )
 }
 
-export const postgresNeedsDirectory = (): ConcordError =>
-  new ConcordError(
-    'CONFIG_INVALID',
-    'plugins.audit-log.dir: found none, expected a directory, because a node on PostgreSQL has no data directory for the audit log. Set it to a directory that outlives this process, and that no other process uses',
-  )
-
 const directories = new Set<string>()
 
 const removeAll = (): void => {

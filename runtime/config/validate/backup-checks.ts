@@ -1,4 +1,4 @@
-/** Refuses the configs in which the data or its backups would vanish together with the node's disk. */
+/** Refuses the configs in which the data, its backups or its audit log would vanish together with the node. */
 import type { Tree } from '../load/layers.ts'
 import type { CoreConfig } from '../types.ts'
 import type { Refusal } from './findings.ts'
@@ -21,16 +21,31 @@ export function unkeptData(config: CoreConfig, plugins: Plugins, usedPlugins: re
   const { autopilot } = plugins
   if (!autopilot || config.cluster === undefined) return []
   const mayBeLost = autopilot['ephemeral'] === true || config.storage === 'memory'
-  const mayBeKept = ['backup', ...usedPlugins].some((name) => plugins[name])
+  const mayBeKept = hasDestination(plugins) || usedPlugins.some((name) => plugins[name])
   return mayBeLost || mayBeKept ? [] : [NO_LASTING_DESTINATION]
 }
 
 /** Backups that the node makes by itself are meant to outlive its disk, so they never go to the default directory. */
-export function unnamedDestination({ backup }: Plugins): Refusal[] {
-  if (!backup || (backup['dir'] ?? backup['s3'] ?? backup['place']) !== undefined) return []
+export function unnamedDestination(plugins: Plugins): Refusal[] {
+  const { backup } = plugins
+  if (!backup || hasDestination(plugins)) return []
   const option = ['schedule', 'afterChangeMs'].find((name) => backup[name] !== undefined)
   if (option === undefined) return []
   const message =
     'found no destination for these backups, and in the data directory they would be lost with the data. Set plugins.backup.dir to a directory on another disk, or set plugins.backup.s3'
   return [{ path: `plugins.backup.${option}`, message }]
+}
+
+function hasDestination({ backup }: Plugins): boolean {
+  if (!backup) return false
+  return (backup['dir'] ?? backup['s3'] ?? backup['place']) !== undefined
+}
+
+/** Without a data directory, the audit log is temporary. That suits a store in memory, but one on PostgreSQL outlives it. */
+export function unnamedAuditLog({ storage }: CoreConfig, { 'audit-log': auditLog }: Plugins): Refusal[] {
+  if (storage === 'memory' || storage.postgres === undefined) return []
+  if (!auditLog || auditLog['dir'] !== undefined) return []
+  const message =
+    'found none, expected a directory, because a node on PostgreSQL has no data directory for the audit log. Set it to a directory that outlives this process, and that no other process uses'
+  return [{ path: 'plugins.audit-log.dir', message }]
 }

@@ -174,7 +174,7 @@ test('connect() finds a node on a thread by the directory of its config', async 
 
 test('commands and connect() choose a process that has the plugin, although another is younger', async (t) => {
   const having = (plugins: Config['plugins']): Config => configOf({ name: 'mixed' }, { plugins })
-  await opened(t, having({ 'audit-log': true }))
+  await opened(t, having({ 'audit-log': { dir: await temporary(t) } }))
   await opened(t, having({ query: true }))
   await opened(t, having({}))
   const { cwd, run } = await project(t, having({ query: true }))
