@@ -88,7 +88,7 @@ test('if the config throws, a verb that replaces or deletes in bulk needs --data
   }
   for (const line of [
     `backup restore ${name} --dry-run`,
-    'backup cleanup --path data/backups --keep-count 1',
+    'backup cleanup --path data/backups --keep-count 1 --keep-days 0',
     'import keys.jsonl --overwrite --dry-run',
     'del --prefix k --dry-run',
     'delete-where k --dry-run',

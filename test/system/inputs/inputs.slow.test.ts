@@ -28,11 +28,6 @@ const OF_CALLS: Exceptions = {
   'it resolves even so, and has the error of each message in its result': /^db\.pubsub\.send: guard/,
 }
 
-const OF_A_SPACE: Exceptions = {
-  'a scan logs a warning for an option that it does not know':
-    /^space\.scan: (?:an option of another call|keysOnly)/,
-}
-
 /** Fails with the rows whose input was neither obeyed nor refused, and with the exceptions that no row needs. */
 async function check(rows: AsyncIterable<Row> | Iterable<Row>, exceptions: Exceptions = {}): Promise<void> {
   const faults: string[] = []
@@ -64,7 +59,7 @@ describe('a misplaced, repeated or wrongly typed input is obeyed or refused', ()
     await check(callRows(client, subject), OF_CALLS)
   })
 
-  test("by the calls of a plugin's space", async (t) => check(spaceRows(await openSubject(t)), OF_A_SPACE))
+  test("by the calls of a plugin's space", async (t) => check(spaceRows(await openSubject(t))))
 
   test('by the routes', async (t) => check(routeRows(t, await openSubject(t))))
 
