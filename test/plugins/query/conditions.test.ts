@@ -151,7 +151,7 @@ describe('invalid conditions are refused', () => {
     [{ path: 'a', in: 'b' }, /^where\.in: found "b", expected a list/],
     [{ path: 'a', in: [undefined] }, /^where\.in\[0\]: found undefined/],
     [{ path: 'a', eq: () => 1 }, /^where\.eq: found a function/],
-    [{ path: 'a', ne: /x/ }, /^where\.ne: found an object, expected a value that the store supports/],
+    [{ path: 'a', ne: /x/ }, /^where\.ne: found a RegExp, expected a value that the store supports/],
     [{ path: 'a', in: [new URL('http://a')] }, /^where\.in\[0\]: found an object, expected a value/],
     [{ path: 'a', startsWith: 5 }, /^where\.startsWith: found 5, expected text/],
     [{ path: 'a', exists: 'no' }, /^where\.exists: found "no", expected true or false/],
