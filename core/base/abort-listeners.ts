@@ -45,6 +45,9 @@ class SharedListener {
   }
 }
 
+/** Marks a signal that applies in place of a store's signal (joined-signal.ts). Shared by all copies of this package. */
+export const OVERRIDES = Symbol.for('concord.overridesSignal')
+
 /**
  * A signal that never aborts. `db.with` can set a signal for all calls. But some calls, such as the release of a lock,
  * must go ahead even after that signal has aborted. They override it with `NEVER_ABORTS`.
@@ -53,6 +56,7 @@ class SharedListener {
  * would prevent the garbage collection of the store that the listener refers to.
  */
 export const NEVER_ABORTS: AbortSignal = Object.assign(new AbortController().signal, {
+  [OVERRIDES]: true,
   addEventListener: () => {},
   removeEventListener: () => {},
 })

@@ -11,6 +11,7 @@
  * The answer to a read has a "ticket", a string that is empty or has the form `EPOCH.REVISION`. The epoch is a number
  * that normally differs between stores, so this file uses it to tell whether two clients talk to the same store.
  */
+import { overriding } from '../../../core/base/joined-signal.ts'
 import { limitsOf } from '../../../engine/private-interfaces/call-limits.ts'
 import { BACKLOG, type Removal, RemovalBacklog } from '../../../engine/helpers/removal-backlog.ts'
 import {
@@ -127,7 +128,7 @@ export class Removals {
     const backlog = new RemovalBacklog(ctx.clock, {
       timeoutMs: Math.max(MIN_TIMEOUT_MS, limitsOf(store).timeoutMs),
       apply: (removal, timeoutMs) => {
-        const options = { timeoutMs, signal: closed.signal }
+        const options = { timeoutMs, signal: overriding(closed.signal) }
         return this.#writes.track(
           name === undefined ? clearAll(store, options) : apply(store, { name, ...options }, removal),
         )

@@ -10,6 +10,7 @@
  * may use permits at all, and which calls may share them. It also gives `Reserves` a function `take(extra)`, which
  * counts the call and `extra` further units in the store. So `take(0)` is the plain call.
  */
+import { joinSignals } from '../../../core/base/joined-signal.ts'
 import { limitsOf } from '../../../engine/private-interfaces/call-limits.ts'
 import {
   type CallOptions,
@@ -166,7 +167,7 @@ function admit(
   const caller = fits && !needsCommand(options, permitOptions) ? callerOf(store) : null
   if (
     caller === null ||
-    (options.signal ?? caller.signal)?.aborted === true ||
+    joinSignals(options.signal, caller.signal)?.aborted === true ||
     (token !== undefined && typeof token !== 'string')
   )
     return call.take(0)

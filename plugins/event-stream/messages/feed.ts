@@ -19,6 +19,7 @@
  * A client resumes a stream by itself after a lost connection. The feed's loop is for the errors that end a stream,
  * which also happen with a node in this process.
  */
+import { overriding } from '../../../core/base/joined-signal.ts'
 import { decodedBytes } from '../../../engine/helpers/to-array.ts'
 import { type Reaction, StreamLoop } from '../../../engine/helpers/stream-loop.ts'
 import {
@@ -93,7 +94,8 @@ export class Feed {
     this.#loop = new StreamLoop(ctx, {
       pausesMs: [100, 2000],
       keepAlive: true,
-      read: (signal) => this.#read(signal),
+      // The subscribers share the stream, so the signal of the one whose store this is must not end it.
+      read: (signal) => this.#read(overriding(signal)),
       onError: (error, signal) => this.#handle(error as Error, signal),
     })
   }
