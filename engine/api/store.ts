@@ -76,7 +76,7 @@ export interface StoreDefaults {
   readonly consistency?: Consistency | undefined
   /** How long each call may take, in milliseconds, from 1 to 2^31-1. */
   readonly timeoutMs?: number | undefined
-  /** Aborts every call that has no `signal` of its own. */
+  /** Aborts every call. The `signal` of a call, or of a further `with`, applies as well: whichever aborts first. */
   readonly signal?: AbortSignal | undefined
   /** The access token that each call presents when access control (the plugin `auth`) is on. */
   readonly token?: string | undefined
