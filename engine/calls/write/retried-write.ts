@@ -24,6 +24,12 @@ import type { RequestedWrite } from './requested-write.ts'
 import { PLAIN_HEADER } from './revocable-write.ts'
 
 /**
+ * The methods whose command is a transaction. Their writes do not tell two calls apart, because the calls may also differ
+ * in what they compare or get, or in the branch of a write. So their fingerprint covers the whole command.
+ */
+const TXN_METHODS: ReadonlySet<string> = new Set(['txn', 'putIf', 'deleteIf'])
+
+/**
  * Calls `attempt`. If the write is refused but an earlier attempt has taken effect, resolves with the earlier result.
  *
  * @param access all permissions that the call needs.
@@ -35,16 +41,19 @@ export function orFirstResult<R>(
   access: readonly Access[],
   attempt: (call: Call) => Promise<R>,
 ): Promise<R> {
-  // A plugin's operation (a method that it adds to the store) may be making this write. If the operation has its own
-  // fingerprint, that one takes precedence.
-  const fingerprint = operationFingerprint(originalCall)
-  const call = fingerprint === undefined ? originalCall : { ...originalCall, fingerprint }
   // The fingerprints are computed from the encoded writes. Encode objects now, because the caller may change them
   // before a refusal arrives. Primitive values cannot change, so they are encoded only after a refusal.
   const hasObjects = requested.writes.some((write) => write.op === 'put' && typeof write.value === 'object')
-  const saved = hasObjects ? plainCommand(backend, requested) : undefined
+  const isHookedTxn = backend.admission.values.hasWriteHooks && TXN_METHODS.has(requested.operation)
+  const isSaved = hasObjects || isHookedTxn
+  const saved = isSaved ? plainCommand(backend, requested) : undefined
+  // A plugin's operation (a method that it adds to the store) may be making this write. If the operation has its own
+  // fingerprint, that one takes precedence.
+  let fingerprint = operationFingerprint(originalCall) ?? originalCall.fingerprint
+  if (isHookedTxn && saved !== undefined) fingerprint ??= fingerprintOf(originalCall, saved)
+  const call = fingerprint === undefined ? originalCall : { ...originalCall, fingerprint }
   const recover = (error: unknown): Promise<R> => {
-    const command = mayHideFirstResult(error) && (hasObjects ? saved : plainCommand(backend, requested))
+    const command = mayHideFirstResult(error) && (isSaved ? saved : plainCommand(backend, requested))
     if (!command) throw error
     return firstResult(backend, requested, access, call, fingerprintsOf(requested, call, command), error)
   }
@@ -109,7 +118,9 @@ function plainCommand<R>(
  *
  * - the fingerprint that the call already has, if any;
  * - the hash of the plain command, as a node without `write` hooks records it;
- * - the hash of the method's name and the writes, as a node with `write` hooks records it.
+ * - the stronger hash of that command, as a node with `write` hooks records it for a transaction;
+ * - the hash of the method's name and the writes, as a node with `write` hooks records it for other calls.
+ *   COMPAT(wire, 17513048): that build records it for a transaction too.
  */
 function fingerprintsOf<R>(
   { operation, writes }: RequestedWrite<R>,
@@ -124,10 +135,10 @@ function fingerprintsOf<R>(
   )
   const fingerprints = [call.fingerprint, callOf(command)]
   try {
-    return [...fingerprints, fingerprintOf(call, [operation, decodedWrites])]
+    return [...fingerprints, fingerprintOf(call, command), fingerprintOf(call, [operation, decodedWrites])]
   } catch {
-    // The writes are too large or too deeply nested for the third fingerprint. A node with hooks would have refused
-    // them for the same reason, so no result can be recorded under it.
+    // The writes are too large or too deeply nested for these fingerprints. A node with hooks would have refused
+    // them for the same reason, so no result can be recorded under them.
     return fingerprints
   }
 }
