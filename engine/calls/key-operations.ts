@@ -18,7 +18,7 @@
  * deadline. A write becomes a command in the replicated log. The machine is the state machine that applies these
  * commands. A request id is an option that makes a write safe to retry: the retry gets the result of the first attempt.
  */
-import { secondsLeft, toIncrement, toMany } from './results.ts'
+import { type IncrementAnswer, secondsLeft, toIncrement, toMany } from './results.ts'
 import { type Call, OPTIONS } from './call-options.ts'
 import { checkCount, checkList, checkPutItem, checkTouchItem } from './batch-items.ts'
 import { checkTouchTtl, checkTtl, isExpiring } from './ttl.ts'
@@ -27,7 +27,7 @@ import { checkBy, checkTxn } from './txn/conditions.ts'
 import { type OpResult, encodeBatch } from '../../core/machine/index.ts'
 import { type Backend, type StoreOperation, storeOperation } from './operation.ts'
 import { keysOfTxn } from './order/txn-keys.ts'
-import { entryOf, readAccess, readMany, readOne, resultValue, valueOf } from './read.ts'
+import { entryOf, readAccess, readMany, readOne, valueOf } from './read.ts'
 import { commitJudged, recall, writeIf } from './txn/conditional.ts'
 import { wantsEntries } from './entry-reads.ts'
 import { commitTxn, linearizable, runTxnFunction } from './txn/txn.ts'
@@ -228,12 +228,7 @@ export const keyOperations: readonly StoreOperation[] = [
     run: (backend, call, name) => {
       const { by, ttl } = call.options
       const change = { op: 'increment', key: checkKey(name), by: checkBy(by), ttlMs: checkTtl(ttl) } as const
-      // A failed increment returns the key's value as `current`, which must pass through the `read` hooks. The
-      // machine's result does not say which revision that value has, so the hooks get the revision 0.
-      const map: MapResult<IncrementResult> = (done, request) =>
-        toIncrement(done, (value) =>
-          resultValue(backend.admission, { key: name, revision: 0, value }, request),
-        )
+      const map: MapResult<IncrementResult> = (done) => toIncrement(name, done as IncrementAnswer)
       const reads = [readAccess(name)]
       return write(backend, call, { operation: 'increment', writes: [change], reads, encode: encodeOne, map })
     },

@@ -10,20 +10,15 @@
  *
  * "Cluster time" is the clock, in milliseconds, by which the cluster expires keys.
  */
-import type { Stored } from '../../core/codec/index.ts'
+import { quote } from '../../core/base/quote.ts'
 import { ConcordError } from '../../core/errors.ts'
-import type {
-  BatchDone,
-  CommandResult,
-  IncrementDone,
-  OpResult,
-  RecordView,
-  TxnDone,
-} from '../../core/machine/index.ts'
+import type { BatchDone, CommandResult, OpResult, RecordView, TxnDone } from '../../core/machine/index.ts'
+import type { IncrementFailure } from '../../core/machine/commands/result.ts'
 import type {
   ConditionalResult,
   Entry,
   IncrementResult,
+  Key,
   TxnOperationResult,
   TxnResult,
 } from '../../core/api/types.ts'
@@ -47,13 +42,33 @@ export function toEntry(record: RecordView, clusterTime: number, value: unknown)
   }
 }
 
-/** The result of an increment. If it was refused, it includes the key's current value, which `open` decodes. */
-export function toIncrement(
-  result: CommandResult | OpResult,
-  open: (stored: Stored) => unknown,
-): IncrementResult {
-  const done = result as IncrementDone
-  return done.ok ? done : { ok: false, reason: done.reason, current: open(done.current) }
+/** What the state machine answers to an increment, and what a node sends to its client. */
+export type IncrementAnswer = IncrementResult | { readonly ok: false; readonly reason: IncrementFailure }
+
+const IMPOSSIBLE_INCREMENT: Readonly<Record<IncrementFailure, string>> = {
+  'not-a-number': 'the key does not hold a number of the type of `by`',
+  overflow: 'the sum leaves the safe integers',
+}
+
+/** The error of an increment that changed nothing. It does not show the stored value, which may be a secret. */
+function impossibleIncrement(key: Key, reason: IncrementFailure): ConcordError {
+  const remedy =
+    reason === 'overflow' ? 'Store a bigint for larger sums' : 'Put a number there, or delete the key'
+  const text = `increment of ${quote(key)}: ${IMPOSSIBLE_INCREMENT[reason]}. ${remedy}`
+  return new ConcordError('INVALID_VALUE', text, { details: { key, reason } })
+}
+
+/** @throws `INVALID_VALUE` - the increment was impossible. */
+export function toIncrement(key: Key, answer: IncrementAnswer): IncrementResult {
+  if (!answer.ok) throw impossibleIncrement(key, answer.reason)
+  return answer
+}
+
+/** Turns an error of `toIncrement` back into its answer. Throws all other errors. */
+export function answerOfIncrement(error: unknown): IncrementAnswer {
+  const reason = ConcordError.is(error) && error.code === 'INVALID_VALUE' && error.details?.['reason']
+  if (reason !== 'not-a-number' && reason !== 'overflow') throw error
+  return { ok: false, reason }
 }
 
 /**
@@ -79,7 +94,7 @@ export function toTxn(done: TxnDone, entry: (record: RecordView) => Entry): TxnR
   const results = done.results.map((result): TxnOperationResult => {
     if ('entry' in result) return { entry: result.entry === undefined ? undefined : entry(result.entry) }
     // The other results need no decoding. Only a failed increment carries a stored value, and that has thrown above.
-    return result
+    return result as TxnOperationResult
   })
   return { succeeded: done.succeeded, revision: done.revision, results }
 }
@@ -98,11 +113,6 @@ export function toMany(result: CommandResult): OpResult[] {
 export function throwIfFailed({ failed }: BatchDone | TxnDone): void {
   if (failed === undefined) return
   const { index, reason } = failed
-  throw new ConcordError(
-    'INVALID_VALUE',
-    reason === 'overflow'
-      ? `operation ${index}: the sum leaves the safe integers; nothing was written`
-      : `operation ${index}: the key does not hold a number of the type of \`by\`; nothing was written`,
-    { details: { index, reason } },
-  )
+  const text = `operation ${index}: ${IMPOSSIBLE_INCREMENT[reason]}; nothing was written`
+  throw new ConcordError('INVALID_VALUE', text, { details: { index, reason } })
 }

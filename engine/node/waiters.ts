@@ -164,7 +164,7 @@ function mapped(waiter: Waiter, result: CommandResult): void {
   try {
     waiter.resolve(waiter.map?.(result))
   } catch (error) {
-    const hasFailed = 'failed' in result && result.failed !== undefined
+    const hasFailed = ('failed' in result && result.failed !== undefined) || ('ok' in result && !result.ok)
     rejectWaiter(waiter, hasFailed ? (error as Error) : errorAfterEffect(error, waiter.hasRequestId))
   }
 }

@@ -120,10 +120,10 @@ async function countRequest(store: Store, key: string, window: number): Promise<
 
 async function incrementKey(store: Store, key: string, ttl: number): Promise<number> {
   try {
-    const result = await store.increment(key, { ttl })
-    if (result.ok) return result.value
+    return (await store.increment(key, { ttl })).value
   } catch (error) {
-    if (!isTransformRefusal(error)) throw error
+    const isNoNumber = ConcordError.is(error) && error.code === 'INVALID_VALUE'
+    if (!isNoNumber && !isTransformRefusal(error)) throw error
   }
   // The key holds digits that `set` has stored, or a plugin transforms its value.
   for (;;) {

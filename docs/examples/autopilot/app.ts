@@ -39,7 +39,6 @@ app.use(
 )
 app.get('/', async (request, response) => {
   const total = await db.increment('visits')
-  if (!total.ok) throw new Error(`visits: ${total.reason}`)
   request.session.visits = (request.session.visits ?? 0) + 1
   response.json({ yours: request.session.visits, total: total.value })
 })

@@ -63,17 +63,20 @@ test('a key that is put again after a delete starts with version 1', async (t) =
   assert.equal(entry?.version, 1)
 })
 
-test('increment counts an absent key as 0, adds bigints exactly, and reports values that it cannot add to', async (t) => {
+test('increment counts an absent key as 0, adds bigints exactly, and refuses values that it cannot add to', async (t) => {
   const db = await memoryNode(t)
   assert.equal(((await db.increment('n')) as { value: number }).value, 1)
   assert.equal(((await db.increment('n', { by: 4 })) as { value: number }).value, 5)
   const huge = 2n ** 80n
   assert.equal(((await db.increment('big', { by: huge })) as { value: bigint }).value, huge)
   await db.put('text', 'five')
-  assert.deepEqual(await db.increment('text'), { ok: false, reason: 'not-a-number', current: 'five' })
+  const refused = { code: 'INVALID_VALUE', outcome: 'not-applied' }
+  await assert.rejects(db.increment('text'), { ...refused, details: { key: 'text', reason: 'not-a-number' } })
   await db.put('max', Number.MAX_SAFE_INTEGER)
-  const over = await db.increment('max')
-  assert.equal(over.ok, false)
+  await assert.rejects(db.increment('max', { requestId: 'r' }), {
+    ...refused,
+    details: { key: 'max', reason: 'overflow' },
+  })
   assert.equal(await db.get('max'), Number.MAX_SAFE_INTEGER)
 })
 

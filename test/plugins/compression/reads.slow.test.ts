@@ -71,7 +71,7 @@ test('`expected`, `condition` and increments get the decompressed value', async 
   assert.ok((await db.putIf('a', MEDIUM, { expected: LARGE })).ok)
   assert.ok((await db.deleteIf<unknown[]>('a', { condition: (now) => now?.length === MEDIUM.length })).ok)
   await db.put('text', 'text '.repeat(1000))
-  assert.partialDeepStrictEqual(await db.increment('text'), { ok: false })
+  await assert.rejects(db.increment('text'), { code: 'INVALID_VALUE' })
 })
 
 test('watches and hooks get the decompressed value and previous value', async (t) => {

@@ -266,21 +266,6 @@ test('events, lines and long polls over HTTP have transformed values, and end at
   assert.match((await call('GET', '/api/v1/watch?after=1&wait=1m')).text, /PLUGIN_FAILED.*sealing/s)
 })
 
-test('an impossible increment has the transformed value as current', async (t) => {
-  const upper = definePlugin({
-    name: 'upper',
-    version: '1.0.0',
-    apiVersion: 1,
-    setup: ({ hooks }) =>
-      hooks.read.tap((value) => (typeof value === 'string' ? value.toUpperCase() : undefined)),
-  })
-  const dir = await temporary(t)
-  const node = await fileNode(t, dir, { use: [upper], plugins: { upper: true } as never })
-  await node.put('k', 'text')
-  for (const db of [node, await clientOf(t, join(dir, 'data'))])
-    assert.deepEqual(await db.increment('k'), { ok: false, reason: 'not-a-number', current: 'TEXT' })
-})
-
 test('a refused value can be reverted', async (t) => {
   const { node, refused } = await sealedNode(t)
   const { revision } = await node.put('s/a', 'good')

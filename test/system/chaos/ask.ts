@@ -47,7 +47,6 @@ export async function ask(
     case 'increment': {
       const { key, requestId } = call
       const result = await store.increment(key, { requestId, ...patience })
-      if (!result.ok) throw new Error(`increment: ${result.reason}`)
       return { kind: 'increment', value: result.value, revision: result.revision }
     }
   }

@@ -27,10 +27,10 @@ export function methodTests(subject: Subject, expected = { role: 'leader', membe
     if (subject.isEncrypted) await assertRefused(db.increment('a'))
     else {
       assert.deepEqual(await db.increment('a', { by: 2 }), { ok: true, value: 3, revision: await changed() })
-      assert.deepEqual(await db.increment('text'), {
-        ok: false,
-        reason: 'not-a-number',
-        current: 'no number',
+      await assert.rejects(db.increment('text'), {
+        code: 'INVALID_VALUE',
+        outcome: 'not-applied',
+        details: { key: 'text', reason: 'not-a-number' },
       })
     }
     assert.deepEqual(await db.putIf('a', 4, { ifRevision: revision }), {

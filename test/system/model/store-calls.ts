@@ -1,6 +1,6 @@
 /** The store's own calls. A further call is one more entry: its arguments, how it is made, and what the model does. */
 import { isDeepStrictEqual } from 'node:util'
-import type { Concord, Store, TxnOperation, Value } from '../../../runtime/index.ts'
+import type { Concord, ConcordError, Store, TxnOperation, Value } from '../../../runtime/index.ts'
 import type { Call, Calls, Draw } from './draw.ts'
 import { between, rejected, rejectedWith } from './expected.ts'
 import { FENCE, type Model, PREFIX, type Stored, type Write, entryOf, sumOf, ttlLeft } from './model.ts'
@@ -55,6 +55,8 @@ const isImpossible = (model: Model, operations: readonly TxnOperation[]): boolea
     .clone()
     .commit(operations)
     .some((result) => 'reason' in result)
+
+const reasonOf = ({ details }: ConcordError): unknown => details?.['reason']
 
 const OWN_ERROR = new Error('the function has thrown')
 
@@ -134,7 +136,10 @@ export const STORE_CALLS: Calls = {
     return writing(
       options,
       (db) => db.increment(key, options),
-      (model) => model.commit([{ op: 'increment', key, by: options.by, ttl: options.ttl }])[0],
+      (model) => {
+        const [result] = model.commit([{ op: 'increment', key, by: options.by, ttl: options.ttl }])
+        return 'reason' in result! ? rejected('INVALID_VALUE') : result
+      },
     )
   },
 
@@ -296,10 +301,16 @@ export const STORE_CALLS: Calls = {
     const operations = Array.from({ length: 40 }, () => ({ key: draw.key(), value: draw.below(9) }))
     return {
       run: (db) =>
-        Promise.all(operations.map(({ key, value }) => (value < 6 ? db.put(key, value) : db.increment(key)))),
+        Promise.all(
+          operations.map(({ key, value }) =>
+            value < 6 ? db.put(key, value) : db.increment(key).catch(reasonOf),
+          ),
+        ),
       expect: (model) =>
         operations.flatMap(({ key, value }) =>
-          model.commit([{ op: value < 6 ? 'put' : 'increment', key, value }]),
+          model
+            .commit([{ op: value < 6 ? 'put' : 'increment', key, value }])
+            .map((result) => ('reason' in result ? result.reason : result)),
         ),
       isAlone: true,
     }

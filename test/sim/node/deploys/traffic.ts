@@ -140,7 +140,6 @@ export class Traffic {
       if (isRefusal(error)) ledger.ceiling--
       throw error
     })
-    if (!result.ok) throw new Error(`the increment has failed: ${result.reason}`)
     const count = result.value
     if (ledger.results.has(count))
       throw new Violation('no write is lost', `two increments have returned ${count}`)
