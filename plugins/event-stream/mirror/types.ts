@@ -46,7 +46,8 @@ export interface MirrorOptions<T = unknown> extends CallOptions {
   /**
    * Whether the mirror itself removes a key when the key's TTL runs out, by the clock of this process. Default true, so
    * keys expire even while the node is unreachable. With false, a key is removed only when the cluster reports its
-   * expiry, so all keys stay during an outage.
+   * expiry, so all keys stay during an outage. After the outage, an expired key stays for as long as its TTL, but at
+   * most 10 seconds, so that its owner has time to write it again. Choose false for keys that are renewed regularly.
    */
   readonly localExpiry?: boolean | undefined
   /**
@@ -54,18 +55,18 @@ export interface MirrorOptions<T = unknown> extends CallOptions {
    */
   readonly heartbeatMs?: number | undefined
   /**
-   * The maximum number of keys in the mirror, from 1 to 8,000,000. Default 100,000. If there are more, the mirror fails
-   * with `BATCH_TOO_LARGE`.
+   * The maximum number of keys in the mirror, from 1 to 8,000,000. Default 100,000. If there are more, `db.mirror`
+   * rejects with `BATCH_TOO_LARGE`. An open mirror keeps its content and is stale, until the keys fit again.
    */
   readonly maxKeys?: number | undefined
   /**
-   * The maximum estimated memory for the mirror's keys and values, in bytes. Default 64 MiB. If they need more, the
-   * mirror fails with `BATCH_TOO_LARGE`.
+   * The maximum estimated memory for the mirror's keys and values, in bytes. Default 64 MiB. Exceeding it has the same
+   * effect as exceeding `maxKeys`.
    */
   readonly maxBytes?: number | undefined
   /**
    * The consistency with which the keys are first loaded. The default is the store's `consistency`. With `eventual`,
-   * you can open a mirror even on a node that has no leader.
+   * you can open a mirror even on a node that has no leader. If that node is behind, the mirror starts as stale.
    */
   readonly consistency?: Consistency | undefined
   /**
@@ -107,8 +108,8 @@ export interface MirrorEvents<T = unknown> {
   /** The mirror is up to date again, so `mirror.isStale` has become false. */
   fresh: { readonly revision: Revision }
   /**
-   * The mirror has ended with this error, and gets no more changes (see `Mirror.error`). Without a listener, the error
-   * is logged.
+   * The mirror gets no changes because of this error. After `BATCH_TOO_LARGE` it recovers by itself, and after any
+   * other error it has ended (see `Mirror.error`). Without a listener, the error is logged.
    */
   error: Error
 }
@@ -130,21 +131,21 @@ export interface Mirror<T = unknown> extends ReadonlyMap<Key, T>, AsyncDisposabl
    */
   readonly staleMs: number
   /**
-   * Whether the mirror may be out of date. It is true if `staleMs` has reached three times `heartbeatMs`, or if the
-   * mirror has ended.
+   * Whether the mirror may be out of date. It is true if `staleMs` has reached three times `heartbeatMs`, if the
+   * mirror has an `error`, or if it is closed.
    */
   readonly isStale: boolean
   /** The keys whose current values the schema refuses, including those found while loading. */
   readonly invalid: ReadonlyMap<Key, readonly SchemaIssue[]>
   /**
-   * The error that has ended the mirror. It is undefined while the mirror runs, and if you closed it. An ended mirror
-   * keeps its content.
+   * The error because of which the mirror gets no changes, or undefined if there is none. The mirror keeps its content.
    *
    * The error's `code` says what happened:
    *
-   * - `UNAUTHORIZED` or `FORBIDDEN`: the node refused the access token.
-   * - `BATCH_TOO_LARGE`: the mirror outgrew its option `maxKeys` or `maxBytes`.
-   * - `CANNOT_CONNECT`: the node now belongs to another cluster.
+   * - `UNAUTHORIZED` or `FORBIDDEN`: the node refused the access token. The mirror has ended.
+   * - `BATCH_TOO_LARGE`: the keys have outgrown the option `maxKeys` or `maxBytes`. The mirror tries to load them again,
+   *   with pauses of up to 30 seconds. Once they fit, `error` is undefined again, and the mirror emits `fresh`.
+   * - `CANNOT_CONNECT`: the node now belongs to another cluster. The mirror has ended.
    */
   readonly error: Error | undefined
   /**

@@ -238,7 +238,7 @@ describe('a mirror', () => {
     assert.deepEqual(mirror.invalid.get('a'), [{ message: 'zero' }])
   })
 
-  test('fails beyond its limits, and keeps the last whole revision', async (t) => {
+  test('keeps the last whole revision beyond its limits, and catches up when the keys fit again', async (t) => {
     const db = await memoryNode(t, on)
     const mirror = await db.mirror({ prefix: '', maxKeys: 2, maxBytes: 2000, heartbeatMs: 60_000 })
     const events = eventsOf(mirror)
@@ -248,11 +248,17 @@ describe('a mirror', () => {
       await db.delete('a')
     }
     await mirror.reached((await db.put('a', 'x'.repeat(1000))).revision)
-    const [written] = await db.putMany(['b', 'c'].map((key) => ({ key, value: 1 })))
-    await fails(mirror.reached(written!.revision), 'BATCH_TOO_LARGE', /more than 2 keys\. Raise maxKeys/)
-    assert.deepEqual([[...mirror.keys()], events.slice(-2)], [['a'], ['error', 'stale']])
+    events.length = 0
+    await db.putMany(['b', 'c'].map((key) => ({ key, value: 1 })))
+    await until('the mirror is stale', () => mirror.isStale)
+    await fails(Promise.reject(mirror.error), 'BATCH_TOO_LARGE', /more than 2 keys\. Raise maxKeys/)
+    assert.deepEqual([...mirror.keys()], ['a'])
     await fails(db.mirror({ prefix: '', maxBytes: 1000 }), 'BATCH_TOO_LARGE', /1000 bytes\. Raise maxBytes/)
     await until('no watch is left', () => db.plugin('event-stream').stats().watches === 0)
+
+    await mirror.reached((await db.delete('b')).revision, { timeoutMs: 60_000 })
+    assert.deepEqual(events, ['error', 'stale', 'c=1', 'fresh'])
+    assert.deepEqual([mirror.isStale, mirror.error], [false, undefined])
   })
 
   test('ends by close, by its signal, and with its store', async (t) => {
