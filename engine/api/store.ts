@@ -179,16 +179,17 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * Atomically adds `by` (default 1) to the number in `key`, and resolves with the sum in `value`. A key that does not
    * exist counts as 0.
    *
-   * If the key does not hold a number, nothing changes, and the result is `{ ok: false, reason }`. The same happens if
-   * the sum of two integers would not be a safe integer, or if a sum would not be finite. Sums of bigints are exact.
-   *
    * The sum has the same type as the stored value. So if the key holds a bigint, you get a bigint even when `by` is a
    * number. Pass `by` as a bigint in that case, because TypeScript otherwise types the sum as `number`.
+   *
+   * @throws `INVALID_VALUE` - nothing was changed. `details.reason` is `not-a-number` if the key holds something else,
+   *   such as the text `'5'`. It is `overflow` if the sum of two integers would not be a safe integer, or if a sum would
+   *   not be finite. Sums of bigints are exact.
    *
    * @example
    * ```ts
    * const visits = await db.increment('visits/home', { by: 1 })
-   * if (visits.ok) console.log(visits.value)
+   * console.log(visits.value)
    * ```
    */
   increment(key: Key, options?: IncrementOptions<number>): Promise<IncrementResult<number>>

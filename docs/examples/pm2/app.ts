@@ -62,7 +62,6 @@ app.get('/', (request, response) => {
 // With a request id the write applies once, even if the owner is killed or the browser repeats the request.
 app.post('/tickets', async (request, response) => {
   const result = await db.increment('tickets', { requestId: request.get('Idempotency-Key') })
-  if (!result.ok) throw new Error(`tickets: ${result.reason}`)
   response.json({ ticket: result.value })
 })
 
