@@ -231,12 +231,11 @@ export class Outbox {
   #withRetries(db: Store): Store {
     if (this.#isClosing) return db
     if (this.#retrying !== undefined) return this.#retrying
-    const stopped = this.#retries.signal
-    const { timeoutMs, signal } = limitsOf(db)
+    const { timeoutMs } = limitsOf(db)
     this.#timeoutMs = timeoutMs
     return (this.#retrying = db.with({
       timeoutMs: Math.max(timeoutMs, Math.min(this.#recoveryMs!, MAX_RETRY_MS)),
-      signal: signal ? AbortSignal.any([signal, stopped]) : stopped,
+      signal: this.#retries.signal,
     }))
   }
 

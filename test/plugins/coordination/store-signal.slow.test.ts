@@ -138,6 +138,14 @@ const WAYS: Readonly<Record<string, (db: Store, signal: AbortSignal) => Pick<Ope
   {
     'its option': (db, signal) => ({ view: db, options: { signal } }),
     'its store': (db, signal) => ({ view: db.with({ signal }), options: {} }),
+    'its store, beside its option': (db, signal) => ({
+      view: db.with({ signal }),
+      options: { signal: new AbortController().signal },
+    }),
+    'an outer store': (db, signal) => ({
+      view: db.with({ signal }).with({ signal: new AbortController().signal }),
+      options: {},
+    }),
   }
 
 for (const [kind, openStore] of Object.entries(STORES)) {
