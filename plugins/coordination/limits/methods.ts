@@ -10,6 +10,7 @@
  * may use permits at all, and which calls may share them. It also gives `Reserves` a function `take(extra)`, which
  * counts the call and `extra` further units in the store. So `take(0)` is the plain call.
  */
+import { isOptionsObject } from '../../../core/base/guards.ts'
 import { joinSignals } from '../../../core/base/joined-signal.ts'
 import { limitsOf } from '../../../engine/private-interfaces/call-limits.ts'
 import {
@@ -144,6 +145,8 @@ export async function resetLimit(
   key: string,
   options?: WriteOptions,
 ): Promise<boolean> {
+  if (options !== undefined && !isOptionsObject(options as unknown))
+    throw invalidArgument('resetLimit: options', options, 'an object')
   reserves.get(signal)?.forget(key)
   return (await store.limits.reset({ ...options, key })).reset
 }
@@ -185,7 +188,9 @@ function admit(
 }
 
 const needsCommand = (options: object, permitOptions: ReadonlySet<string>): boolean =>
-  Object.entries(options).some(([name, value]) => value !== undefined && !permitOptions.has(name))
+  Object.entries(options).some(
+    ([name, value]) => (value !== undefined || name === 'guard') && !permitOptions.has(name),
+  )
 
 /**
  * Returns the caller of a `db` object. Returns null if `db.with` has given the object a `guard`. The store has to check
