@@ -146,14 +146,18 @@ export function checkPermission(input: unknown, field: string): Permission {
   throw typeof input === 'string' ? invalid(field, expected, input) : invalid(field, expected)
 }
 
-/** Parses the text form of a grant: `read,write:app/`, or `read:` for all keys. @throws `INVALID_ARGUMENT` */
+/** Stands for all keys in the text form of a grant. An empty prefix does not, because an unset variable gives one. */
+const ALL_KEYS = '*'
+
+/** Parses the text form of a grant: `read,write:app/`, or `read:*` for all keys. @throws `INVALID_ARGUMENT` */
 export function grantIn(word: string): Grant {
   const colon = word.indexOf(':')
   const permissions = word.slice(0, colon).split(',') as Permission[]
-  if (colon > 0 && permissions.every((permission) => PERMISSIONS.includes(permission))) {
-    return { permissions: [...new Set(permissions)], prefix: word.slice(colon + 1) }
+  const prefix = word.slice(colon + 1)
+  if (colon > 0 && prefix !== '' && permissions.every((permission) => PERMISSIONS.includes(permission))) {
+    return { permissions: [...new Set(permissions)], prefix: prefix === ALL_KEYS ? '' : prefix }
   }
-  const example = 'such as "read,write:app/"; "read:" is on all keys'
+  const example = 'such as "read,write:app/"; "read:*" is on all keys'
   throw invalid('grant', `permissions (${PERMISSIONS.join(', ')}), a colon and a prefix, ${example}`, word)
 }
 
@@ -183,7 +187,7 @@ export const grantsIn = (texts: string | readonly string[] = []): Grant[] =>
 
 /** The text form that `grantsIn` parses. */
 export const grantsText = (grants: readonly Grant[]): string =>
-  grants.map(({ permissions, prefix }) => `${permissions.join(',')}:${prefix}`).join(' ')
+  grants.map(({ permissions, prefix }) => `${permissions.join(',')}:${prefix || ALL_KEYS}`).join(' ')
 
 const NAME = /^[a-z0-9][a-z0-9._-]{0,62}$/
 

@@ -3,7 +3,7 @@ import { withoutGlobalFlags } from './program.ts'
 
 const CLUSTER_VERBS: readonly string[] = ['status', 'members', 'token']
 /** The original's tokens have no name, and may read and write all keys. */
-const DEFAULT_TOKEN = ['read-write', '--grant', 'read,write:']
+const DEFAULT_TOKEN = ['read-write', '--grant', 'read,write:*']
 
 /** Removes `cluster` before `status`, `members` and `token`. Other lines are unchanged: a plugin may have that name. */
 export function inOwnSpelling(argv: readonly string[]): readonly string[] {

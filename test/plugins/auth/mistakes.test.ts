@@ -35,7 +35,7 @@ test('the prefix of a typed grant may contain spaces', async (t) => {
     commands(t, dir)(['role', 'create', 'cook', ...grants], { env: { CONCORD_TOKEN: token } })
   for (const wrong of [['read: a/'], ['read:a/ b/'], ['read:a write'], ['read:a wrte:b'], ['read:a', 'b']])
     assert.match((await create(...wrong)).stderr, /^INVALID_ARGUMENT: grant: found /, String(wrong))
-  assert.equal((await create(' read:my  files/ write:a b ', 'delete:')).code, 0)
+  assert.equal((await create(' read:my  files/ write:a b ', 'delete:*')).code, 0)
   assert.deepEqual((await db.roles.list()).at(-1)!.grants, [
     { prefix: 'my  files/', permissions: ['read'] },
     { prefix: 'a b', permissions: ['write'] },

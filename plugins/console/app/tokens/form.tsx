@@ -21,8 +21,11 @@ const LIFETIME_SECONDS = {
 
 /** @param rows the numbers in the names of the grants' fields. */
 function bodyOf(form: FormData, rows: readonly number[]): object {
-  const grants = rows.map((row) => ({
-    prefix: form.get(`prefix-${row}`),
+  const prefixes = rows.map((row) => form.get(`prefix-${row}`))
+  const blank = prefixes.indexOf('')
+  if (blank >= 0) throw new Error(`Grant ${blank + 1} has no prefix. Enter one, or * for all keys.`)
+  const grants = rows.map((row, at) => ({
+    prefix: prefixes[at] === '*' ? '' : prefixes[at],
     permissions: form.getAll(`permissions-${row}`),
   }))
   const empty = grants.findIndex(({ permissions }) => permissions.length === 0)
@@ -41,7 +44,13 @@ function GrantFields(props: {
   useLayoutEffect(() => prefix.current!.focus(), [])
   return (
     <div class="toolbar grant" role="group" aria-label={label}>
-      <input ref={prefix} name={`prefix-${row}`} class="mono" aria-label="Prefix" placeholder="all keys" />
+      <input
+        ref={prefix}
+        name={`prefix-${row}`}
+        class="mono"
+        aria-label="Prefix"
+        placeholder="* for all keys"
+      />
       {PERMISSIONS.map((permission) => (
         <label class="choice">
           <input

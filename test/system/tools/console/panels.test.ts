@@ -449,6 +449,10 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     }
     await press(button(form, 'Remove').first())
     await shows(form.locator('.grant'), /^read write delete admin Remove$/)
+    await form.getByLabel('Prefix', { exact: true }).fill('')
+    await press(button(form, 'Create'))
+    await shows(form.getByRole('alert'), 'Grant 1 has no prefix.')
+    await form.getByLabel('Prefix', { exact: true }).fill(MARKUP)
     await form.getByLabel('read', { exact: true }).uncheck()
     await press(button(form, 'Create'))
     await shows(form.getByRole('alert'), 'Grant 1 has no permission.')
