@@ -19,7 +19,7 @@ test('fields of the body are obeyed in the query, with their types', async (t) =
 
   const { data } = (await create('ttl=60', { name: 'a' })).body
   assert.ok(data.expiresIn > 0 && data.expiresIn <= 60)
-  const listed = (await create('name=17&roles=viewer,editor&roles=admin&ttl=null')).body.data
+  const listed = (await create('name=17&roles=viewer,editor&roles=admin')).body.data
   assert.deepEqual(
     [listed.name, listed.roles.toSorted(), listed.expiresIn],
     ['17', ['admin', 'editor', 'viewer'], null],
@@ -67,7 +67,7 @@ test('the routes for keys and queries take their fields from both places', async
   const text = { body: 'two', headers: { 'content-type': 'text/plain' } }
   assertRefused(await call('PUT', '/api/v1/kv/b?value=2', text), /^value: found in the query/)
   assertRefused(await call('DELETE', '/api/v1/kv', { body: { key: true } }), /^body\.key: found true/)
-  assertRefused(await call('DELETE', '/api/v1/kv', { body: { key: null } }), /"key" is missing/)
+  assertRefused(await call('DELETE', '/api/v1/kv', { body: { key: null } }), /^body\.key: found null/)
   // An unset variable in `curl -d "$BODY"` must not select all keys.
   assertRefused(await call('POST', '/api/v1/count', { body: '' }), /^invalid JSON/)
   assertRefused(await call('DELETE', '/api/v1/kv?key=a', { body: { key: 'b' } }), /^key: found different/)
@@ -108,7 +108,7 @@ test('a guard is checked in both places, and a condition that a route cannot che
     /^guard: .*cannot check/,
   )
   assert.equal((await remove(`guard=${revision}:lock`, { guard: held, note: 1 })).body.data.deleted, true)
-  for (const harmless of [{ guard: null, ifRevision: null }, '{no JSON'])
+  for (const harmless of [{ timeout_ms: null }, '{no JSON'])
     assert.equal((await remove('', harmless)).status, 200)
 })
 
