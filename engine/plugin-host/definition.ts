@@ -303,7 +303,13 @@ function checkArguments(plugin: string, field: string, list: unknown): void {
     if (!isNonArrayObject(argument) || typeof argument['name'] !== 'string') {
       throw invalid(plugin, `${field}[${at}]`, argument, '{ name, summary }')
     }
-    checkFields(plugin, `${field}[${at}].`, argument, ['name', 'summary', 'required', 'variadic'])
+    checkFields(plugin, `${field}[${at}].`, argument, [
+      'name',
+      'summary',
+      'required',
+      'variadic',
+      'allowEmpty',
+    ])
     const isOptional = argument['required'] === false
     if (optional && !isOptional)
       throw invalid(plugin, `${field}[${at}]`, argument['name'], 'optional arguments last')
@@ -323,7 +329,7 @@ function checkCommandOptions(plugin: string, field: string, options: unknown): v
     if (CORE_FLAGS.includes(name))
       throw invalid(plugin, field, name, `another name, because every verb has the flag --${name}`)
     if (!isNonArrayObject(option)) throw invalid(plugin, `${field}.${name}`, option, '{ type, summary }')
-    checkFields(plugin, `${field}.${name}.`, option, ['type', 'summary', 'default', 'short'])
+    checkFields(plugin, `${field}.${name}.`, option, ['type', 'summary', 'default', 'short', 'allowEmpty'])
     const { short } = option
     if (short !== undefined && !(typeof short === 'string' && /^[a-gi-npr-xz]$/.test(short)))
       throw invalid(

@@ -6,9 +6,10 @@
  * The code that does a verb's work is its action. Each action is imported only when its verb runs, so that parsing a
  * command line does not load the code of all verbs.
  */
-import { type Command, Option } from 'commander'
+import { Argument, type Command, Option } from 'commander'
 import type { Cli } from './cli.ts'
 import { COMMAND } from './failure.ts'
+import { acceptEmpty } from './missing-values.ts'
 
 /** The exit code that an action returns. Returning nothing means 0. */
 export type Outcome = number | void
@@ -156,6 +157,7 @@ const guard = (): Option =>
     '--guard <revision:key>',
     'write only if the guard key still exists and was created at this revision; under concord lock, pass $CONCORD_LOCK_GUARD',
   ).argParser(gathered)
+const listedPrefix = (): Argument => acceptEmpty(new Argument('[PREFIX]'))
 
 function addKeys(program: Command, run: Run): void {
   const data = () => import('./commands/keys.ts')
@@ -167,7 +169,8 @@ function addKeys(program: Command, run: Run): void {
     .option('--min-revision <n>', 'wait until the node has reached this revision')
     .action(run(async () => (await data()).get))
   program
-    .command('put <KEY> <VALUE>')
+    .command('put <KEY>')
+    .addArgument(acceptEmpty(new Argument('<VALUE>')))
     .summary('Set the value of a key.')
     .description(
       'Set the value of a key. VALUE is stored as JSON if it is valid JSON, and otherwise as text (or as bytes, if it is not UTF-8). Pass @FILE to read the value from a file, or - to read it from stdin.',
@@ -180,15 +183,13 @@ function addKeys(program: Command, run: Run): void {
     .addOption(guard())
     .action(run(async () => (await data()).put))
   program
-    .command('del <KEY...>')
+    .command('del [KEY...]')
     .summary('Delete keys.')
     .description(
-      'Delete the given keys in one atomic write. With --prefix, the keys are deleted in several batches.',
+      'Delete the given keys in one atomic write. With --prefix or --all, the keys are deleted in several batches.',
     )
-    .option(
-      '--prefix',
-      'delete all keys that begin with KEY, after asking for confirmation; an empty KEY deletes every key',
-    )
+    .option('--prefix', 'delete all keys that begin with KEY, after asking for confirmation')
+    .addOption(new Option('--all', 'delete every key, after asking for confirmation').conflicts('prefix'))
     .option('--if-revision <n>', 'do this only if the key is still at this revision')
     .option('--dry-run', 'print what would be deleted, and delete nothing')
     .addOption(requestId())
@@ -205,7 +206,8 @@ function addKeys(program: Command, run: Run): void {
     .description('Show the remaining time to live of a key.')
     .action(run(async () => (await data()).ttl))
   program
-    .command('list [PREFIX]')
+    .command('list')
+    .addArgument(listedPrefix())
     .summary('List keys and their values.')
     .description(
       'List keys and their values, sorted by key. The list shows the data as it was at one moment.',
@@ -228,7 +230,8 @@ function addKeys(program: Command, run: Run): void {
     .action(run(async () => (await import('./commands/txn.ts')).txn))
   const transfer = () => import('./commands/export-import.ts')
   program
-    .command('export [PREFIX]')
+    .command('export')
+    .addArgument(listedPrefix())
     .summary('Export keys as lines of JSON.')
     .description(
       'Print each key with its value and its time to live as one line of JSON. The export shows the data as it was at one moment.',

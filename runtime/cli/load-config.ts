@@ -132,6 +132,7 @@ export async function localNode(
   cli: Cli,
   plugin: string,
 ): Promise<Pick<LocalCommandCall, 'config' | 'node'>> {
+  cli.checkDataVariable()
   try {
     const config = await loadConfig(cli, { nameFromDir: cli.data, willUseStore: true })
     const node = { id: config.node.id, dataDir: filesIn(config)?.dir }

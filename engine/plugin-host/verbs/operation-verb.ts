@@ -18,6 +18,7 @@ import type { ClientCommandCall, CommandArgument, CommandOption, PluginCommand }
 import type { AnyDefinition } from '../definition.ts'
 import type { Operation } from '../operations/operation.ts'
 import { type Field, isRequired, kebab, remoteFields } from '../operations/input-fields.ts'
+import { toleratedFields } from '../operations/operation-input.ts'
 import { addPluginMethod, callPlugin, callWaitingMethod } from '../../calls/store-methods.ts'
 import { waitingMethodOf } from '../../calls/waiting-methods.ts'
 
@@ -65,7 +66,7 @@ function verbOf(plugin: string, name: string, operation: Operation): PluginComma
   // The positional arguments. Each is either the name of a field, or a complete declaration of an argument.
   const first = verb.arguments ?? fields.filter(([, field]) => isRequired(field)).map(([field]) => field)
   const placed = first.map((argument, at) =>
-    typeof argument === 'string' ? argumentOf(argument, input[argument]!, at === first.length - 1) : argument,
+    typeof argument === 'string' ? argumentOf(operation, argument, at === first.length - 1) : argument,
   )
   const isPlaced = (field: string): boolean => placed.some((argument) => argument.name === kebab(field))
   // `convert` builds input fields in the plugin's own way, and `show` transforms the result or each record of a stream.
@@ -99,7 +100,10 @@ function verbOf(plugin: string, name: string, operation: Operation): PluginComma
       ...Object.fromEntries(
         fields
           .filter(([field]) => !isPlaced(field))
-          .map(([field, about]) => [kebab(field), flagOf(field, about)]),
+          .map(([field, about]) => [
+            kebab(field),
+            { ...flagOf(field, about), allowEmpty: mayBeEmpty(operation, field, 'flag') },
+          ]),
       ),
       ...(operation.requestId === true && { 'request-id': REQUEST_ID }),
     },
@@ -113,12 +117,26 @@ function verbOf(plugin: string, name: string, operation: Operation): PluginComma
   }
 }
 
-const argumentOf = (name: string, field: Field, isLast: boolean): CommandArgument => ({
-  name: kebab(name),
-  summary: field.description ?? name,
-  required: isRequired(field),
-  variadic: field.type === 'array' && isLast,
-})
+function argumentOf(operation: Operation, name: string, isLast: boolean): CommandArgument {
+  const field = operation.input![name]!
+  return {
+    name: kebab(name),
+    summary: field.description ?? name,
+    required: isRequired(field),
+    variadic: field.type === 'array' && isLast,
+    allowEmpty: mayBeEmpty(operation, name, 'argument'),
+  }
+}
+
+/** Whether the user may give an empty text for a field. That is what a script passes if its variable is not set. */
+function mayBeEmpty(operation: Operation, name: string, place: 'argument' | 'flag'): boolean {
+  const { strict, allowEmpty = false, type } = operation.input![name]!
+  if (strict === true || allowEmpty) return allowEmpty
+  if (name === 'prefix') return operation.effect === 'read'
+  // An argument names what the verb acts on, unless it is a value to store or to send.
+  if (place === 'argument') return type === 'value'
+  return toleratedFields(operation)?.includes(name) ?? true
+}
 
 const REQUEST_ID: CommandOption = {
   type: 'string',

@@ -17,6 +17,8 @@ export interface CommandArgument {
   readonly required?: boolean | undefined
   /** Takes all remaining words, as an array of strings. Only for the last argument. */
   readonly variadic?: boolean | undefined
+  /** Accepts an empty text. By default that is refused, because it is what an unset variable gives. */
+  readonly allowEmpty?: boolean | undefined
 }
 
 /** An option of a subcommand of `concord`, which users write as `--name`. If they repeat it, the last value wins. */
@@ -35,6 +37,8 @@ export interface CommandOption {
   readonly default?: string | number | boolean | undefined
   /** The short form: `f` adds `-f`. One lower-case letter other than `h`, `o`, `q` and `y`. Default: none. */
   readonly short?: string | undefined
+  /** Accepts an empty text. By default that is refused, because it is what an unset variable gives. */
+  readonly allowEmpty?: boolean | undefined
 }
 
 /** One call of a plugin's subcommand, as its `run` gets it. */

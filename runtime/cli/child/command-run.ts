@@ -23,8 +23,8 @@ const NOT_FOUND = 127
 const BY_SIGNAL = 128
 
 export interface CommandRunOptions {
-  /** Added to the environment of this process. */
-  readonly env: Readonly<Record<string, string>>
+  /** Added to the environment of this process. A variable that is undefined is removed. */
+  readonly env: Readonly<NodeJS.ProcessEnv>
   /** The command's stdin, which it does not have to read. Default: the stdin of this process. */
   readonly input?: string | undefined
   /**

@@ -36,7 +36,7 @@ export class ProcessGroup {
   #isGone = false
 
   /** @param graceMs the time between SIGTERM and SIGKILL. */
-  constructor(command: readonly string[], env: Readonly<Record<string, string>>, graceMs: number) {
+  constructor(command: readonly string[], env: Readonly<NodeJS.ProcessEnv>, graceMs: number) {
     this.#graceMs = graceMs
     const watchdog = HAS_GROUPS ? startWatchdog() : undefined
     try {

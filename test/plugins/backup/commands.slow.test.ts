@@ -71,7 +71,7 @@ suite('the command line of backups', () => {
         /cannot have the name "with space\.backup"\. Write another name after the file/,
       ],
       [['upload', 'none'], /file: none: ENOENT/],
-      [['restore', name, '--prefix', '', '--yes'], /prefix: found an empty text; leave it out/],
+      [['restore', name, '--prefix', '', '--yes'], /--prefix: found ""/],
     ]
     for (const [words, message] of refused) {
       const { code, stderr } = await run(...words)

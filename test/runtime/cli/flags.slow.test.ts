@@ -168,13 +168,3 @@ test('stdin is not both the token and the data', async (t) => {
   }
   assert.equal(await db.get('a'), undefined)
 })
-
-test('an empty --env leaves the mode to the variables', async (t) => {
-  const cwd = await temporary(t)
-  await writeFile(join(cwd, 'concord.config.json'), '{"env":{"production":{"timeoutMs":1234}}}')
-  const run = commands(t, cwd)
-  for (const name of ['NODE_ENV', 'CONCORD_ENV']) {
-    const config = await resultOf(run, ['config', 'print', '--env', ''], { [name]: 'production' })
-    assert.equal(config.timeoutMs, 1234, name)
-  }
-})
