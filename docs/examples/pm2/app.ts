@@ -47,8 +47,7 @@ app.post('/login/:user', async (request, response, next) => {
   const { ok, resetMs } = await db.limit(`login/${user}`, { limit: 5, window: 3600 })
   if (!ok) return void response.set('Retry-After', String(Math.ceil(resetMs / 1000))).sendStatus(429)
   request.session.user = user
-  // Save before you respond or redirect. Otherwise express-session sends the headers while it is still saving, and the
-  // browser's next request may reach another worker before the login is stored.
+  // Waiting for the save lets the error handler answer if the login could not be stored.
   request.session.save((error) => (error ? next(error) : response.sendStatus(200)))
 })
 
