@@ -10,6 +10,7 @@
  * may then count twice, which at worst refuses a request too early. A call that may lower a count (`mayLower`) fails
  * instead, because applying it twice could admit too many requests.
  */
+import { createHash } from 'node:crypto'
 import type { Store } from '../../engine/api/store.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 import { type StoreSource, checkPrefix, checkStore } from './arguments.ts'
@@ -52,6 +53,19 @@ const countOf = ({ ok, count, resetMs, existed }: Counted, isRepeated: boolean):
   isNew: !existed,
   isRepeated,
 })
+
+/**
+ * Names a limiter by its limit and its window, as in `100-per-60000`, so that limiters with different numbers count
+ * apart. The name must be the same in every process, and the order of creation would change with a deploy. A function
+ * is named by a hash of its source, because its result may differ for each request.
+ */
+export function limitName(limit: unknown, window: unknown): string {
+  const nameOf = (setting: unknown): string =>
+    typeof setting === 'function'
+      ? createHash('sha256').update(String(setting)).digest('hex').slice(0, 12)
+      : String(setting)
+  return `${nameOf(limit)}-per-${nameOf(window)}`
+}
 
 export class Counters {
   readonly #db: StoreSource

@@ -2,7 +2,7 @@
 import '../../engine/helpers/supported-node.cts'
 import { invalidArgument } from '../../core/base/arguments.ts'
 import { RESERVE, type StoreSource, checkOptions } from './arguments.ts'
-import { type Count, Counters } from './counters.ts'
+import { type Count, Counters, limitName } from './counters.ts'
 
 /** Options of `rateLimiter`. All except `prefix` and `reserve` are the library's own, and it checks them. */
 export interface RateLimiterOptions {
@@ -23,7 +23,10 @@ export interface RateLimiterOptions {
   readonly points: number
   /** Seconds from a key's first call until its points are forgotten; 0 for never. */
   readonly duration: number
-  /** Limiters with the same `prefix` and `keyPrefix` share their counts, in all processes. Default `rlflx`. */
+  /**
+   * Limiters with the same `prefix` and `keyPrefix` share their counts, in all processes. Without a `keyPrefix`,
+   * they share them only if their `points` and `duration` are the same too.
+   */
   readonly keyPrefix?: string | undefined
   /** Seconds for which a key is refused once it has consumed more than `points`. Default 0, for no block. */
   readonly blockDuration?: number | undefined
@@ -118,6 +121,7 @@ export function rateLimiter<Limiter>(
   }
   checkOptions(options, OPTIONS, RESERVE)
   const counters = new Counters(db, options.prefix ?? 'flexible/', options.reserve)
+  const limiterName = options.keyPrefix ? '' : `${limitName(options.points, options.duration)}/`
 
   // The first four methods are what the library asks of a store. It builds blocks, delays and the insurance on them.
   class RateLimiterConcord extends (Object.getPrototypeOf(RateLimiterRedis) as BaseClass) {
@@ -132,16 +136,16 @@ export function rateLimiter<Limiter>(
       if (!Number.isSafeInteger(whole)) throw invalidArgument('points', points, 'a whole number')
       const ttlMs = durationMs > 0 ? durationMs : Infinity
       return isReplacing
-        ? counters.set(String(key), whole, ttlMs, this.points)
-        : counters.add(String(key), whole, ttlMs, this.points)
+        ? counters.set(limiterName + key, whole, ttlMs, this.points)
+        : counters.add(limiterName + key, whole, ttlMs, this.points)
     }
 
     _get(key: string | number): Promise<Count | undefined> {
-      return counters.get(String(key))
+      return counters.get(limiterName + key)
     }
 
     _delete(key: string | number): Promise<boolean> {
-      return counters.delete(String(key))
+      return counters.delete(limiterName + key)
     }
 
     _getRateLimiterRes(_key: unknown, _points: number, { count, leftMs, isNew }: Count): object {
