@@ -20,11 +20,11 @@ const TABLES = `
 `
 
 /**
- * Runs until `signal` aborts; abort it before you close the store. Rejects like `db.watch` and `sql`.
+ * Runs until `signal` aborts, or you close the store. Rejects like `db.watch` and `sql`.
  *
  * The position is written in the same transaction as the rows: after a crash either both exist or neither does, and
  * the watch resumes after the last complete batch. If the changes since then are no longer kept, `changes` gets the
- * differences between `entries` and the store, at the revision of the snapshot. This also works if the store was
+ * differences between `entries` and the store, each at its key's revision, or for a deletion at the snapshot's. This also works if the store was
  * replaced by an empty one, or by an older copy.
  *
  * @param sql a connection for this function only: a snapshot is one transaction, which stays open until all parts
@@ -68,7 +68,7 @@ export async function capture(
         if (sql.isTransaction) sql.exec('ROLLBACK') // from an interrupted snapshot
         sql.exec('BEGIN IMMEDIATE')
       }
-      for (const { type, key, value } of changes) {
+      for (const { type, key, value, revision: changedAt } of changes) {
         if (type !== 'put') {
           drop(revision, type, key)
           continue
@@ -77,7 +77,7 @@ export async function capture(
         const isOther = putEntry.run(key, text).changes > 0
         if (snapshot !== undefined) addPresent.run(key)
         // A snapshot contains all keys, and a put may write the same value again.
-        if (isOther || snapshot === undefined) addChange.run(revision, type, key, text)
+        if (isOther || snapshot === undefined) addChange.run(changedAt, type, key, text)
       }
       if (snapshot === 'end') {
         // No change has reported the deletion of these keys.

@@ -5,8 +5,8 @@ export const beginsAtCall = (input: { readonly after?: unknown; readonly snapsho
   input.after === undefined && input.snapshot !== true
 
 /**
- * Whether more of the same snapshot follows this record. All records of a snapshot have the same revision, so a reader
- * that resumed after this record's revision would never get the remaining keys.
+ * Whether more of the same snapshot follows this record. A stream cannot continue in the middle of a snapshot, so a
+ * watch gives such a record the revision 0. A reader that resumes after it then starts over, and misses no key.
  */
 export const isInsideSnapshot = (record: { readonly snapshot?: unknown } | undefined): boolean =>
   record?.snapshot === 'begin' || record?.snapshot === 'part'

@@ -88,7 +88,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
   #reading: SelectedReading | undefined
   /** Wraps `#reading`, to wait for it with a timeout. The two fields are set and cleared together. */
   #reader: TimedReader<WatchBatch> | undefined
-  /** Revision of the last batch that was delivered. */
+  /** Revision of the last batch that was delivered. During a snapshot, it is the revision of that snapshot. */
   #delivered: Revision
   /**
    * When the caller began to wait for the next batch. Position reports are timed from here, not from the last batch, so
@@ -152,7 +152,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
       try {
         if (this.#reading !== undefined) return await this.#waitForBatch()
         const { done, value } = await this.#beginning.next()
-        if (done !== true) return { done: false, value: await this.#marked(this.#deliver(value)) }
+        if (done !== true) return { done: false, value: await this.#withPosition(this.#deliver(value)) }
         this.#interrupted = 0
         this.#readChanges(value)
       } catch (error) {
@@ -202,7 +202,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
       beatMs = this.#nextBeatMs(sinceMs)
       if (sinceMs < Math.min(beatMs, progressMs)) continue
       if (sinceMs >= beatMs || this.#reading!.position !== this.#delivered)
-        return { done: false, value: await this.#marked(await this.#positionReport()) }
+        return { done: false, value: await this.#withPosition(await this.#positionReport()) }
       progressMs = sinceMs + PROGRESS_MS
     }
   }
@@ -262,12 +262,13 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
   }
 
   /**
-   * Adds the mark, if the caller wants marks, to a position report or a batch of the beginning. Of a snapshot, only the
-   * last batch gets a mark, because a watch cannot be resumed in the middle of a snapshot.
+   * Gives a position report or a batch of the beginning the revision, and the mark if wanted, from which the caller can
+   * resume. In the middle of a snapshot, the only safe revision is 0: any later one would skip the remaining keys.
    */
-  async #marked(batch: WatchBatch): Promise<WatchBatch> {
+  async #withPosition(batch: WatchBatch): Promise<WatchBatch> {
     const { options, watching } = this.#parts
-    if (options.marks !== true || isInsideSnapshot(batch)) return batch
+    if (isInsideSnapshot(batch)) return { ...batch, revision: 0 }
+    if (options.marks !== true) return batch
     return { ...batch, mark: await markAt(watching.changes, batch.revision) }
   }
 

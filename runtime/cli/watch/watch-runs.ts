@@ -54,7 +54,7 @@ export class WatchRuns {
   #run: CommandRun | undefined
   /** The first signal that this process has received. */
   #caught: NodeJS.Signals | undefined
-  /** The position that was last written to the state file. */
+  /** The position that the state file holds. */
   #kept: Position | undefined
 
   constructor(cli: Cli, options: WatchRunsOptions) {
@@ -71,6 +71,7 @@ export class WatchRuns {
    */
   async follow(watch: Watch, wantsSnapshot: boolean): Promise<number> {
     const position = await this.#position(wantsSnapshot)
+    this.#kept = position
     for (const signal of FORWARDED_SIGNALS) process.on(signal, this.#catch)
     try {
       const batches = new Batches(this.#opened(watch, position, wantsSnapshot), this.#options.latest)
@@ -155,9 +156,10 @@ export class WatchRuns {
       const code = await this.#runFor(lines)
       if (code !== 0) return this.#failed(code, revision)
     }
-    // Do not save a position in the middle of a snapshot. All its batches have the same revision, so a watch that
-    // resumed after that revision would never get the remaining keys.
+    // After part of a snapshot, the next start has to begin anew. An earlier position must go too, because the command
+    // has discarded the keys that it had at that position.
     if (!isInsideSnapshot(batch)) await this.#keep(revision, this.#marks.get(batch))
+    else if (this.#kept !== undefined) await this.#keep(0, undefined)
   }
 
   async #runFor(lines: readonly Line[]): Promise<number> {

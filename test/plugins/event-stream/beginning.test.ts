@@ -37,8 +37,8 @@ test("a subscription's revision does not advance within a snapshot", async (t) =
   await subscription.ended
   assert.deepEqual(seen, [
     ['begin', undefined],
-    ['part', undefined],
-    ['end', undefined],
+    ['part', 0],
+    ['end', 0],
   ])
   assert.equal(subscription.revision, revision)
 })

@@ -141,7 +141,9 @@ test('a snapshot is the store at its revision, followed by the changes after it'
   assert.throws(() => receiveAll(checkerOf({ from }), ...interrupted), { invariant: 'a snapshot is whole' })
   const late = checkerOf({ from })
   late.begin(5)
-  assert.throws(() => late.receive(snapshot(3)[0]!), { invariant: 'a snapshot is of now' })
+  assert.throws(() => snapshot(3, ofThree).forEach((batch) => late.receive(batch)), {
+    invariant: 'a snapshot is of now',
+  })
 })
 
 test('a key that a snapshot leaves out is judged by its deadline and the time of the snapshot', () => {

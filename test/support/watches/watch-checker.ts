@@ -30,8 +30,8 @@ export class WatchChecker {
   readonly #allowed: Allowed
   #asked = { after: undefined as number | undefined, snapshot: false }
   #isFirst = true
-  /** The content of the current snapshot so far. */
-  #shown: { readonly revision: number; readonly keys: Map<string, SeenChange> } | undefined
+  /** The content of the current snapshot so far, and the lowest revision that it may have. */
+  #shown: { readonly least: number; readonly keys: Map<string, SeenChange> } | undefined
   /** The newest known revision when the watch began: its first snapshot must not be older. */
   #least = 0
 
@@ -191,12 +191,14 @@ export class WatchChecker {
   #show({ revision, clusterTime, changes, snapshot }: SeenBatch, isFirst: boolean): void {
     if (snapshot === 'begin') this.#beginSnapshot(revision, isFirst)
     const shown = this.#shown
-    if (shown?.revision !== revision) this.#fail('a snapshot is whole', `${snapshot} at ${revision}`)
+    if (shown === undefined) this.#fail('a snapshot is whole', `${snapshot} at ${revision}`)
     for (const change of changes) {
       if (shown.keys.has(change.key)) this.#fail('a snapshot is whole', `${change.key} is there twice`)
       shown.keys.set(change.key, change)
     }
     if (snapshot !== 'end') return
+    if (revision < shown.least)
+      this.#fail('a snapshot is of now', `at ${revision}, when ${shown.least} was known`)
     this.#checkSnapshot(revision, clusterTime, shown.keys)
     this.#shown = undefined
     this.snapshots++
@@ -210,10 +212,9 @@ export class WatchChecker {
     if (this.#shown === undefined && !(isFirst && after === undefined)) this.#excuse(position!)
     // During a watch, a snapshot has the state of its node.
     const known = isFirst ? this.#least : 0
-    const least = Math.max(known, position ?? 0, this.#shown?.revision ?? 0)
-    if (revision < least) this.#fail('a snapshot is of now', `at ${revision}, when ${least} was known`)
+    const least = Math.max(known, position ?? 0, this.#shown?.least ?? 0)
     if (!isFirst) this.repairs++
-    this.#shown = { revision, keys: new Map() }
+    this.#shown = { least, keys: new Map() }
   }
 
   #checkSnapshot(
