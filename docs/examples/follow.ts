@@ -20,7 +20,7 @@ export interface FollowOptions extends WatchOptions {
  * The batches of `db.watch` with `snapshot` and `marks`, starting after `after`. A snapshot can arrive at any time. An
  * interrupted one is followed by another, or by the changes after the last complete batch.
  *
- * Ends when `signal` aborts: abort it before you close the store. Rejects like `db.watch` if it cannot start, and
+ * Ends when `signal` aborts, or you close the store. Rejects like `db.watch` if it cannot start, and
  * later with errors that a retry cannot fix, such as a revoked token.
  */
 export async function* follow(
@@ -42,6 +42,7 @@ export async function* follow(
         after = batch.revision
         afterMark = batch.mark
       }
+      return
     } catch (error) {
       if (signal.aborted) return
       if (!ConcordError.is(error)) throw error

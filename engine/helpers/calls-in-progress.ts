@@ -9,6 +9,10 @@ export class CallsInProgress {
     this.#refusal = refusal
   }
 
+  get isRefusing(): boolean {
+    return this.#refusal !== undefined
+  }
+
   admit(): void {
     if (this.#refusal !== undefined) throw this.#refusal()
   }

@@ -31,6 +31,7 @@ import { OPTIONS } from '../../engine/calls/call-options.ts'
 import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN, IS_BUILTIN_METHOD } from '../../engine/calls/internal.ts'
 import type { StoreOperation } from '../../engine/calls/operation.ts'
 import { type PluginMethod, StoreMethods } from '../../engine/calls/store-methods.ts'
+import { OperationStream } from '../../engine/plugin-host/operations/operation-stream.ts'
 import { type Deferral, DeferredStore } from '../waiting-calls/deferred-store.ts'
 import { LazyConnection, type LazyParts } from './lazy-connection.ts'
 import { checkOffered } from './remote-methods.ts'
@@ -82,9 +83,12 @@ class LazyClientStore extends StoreMethods {
 
   /** Calls an operation of a plugin. */
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, input: unknown): unknown {
-    const { isStream } = this.#connection.describe(name, method)
+    const { isStream, isResumable } = this.#connection.describe(name, method)
     const route = isStream ? this.#route() : this.#routeInOrder()
-    return route[INVOKE_PLUGIN](name, method, input)
+    const result = route[INVOKE_PLUGIN](name, method, input)
+    if (isResumable === true && result instanceof OperationStream)
+      result.endQuietlyOnClose(() => this.#connection.client.calls.isRefusing)
+    return result
   }
 
   override readonly with = (defaults: StoreDefaults & LimitsRequest): Store => {

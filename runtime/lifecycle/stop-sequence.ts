@@ -114,6 +114,7 @@ export class StopSequence {
   }
 
   #announceClose(): void {
+    this.#parts.calls.operations.noteCleanClose()
     // No restart follows a close, but the code that restarts nodes must learn that this one ends.
     this.#parts.offerRestart(this.ending)
     void this.#parts.clients.sessions?.dismissStandbys()

@@ -39,6 +39,8 @@ export class StreamSource {
 }
 
 export class OpenStreams {
+  /** The node is stopping because the application has closed it, and not because it has failed. */
+  isClosedByApplication = false
   readonly #listed = new Map<WeakKey, Listed>()
   readonly #collected = new FinalizationRegistry<WeakKey>((id) => {
     const listed = this.#listed.get(id)

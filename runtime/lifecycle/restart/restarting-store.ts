@@ -19,7 +19,7 @@ import type {
   Value,
 } from '../../../core/api/types.ts'
 import { copyOptions } from '../../../core/codec/copy-argument.ts'
-import type { OperationStream } from '../../../engine/plugin-host/operations/operation-stream.ts'
+import { OperationStream } from '../../../engine/plugin-host/operations/operation-stream.ts'
 import { checkCall } from '../../../engine/calls/call-options.ts'
 import { checkDefaults } from '../../../engine/calls/store-defaults.ts'
 import { callerKeyOf } from '../../../engine/calls/caller-key.ts'
@@ -77,7 +77,12 @@ export class RestartingStore extends StoreMethods {
   }
 
   #invokePlugin(name: string, method: PluginMethod, input: unknown): unknown {
-    if (this.#state.isRestarting) return this.#waitingStore().invokePlugin(name, method, input)
+    if (this.#state.isRestarting) {
+      const waiting = this.#waitingStore().invokePlugin(name, method, input)
+      if (waiting instanceof OperationStream && this.#control.isResumable(name))
+        waiting.endQuietlyOnClose(() => this.#state.restarter.result?.reason === 'closed')
+      return waiting
+    }
     const result = this.#nodeStore[INVOKE_PLUGIN](name, method, input)
     return result instanceof Promise ? result.catch(this.#state.rethrow) : result
   }

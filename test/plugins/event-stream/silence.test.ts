@@ -2,8 +2,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { memoryNode } from '../../support/node.ts'
-import { rejection } from '../../support/outcome.ts'
 
 const plugins = { 'event-stream': true } as const
 
@@ -47,15 +45,4 @@ test('the time limit of calls does not end a watch', async (t) => {
   await db.put('a', 1)
   assert.equal((await cluster.settle(watch.next())).value?.changes[0]?.key, 'a')
   await watch.return?.()
-})
-
-test('closing the node ends a loop with an error', async (t) => {
-  const db = await memoryNode(t, { plugins })
-  const watch = db.watch()
-  await watch.next()
-  const waiting = rejection(watch.next())
-  await db.close()
-  const { code, message } = await waiting
-  assert.equal(code, 'STOPPED')
-  assert.match(message, /End the loop before close\(\)/, 'it is often seen as an unhandled rejection')
 })

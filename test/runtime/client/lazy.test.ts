@@ -151,9 +151,10 @@ test('a waiting call ends at its deadline, by its signal, or when the client clo
   const short = outcome(db.put('k', 1, { timeoutMs: 1000 }))
   const plain = [db.ready(), db.watch().next(), db.entries().next()].map((call) => outcome<unknown>(call))
   const aborted = [long.with({ signal }).put('k', 1), long.watch({ signal }).next()]
-  const closed = [long.put('k', 1), long.watch().next(), long.mirror({ prefix: '' }), long.lock('job')].map(
-    (call) => fails(call, 'STOPPED'),
+  const closed = [long.put('k', 1), long.mirror({ prefix: '' }), long.lock('job')].map((call) =>
+    fails(call, 'STOPPED'),
   )
+  const watching = long.watch().next()
   await pausing(clock)
   await clock.advance(1000)
   const { code, outcome: effect, retryable, message } = short.error!
@@ -166,6 +167,7 @@ test('a waiting call ends at its deadline, by its signal, or when the client clo
   await Promise.all(aborted.map((call) => assert.rejects(call, { name: 'AbortError' })))
   await db.close()
   await Promise.all(closed)
+  assert.equal((await watching).done, true)
   await fails(db.get('k'), 'STOPPED')
   assert.equal(clock.pending, 0)
 })

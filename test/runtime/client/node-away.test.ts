@@ -39,7 +39,7 @@ for (const lazy of [false, true]) {
       ...Array.from({ length: 10 }, () => db.increment('visits', LONG)),
       db.txn(async (tx) => tx.put('copy', (await tx.get('none')) ?? 1), LONG),
     ])
-    const watching = fails(readToEnd(db.watch({ prefix: 'none/' })), 'STOPPED')
+    const watching = readToEnd(db.watch({ prefix: 'none/' }))
     const closed = db.close()
     await fails(db.put('late', 1), 'STOPPED')
     await closed
@@ -95,7 +95,7 @@ test('watches that are opened between failing calls do not use up the connection
       for await (const { changes } of db.watch({ key: 'round' }))
         values.push(...changes.map((change) => ('value' in change ? change.value : undefined)))
     }
-    watching.push(fails(watch(), 'STOPPED'))
+    watching.push(watch())
     await db.put('round', round)
     await until('the new watch has got the write', () => values.length > 0)
     await fails(db.unready(), 'NOT_READY')

@@ -168,8 +168,9 @@ test('handles of one process share a connection, and each closes alone', async (
   const view = old.with({ timeoutMs: 30_000 })
   await old.close()
   await old.close()
-  for (const call of [old.get('key'), view.put('key', 2), ofOld.next(), old.entries().toArray(), old.ready()])
+  for (const call of [old.get('key'), view.put('key', 2), old.entries().toArray(), old.ready()])
     assert.equal((await rejection(call)).code, 'STOPPED')
+  assert.equal((await ofOld.next()).done, true)
   for await (const batch of ofNew) {
     if (batch.changes.length === 0) continue
     assert.equal(batch.revision, revision)

@@ -7,6 +7,7 @@ import { contentsOf, replaceFile } from '../../support/disk-files.ts'
 import type { Fault, Target } from './draw-faults.ts'
 import { kill, replace, start } from './nodes.ts'
 import { addMember, fail, leaderOf, type Member, running, log, type SimulatedCluster } from './cluster.ts'
+import { closedNodes } from './watchers.ts'
 
 export function applyFault(cluster: SimulatedCluster, fault: Fault): void {
   if (act(cluster, fault)) cluster.counters[fault.kind]++
@@ -37,6 +38,7 @@ function act(cluster: SimulatedCluster, fault: Fault): boolean {
       return withMember(cluster, fault.target, (member) => {
         log(cluster, `${member.name} is asked to stop`)
         const { process } = member.computer
+        closedNodes.add(member.node!)
         void member.node!.close()
         cluster.simulation.after(fault.downMs + 2000, () => {
           if (member.computer.process === process) kill(cluster, member)

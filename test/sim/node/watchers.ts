@@ -37,6 +37,9 @@ interface Watcher {
   readonly slowMs: number
 }
 
+/** The nodes that their application has closed. Only their watches may end without an error. */
+export const closedNodes = new WeakSet<object>()
+
 export function placeWatchers(cluster: SimulatedCluster): void {
   cluster.plan.watches.forEach((wish, at) => {
     const name = `watcher ${at + 1}`
@@ -84,7 +87,8 @@ async function watch(
   const isHeard = (): boolean => !over.aborted && member.computer.process === process
   if (process === undefined || member.node === undefined || over.aborted) return
   const options = checker.begin(cluster.floor)
-  const stream = member.node.watch(options)
+  const { node } = member
+  const stream = node.watch(options)
   cluster.streams.add(stream)
   over.addEventListener('abort', () => process.reach(() => void stream.return?.()))
   cluster.counters.watches++
@@ -99,7 +103,8 @@ async function watch(
       else resolve()
       await promise
     }
-    if (isHeard()) throw new Violation('a watch ends for a reason', `${checker.name}: the loop is over`)
+    if (isHeard() && !closedNodes.has(node))
+      throw new Violation('a watch ends for a reason', `${checker.name}: the loop is over`)
   } catch (error) {
     if (isHeard()) attempt(cluster, () => ended(cluster, checker, error))
   } finally {

@@ -16,10 +16,5 @@ test('a watch ends when its store is closed', async (t) => {
   const batches = follow(db, { signal, retryMs: 1 })
   await batches.next()
   await db.close()
-  await assert.rejects(
-    async () => {
-      for await (const _ of batches);
-    },
-    { code: 'STOPPED' },
-  )
+  assert.equal((await batches.next()).done, true)
 })
