@@ -45,7 +45,8 @@ function addDefaults(
   added: StoreDefaults | undefined,
 ): StoreDefaults {
   // A new guard does not replace the current ones. `checkCall` combines them.
-  const currentGuards = added?.guard === undefined ? NO_DEFAULTS : { guard: current.guard }
+  const { guard } = current
+  const currentGuards = added?.guard === undefined || guard === undefined ? NO_DEFAULTS : { guard }
   const { options } = checkCall(rules, currentGuards, added, OPTIONS.with)
   const canUseCopy = current === NO_DEFAULTS && added !== undefined
   const merged = canUseCopy ? options : mergeOptions(current, options)
