@@ -40,6 +40,7 @@ export function freeData(machine: Machine, mostKept: MemoryUse): void {
 
 function freeSpace(space: Keyspace): void {
   for (const { reader } of space.views) dropReader(reader, 'freed')
+  space.oldRecords.dropBefore(Infinity)
   space.freedUse = memoryUseOfSpace(space)
   const { table, order, deadlines } = createKeyspace(space.id)
   // The loader of a snapshot goes on comparing keys, and `wide` says how they are compared.

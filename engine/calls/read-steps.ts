@@ -54,6 +54,11 @@ export function answerBytes(users: Keyspace, keys: readonly Key[]): number {
     const slot = find(users, key)
     if (slot !== -1) bytes += openedBytesAt(users, slot)
   }
+  return checkAnswerBytes(bytes, keys)
+}
+
+/** Returns `bytes`, which is the size of the values of `keys`, or throws `BATCH_TOO_LARGE`. */
+export function checkAnswerBytes(bytes: number, keys: readonly Key[]): number {
   if (bytes <= MAX_ANSWER_BYTES) return bytes
   throw new ConcordError(
     'BATCH_TOO_LARGE',

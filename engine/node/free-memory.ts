@@ -18,6 +18,9 @@ const UNEXAMINED_FACTOR = 128
  */
 const DERIVED_FACTOR = { index: 64, multiIndex: 16_384, requestId: 65_536 } as const
 
+/** The old records of transactions may take this share of the quota even in a full store, whose transactions must go on. */
+const OLD_RECORDS_RESERVE = 1 / 64
+
 /** Only `measure` changes the fields, all at once. It does so in place, because it can run for every write. */
 export class FreeMemory {
   /** The applied index of the state that was measured. Undefined before the first measurement. */
@@ -37,13 +40,21 @@ export class FreeMemory {
     return this.#freeBytes
   }
 
-  measure(machine: Machine, { quotaBytes, heapQuotaBytes }: MemoryLimits): void {
+  /** Also drops the snapshots of the oldest transactions, if their old records take the node beyond its quota. */
+  measure(machine: Machine, limits: MemoryLimits): void {
+    const { quotaBytes, heapQuotaBytes } = limits
     this.#use = memoryUse(machine)
     this.#measuredAtIndex = machine.appliedIndex
     this.#factor = UNEXAMINED_FACTOR
     for (const { definition } of machine.indexes.values())
       this.#factor += definition.multi ? DERIVED_FACTOR.multiIndex : DERIVED_FACTOR.index
     this.#freeBytes = Math.min(quotaBytes - this.#use.bytes, heapQuotaBytes - this.#use.heapBytes)
+    // A write that only replaces a value passes the quota, although an open transaction may keep the old value.
+    const { oldRecords } = machine.users
+    const reserveBytes = Math.min(quotaBytes, heapQuotaBytes) * OLD_RECORDS_RESERVE
+    if (this.#freeBytes >= 0 || oldRecords.bytes <= reserveBytes) return
+    oldRecords.shrinkTo(Math.max(reserveBytes, oldRecords.bytes + this.#freeBytes))
+    this.measure(machine, limits)
   }
 
   /** Measures again if the machine has applied an entry since the last time. */

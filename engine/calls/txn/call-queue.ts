@@ -9,15 +9,15 @@ import { ConcordError } from '../../../core/errors.ts'
 import { type RejectionTracker, TrackedPromise } from './tracked-promise.ts'
 
 /**
- * Thrown into a transaction function to interrupt a run that needs a key which does not fit its snapshot. The
+ * Thrown into a transaction function to interrupt a run that needs an old value when its snapshot is gone. The
  * transaction does not reject with this error. But it can escape from the function as an unhandled rejection, so the
  * message is written for that case.
  */
 export const RERUN = new Error(
-  'Concord interrupted a transaction function in order to run it again, because a key that it had read has changed. ' +
+  'Concord interrupted a transaction function in order to run it again, because a key that it had read has changed, ' +
+    'and the old values are gone: the client has reconnected, they took too much memory, or the history was compacted. ' +
     'If this error is an unhandled rejection, the function started a promise that uses tx, and did not await it at once. ' +
-    'Await each such promise where you start it, or several together with "await Promise.all([…])". ' +
-    'See "Transactions" in docs/api.md.',
+    'Await each such promise where you start it, or several together with "await Promise.all([…])".',
 )
 
 /**
@@ -97,8 +97,10 @@ export class CallQueue {
     return this.#allEnded
   }
 
-  fail(): void {
+  /** Notes that the function has failed. Resolves when its calls have ended. */
+  fail(): Promise<unknown> {
     this.#stage = 'failed'
+    return this.#allEnded
   }
 
   /** Throws the first error that the function has not handled. */

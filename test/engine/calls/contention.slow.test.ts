@@ -3,6 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import { KEY_LOCKS } from '../../../engine/calls/internal.ts'
 import {
   AbortError,
@@ -244,7 +245,7 @@ test('transactions that share a read run side by side, also after it has changed
   assert.equal(held(db), 0)
 })
 
-test('a slow reader of keys that others keep changing completes in its second run', async (t) => {
+test('a slow reader of keys that others keep changing completes in its first run', async (t) => {
   const cluster = await testCluster({ seed: 1 })
   t.after(() => cluster.close())
   const { db } = await cluster.leader()
@@ -260,10 +261,13 @@ test('a slow reader of keys that others keep changing completes in its second ru
     }
   })
   await cluster.settle(Promise.all([report.finally(() => (reader.isDone = true)), ...writers]))
-  assert.equal(reader.runs, 2)
+  assert.equal(reader.runs, 1)
 })
 
 const KEYS = ['a', 'b', 'c', 'd', 'e']
+
+const totalIn = async (tx: Transaction): Promise<number> =>
+  (await tx.getMany<number>(KEYS)).reduce<number>((sum, balance) => sum + balance!, 0)
 
 /** Many callers that move amounts between a few keys, in any order; some throw, abort, or never end. */
 async function muddle(t: TestContext, seed: number): Promise<void> {
@@ -283,7 +287,12 @@ async function muddle(t: TestContext, seed: number): Promise<void> {
       if (how === 0) throw new Error('intended failure')
       if (how === 1) controller.abort()
       if (how <= 2) await new Promise(() => {})
+      // A helper reads all accounts, and is awaited only after other transactions have had time to commit.
+      const total = totalIn(tx)
+      await setImmediate()
       await tx.increment(to, { by: amount })
+      await setImmediate()
+      assert.equal(await total, 100 * KEYS.length - amount)
     }, options)
     if (how <= 2) {
       const error = await rejection(txn)

@@ -93,7 +93,7 @@ test("a changed key does not make a client's transaction too large", async (t) =
     await tx.getMany(Array.from({ length: 495 }, (_, n) => `absent ${n}`))
     return value
   })
-  assert.deepEqual([first, runs], ['changed', 2])
+  assert.deepEqual([first, runs], [keys[0], 1])
 })
 
 const writeBoth = (store: Store, value: string) => store.putMany(['a', 'b'].map((key) => ({ key, value })))

@@ -1,6 +1,7 @@
 /** All tests of the contract that a surface can run. */
 import { argumentTests } from './arguments.ts'
 import { cacheTests } from './caches.ts'
+import { counterTests } from './counters.ts'
 import { errorTests } from './errors.ts'
 import { guardTests } from './guards.ts'
 import { historyTests } from './history.ts'
@@ -28,6 +29,7 @@ export function contractTests(subject: Subject, surface: Surface): void {
   // Encrypted keys refuse increments, which refusals.ts tests.
   if (surface.api === 'full' && !subject.isEncrypted) transactionTests(subject)
   if (surface.api === 'full' && !subject.isEncrypted) snapshotTests(subject)
+  if (surface.api === 'full' && !subject.isEncrypted) counterTests(subject)
   valueTests(subject, surface)
   optionTests(subject, surface)
   guardTests(subject, surface)

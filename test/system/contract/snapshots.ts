@@ -23,6 +23,7 @@ const MOVES: Record<string, (db: Store, from: string, to: string) => Promise<unk
 const READS: Record<string, (tx: Transaction, key: string) => Promise<number | undefined>> = {
   get: (tx, key) => tx.get(key),
   getMany: async (tx, key) => (await tx.getMany<number>([key]))[0],
+  getEntry: async (tx, key) => (await tx.getEntry<number>(key))?.value,
   increment: (tx, key) => tx.increment(key, { by: 0 }),
 }
 
@@ -51,29 +52,53 @@ export function snapshotTests(subject: Subject): void {
             if (readsBetween) await tx.get(setting)
             sums.push(first + ((await read(tx, to)) ?? 0))
           })
-          assert.deepEqual({ runs, sums }, { runs: 2, sums: [100] }, name)
+          assert.deepEqual(
+            { runs, sums },
+            call === 'increment' ? { runs: 2, sums: [100, 100] } : { runs: 1, sums: [100] },
+            name,
+          )
         }
   })
 
-  test('an interrupted run ends with an error that explains itself, and its finally block runs', async () => {
+  test('a stale run reads on, so that a promise which it awaits late does not reject', async () => {
     const { db, direct } = subject
-    const events: string[] = []
-    let interruption: unknown
+    const keys = ['stock', 'changed', 'deleted', 'touched', 'created', 'absent'].map((name) => `late/${name}`)
+    const [stock, changed, deleted, touched, created] = keys as [string, string, string, string, string]
+    await db.putMany([stock, changed, deleted, touched].map((key) => ({ key, value: 1 })))
+    const seen: unknown[] = []
     await db.txn(async (tx) => {
-      events.push('begin')
-      try {
-        await tx.get('finally/a')
-        if (events.length === 1) await MOVES['changed']!(direct, 'finally/a', 'finally/b')
-        await tx.get('finally/b')
-        events.push('read')
-      } catch (error) {
-        throw (interruption = error)
-      } finally {
-        events.push('finally')
+      const left = (await tx.get<number>(stock))!
+      if (left === 1) {
+        for (const value of [2, 3])
+          await direct.putMany([stock, changed, created].map((key) => ({ key, value })))
+        await direct.delete(deleted)
+        await direct.touch(touched, 600)
       }
+      const helpers = keys.map(async (key) => {
+        const entry = await tx.getEntry<number>(key)
+        return entry === undefined ? '-' : `${entry.value}${entry.ttl === null ? '' : ' with ttl'}`
+      })
+      await tx.get('late/last')
+      await direct.get(stock)
+      seen.push((await Promise.all(helpers)).join())
+      tx.put(stock, left - 1)
     })
-    assert.deepEqual(events, ['begin', 'finally', 'begin', 'read', 'finally'])
-    assert.match(String(interruption), /interrupted a transaction function.*has changed.*await Promise\.all/)
+    assert.deepEqual(seen, ['1,1,1,1,-,-', '3,3,-,1 with ttl,3,-'])
+    assert.equal(await db.get(stock), 2)
+  })
+
+  test('an old value needs a token that is still valid', async () => {
+    const { db, direct } = subject
+    const grants = [{ prefix: 'revoked/', permissions: ['read'] }] as const
+    const { token, id } = await db.tokens.create({ name: 'revoked-reader', grants })
+    await db.put('revoked/b', 50)
+    const reading = db.with({ token }).txn(async (tx) => {
+      await tx.get('revoked/a')
+      await MOVES['changed']!(direct, 'revoked/a', 'revoked/b')
+      await db.tokens.revoke({ id })
+      return tx.get('revoked/b')
+    })
+    await assert.rejects(reading, { code: 'UNAUTHORIZED' })
   })
 
   test('a stale run reads unchanged keys without an interruption, and runs again only if it writes', async () => {
@@ -97,19 +122,6 @@ export function snapshotTests(subject: Subject): void {
       assert.deepEqual(seen, writes ? ['9,20,5', '8,20,5'] : ['9,20,5'])
       assert.equal(await db.get(stock!), writes ? 7 : 8)
     }
-  })
-
-  test('of the reads that are sent together, only the one of a changed key is interrupted', async () => {
-    const { db, direct } = subject
-    await db.put('together/setting', 1)
-    const outcomes: string[] = []
-    await db.txn(async (tx) => {
-      if ((await tx.get('together/a')) === undefined)
-        await MOVES['changed']!(direct, 'together/a', 'together/b')
-      const reads = await Promise.allSettled([tx.get('together/b'), tx.get('together/setting')])
-      outcomes.push(reads.map(({ status }) => status).join())
-    })
-    assert.deepEqual(outcomes, ['rejected,fulfilled', 'fulfilled,fulfilled'])
   })
 
   test('a run whose earlier keys are unchanged sees what has been written since its first read', async () => {
