@@ -35,6 +35,7 @@ const checkMirrorOptions = optionsCheck({
       expected: 'a Standard Schema, such as one of zod or valibot',
       accepts: (input) =>
         typeof (input as StandardSchema<unknown> | null)?.['~standard']?.validate === 'function',
+      strict: true,
     },
     heartbeatMs: { minimum: 100, maximum: 60_000 },
     // A Map holds 2^24 entries, and one update may add as many again as the mirror has.

@@ -40,9 +40,10 @@ export interface MirrorOptions<T = unknown> extends CallOptions {
   readonly stripPrefix?: boolean | undefined
   /**
    * A schema that validates each value, such as one from zod. The mirror holds the schema's output. If the schema
-   * refuses a value, the key keeps its last valid value in the mirror, if it had one.
+   * refuses a value, the key keeps its last valid value in the mirror, if it had one. To go without a schema, leave the
+   * option out: `undefined` is refused.
    */
-  readonly schema?: StandardSchema<T> | undefined
+  readonly schema?: StandardSchema<T>
   /**
    * Whether the mirror itself removes a key when the key's TTL runs out, by the clock of this process. Default true, so
    * keys expire even while the node is unreachable. With false, a key is removed only when the cluster reports its

@@ -91,7 +91,7 @@ test('a token for two keys watches exactly those, on every surface', async (t) =
     ]
     assert.deepEqual(keysIn(await snapshotOf(store, { selections })), ['a,1', 'end'])
     assert.equal((await rejection(store.watch({ keys: ['end', 'b'] }).next())).code, 'FORBIDDEN')
-    assert.equal((await rejection(store.watch({ key: undefined as never }).next())).code, 'FORBIDDEN')
+    assert.equal((await rejection(store.watch().next())).code, 'FORBIDDEN')
     const withUnknown = { key: 'end', label: undefined }
     assert.deepEqual(keysIn(await snapshotOf(store, withUnknown)), ['end'])
   }
@@ -121,7 +121,7 @@ test('invalid keys are refused with the field and the limit', async (t) => {
   const db = await memoryNode(t, { plugins })
   const many = (count: number): string[] => Array.from({ length: count }, (_, at) => `k${at}`)
   const cases: readonly (readonly [WatchOptions, RegExp])[] = [
-    [{ key: '' }, /key: found 0 bytes, expected a key of 1 to 1024 bytes/],
+    [{ keys: [''] }, /keys\[0\]: found 0 bytes, expected a key of 1 to 1024 bytes/],
     [{ keys: ['a', 'é'.repeat(513)] }, /keys\[1\]: found 1026 bytes/],
     [{ keys: [] }, /keys: found 0 keys, expected a list of 1 to 500 keys/],
     [{ keys: many(501) }, /keys: found 501 keys/],
@@ -140,5 +140,5 @@ test('invalid keys are refused with the field and the limit', async (t) => {
   ]
   for (const [options, message] of cases)
     await assert.rejects(db.watch(options).next(), { code: 'INVALID_ARGUMENT', message })
-  assert.deepEqual(keysIn(await snapshotOf(db, { keys: many(500), prefix: undefined, token: undefined })), [])
+  assert.deepEqual(keysIn(await snapshotOf(db, { keys: many(500), token: undefined })), [])
 })
