@@ -87,7 +87,7 @@ export interface StoreDefaults {
    * Reads ignore the guard. Calls that change the cluster as a whole, such as a restore, are refused on a store with a
    * guard.
    */
-  readonly guard?: Guard | undefined
+  readonly guard?: Guard
 }
 
 /** The store. Every value that it returns is a copy. Methods of plugins are in `StoreOperations`. */

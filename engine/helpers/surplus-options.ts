@@ -3,13 +3,18 @@
  * further argument instead. JavaScript would drop that surplus argument, so
  * `db.deleteWhere({ prefix }, { dryRun: true })` would delete the keys. These functions join the two objects.
  */
+import { isOptionsObject } from '../../core/base/guards.ts'
 
-const isOptions = (argument: unknown): argument is Readonly<Record<string, unknown>> =>
-  typeof argument === 'object' && argument !== null && !Array.isArray(argument)
-
-/** Adds the fields of `surplus` to a copy of `input`. A field that `input` has already wins, unless it is undefined. */
+/**
+ * Adds the fields of `surplus` to a copy of `input`. A field that `input` has already wins, unless it is undefined.
+ *
+ * If `surplus` is another kind of object, such as a promise of the options, returns that object for the call to refuse.
+ * A position or a collection is ignored, because `forEach` and `map` pass those to their callback.
+ */
 export function joined(input: unknown, surplus: unknown): unknown {
-  if (!isOptions(surplus) || (input !== undefined && !isOptions(input))) return input
+  if (typeof surplus !== 'object' || surplus === null) return input
+  if (input !== undefined && !isOptionsObject(input)) return input
+  if (!isOptionsObject(surplus)) return Symbol.iterator in surplus ? input : surplus
   const added = Object.entries(surplus).filter(([name]) => input?.[name] === undefined)
   return { ...input, ...Object.fromEntries(added) }
 }

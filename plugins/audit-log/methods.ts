@@ -104,20 +104,20 @@ export interface AuditEntry {
  */
 export interface AuditFilter {
   /** Matches the entries of this operation, such as `put` or `tokens.create`. */
-  readonly operation?: string | undefined
+  readonly operation?: string
   /**
    * Matches entries from this time on. Pass a `Date` or an ISO 8601 string. A string without an offset is read as UTC,
    * and a date without a time means the start of that day.
    */
-  readonly from?: Date | string | undefined
+  readonly from?: Date | string
   /** Matches entries up to this time, which has the same format as `from`. */
-  readonly to?: Date | string | undefined
+  readonly to?: Date | string
   /** Matches the calls of a token, given as `token:ID`, or the entries that the application wrote with this `user`. */
-  readonly user?: string | undefined
+  readonly user?: string
   /** Matches only successful calls (`ok`), or only failed calls (`error`). */
-  readonly result?: 'ok' | 'error' | undefined
+  readonly result?: 'ok' | 'error'
   /** Matches entries that name this key, whether the log has it in plain text or as a pseudonym. */
-  readonly key?: string | undefined
+  readonly key?: string
 }
 
 /** The entries that `db.audit.query` finds, which you read with `for await`. */
@@ -239,7 +239,7 @@ export interface AuditMethods {
    *
    * @throws `INVALID_ARGUMENT` - `head` does not have the form `SEQ:HASH`.
    */
-  verify(options?: { readonly head?: string | undefined } & CallOptions): Promise<AuditReport>
+  verify(options?: { readonly head?: string } & CallOptions): Promise<AuditReport>
   /** Returns the size of this node's audit log, and says whether there is trouble writing it. */
   stats(options?: CallOptions): Promise<AuditStats>
   /**

@@ -130,7 +130,7 @@ export interface Question {
    * The key on which to check the permission. Without a key, the check is for calls on the cluster itself, such as
    * reading its status or changing its members.
    */
-  readonly key?: string | undefined
+  readonly key?: string
 }
 
 /** The methods that auth adds to a store. */

@@ -52,27 +52,27 @@ export interface RestoreRequest {
    * Restores only the keys that start with this prefix, which must not be empty. By default, all keys are restored,
    * including the data of plugins. Tokens and roles are the exception, and are restored only if you set `withAuth`.
    */
-  readonly prefix?: string | undefined
+  readonly prefix?: string
   /**
    * If true, the backup's tokens and roles replace the current ones. You cannot combine this option with `prefix`. So
    * that you are not locked out, the restore is refused if the backup has no permanent (non-expiring) token with the
    * permission `admin`. A backup from before `auth` was turned on has no tokens or roles, so the current ones stay.
    * Tokens that you have revoked since the backup become valid again. Default false.
    */
-  readonly withAuth?: boolean | undefined
+  readonly withAuth?: boolean
   /**
    * If true, each key gets the TTL that it had left when the backup was made. By default, the age of the backup is
    * subtracted. For example, if a key had 3 hours left and the backup is 2 hours old, the key is restored with 1 hour
    * by default, and with 3 hours if you set this option.
    */
-  readonly keepTtl?: boolean | undefined
+  readonly keepTtl?: boolean
   /**
    * A node that has an encryption key refuses an unencrypted backup with `INVALID_ARGUMENT`, because anyone who can
    * write to the destination could have made it. If true, the node accepts it. Default false.
    */
-  readonly allowUnencrypted?: boolean | undefined
+  readonly allowUnencrypted?: boolean
   /** If true, the call changes nothing, and only reports what would change. Default false. */
-  readonly dryRun?: boolean | undefined
+  readonly dryRun?: boolean
 }
 
 /** The result of `db.backup.restore`. */
@@ -121,7 +121,7 @@ interface AtPath {
    * You can pass `path` only if you got `db` from `open()` without the option `shared`. Otherwise the call rejects with
    * `INVALID_ARGUMENT`.
    */
-  readonly path?: string | undefined
+  readonly path?: string
 }
 
 export interface BackupMethods {
@@ -184,9 +184,9 @@ export interface BackupMethods {
    */
   cleanup(
     options?: {
-      readonly keepCount?: number | undefined
-      readonly keepDays?: number | undefined
-      readonly cluster?: string | undefined
+      readonly keepCount?: number
+      readonly keepDays?: number
+      readonly cluster?: string
     } & AtPath &
       CallOptions,
   ): Promise<{ readonly removed: readonly string[] }>

@@ -90,7 +90,7 @@ export interface CacheSetOptions extends CacheItemOptions {
    * - The key got a newer value.
    * - The key, one of the item's `tags`, or the whole cache was invalidated.
    */
-  readonly ticket?: string | undefined
+  readonly ticket?: string
 }
 
 /** The result of `Cache.lookup`. */
@@ -179,7 +179,7 @@ export interface Cache<V = unknown> {
    * Lists the keys that have a cached value, without transferring the values. With `prefix`, it lists only the keys
    * that start with it. The list is not a snapshot, so it may or may not reflect changes that are made during the call.
    */
-  keys(options?: CallOptions & Partial<Record<'prefix', string | undefined>>): Promise<string[]>
+  keys(options?: CallOptions & Partial<Record<'prefix', string>>): Promise<string[]>
 }
 
 /** The result of `db.caches.list`. */
@@ -210,7 +210,9 @@ export interface CacheOperations {
     input: CacheInput<'key'> & CacheReadOptions,
   ): Promise<{ ticket: string; value?: unknown; changedAt?: number }>
   /** One page of keys; `next` is null on the last one. */
-  keys(input: CacheInput<never, 'prefix' | 'after'>): Promise<{ keys: string[]; next: string | null }>
+  keys(
+    input: CacheInput<never, 'after'> & { readonly prefix?: string },
+  ): Promise<{ keys: string[]; next: string | null }>
   /** Counts values that a caller has not sent, in the metric of uncached values. */
   countUncached(input: CacheInput<'reason'> & Record<'count', number>): Promise<{ ok: boolean }>
   /** Makes the first write, after which reads return a ticket. The ticket of this call is empty while a member lacks the plugin. */

@@ -23,7 +23,7 @@ for (const part of ['snapshot', 'log'] as const) {
   test(`the invalidations of the ${part} refuse earlier loads and a cancelled set`, async (t) => {
     const db = await reopen(t, 'cache', PLUGINS, 1000)
     const cache = db.cache(part)
-    const ticket = await db.get<string>(`ticket/${part}`)
+    const ticket = (await db.get<string>(`ticket/${part}`))!
     assert.equal(await cache.set('deleted', 2, { ticket }), false)
     assert.equal(await cache.set('new', 2, { ticket, tags: ['invalid'] }), false)
     assert.equal(await db.cache(`cleared-${part}`).set('new', 2, { ticket }), false)

@@ -25,6 +25,8 @@ import { STEP_MS } from '../read-steps.ts'
 import { type Call, throwIfAborted } from '../call-options.ts'
 import type { Admitted } from '../admission.ts'
 import { IdleRelease } from './open-readers.ts'
+import { checkHasValue, invalidArgument } from '../../../core/base/arguments.ts'
+import { isOptionsObject } from '../../../core/base/guards.ts'
 import type { KeyRange, Scan, ScannedRecord } from '../../../core/api/operations.ts'
 import {
   type FoundEntries,
@@ -97,6 +99,7 @@ export class KeyScan<T> implements Scan<T> {
   /** Authorizes the caller. It does not open the view yet, so a scan whose pages are never requested holds no view. */
   async #open(): Promise<{ readonly call: Call; readonly clusterTime: number }> {
     const call = this.#check()
+    checkBounds(this.#range)
     const { admitted, clusterTime } = await admitRange(this.#parts, this.#range, call)
     this.#admitted = admitted
     this.#parts.onAdmitted?.(admitted)
@@ -301,3 +304,10 @@ export const isSameIndex = (index: Indexed, otherIndex: Indexed | undefined): bo
   index.prefix === otherIndex.prefix &&
   index.multi === otherIndex.multi &&
   JSON.stringify(index.paths) === JSON.stringify(otherIndex.paths)
+
+/** Refuses a bound that is named but has no value, because the scan would read more keys than the plugin meant. */
+function checkBounds(range: unknown): void {
+  const options = { code: 'INVALID_OPTION', prefix: 'scan', allowEmpty: true } as const
+  if (!isOptionsObject(range)) throw invalidArgument('range', range, 'an object', options)
+  for (const bound of ['prefix', 'from', 'to', 'keys']) checkHasValue(range, bound, options)
+}

@@ -15,12 +15,12 @@
  */
 import { invalidArgument } from '../../../core/base/arguments.ts'
 import { closable } from '../../helpers/close-source.ts'
-import { isAsyncIterable } from '../../../core/base/guards.ts'
+import { isAsyncIterable, isOptionsObject } from '../../../core/base/guards.ts'
 import { AbortError, ConcordError, messageOf } from '../../../core/errors.ts'
 import { type BegunCall, type CalledVerb, revisionIn } from '../../calls/call-events.ts'
 import type { Authorization } from '../context-types.ts'
 import type { AnyDefinition } from '../definition.ts'
-import { invalid, isNonArrayObject } from '../definition-checks.ts'
+import { invalid } from '../definition-checks.ts'
 import { type Operation, targetIn } from './operation.ts'
 import { remoteFields } from './input-fields.ts'
 import { checkDefined, checkInput, toleratedFields } from './operation-input.ts'
@@ -104,7 +104,7 @@ export async function runAsOperation<R>(
 
 /** Checks the input of a service's method as the operation checks its own. @throws `INVALID_ARGUMENT` */
 function checkGiven(name: string, operation: Pick<Operation, 'input' | 'strict'>, input: unknown): void {
-  if (!isNonArrayObject(input)) throw invalidArgument(name, input, 'an object')
+  if (!isOptionsObject(input)) throw invalidArgument(name, input, 'an object')
   checkInput(name, remoteFields(operation.input), input)
   // A field that is undefined normally counts as omitted. An operation that declares `strict` refuses it instead,
   // unless it is listed in `tolerated`. For other operations `tolerated` is undefined, and nothing is checked.

@@ -3,7 +3,7 @@
  * caller expects, so it is refused. Inside a slice it is only logged, because a slice must apply the commands in existing
  * logs as it did before, and as the other members do.
  */
-import { checkFields } from '../../../core/base/arguments.ts'
+import { checkFields, checkHasValue } from '../../../core/base/arguments.ts'
 import { quote } from '../../../core/base/quote.ts'
 import { copyOf, invalidOption } from '../../calls/call-options.ts'
 import type { Log } from '../context-types.ts'
@@ -27,6 +27,7 @@ export function checkRange(options: ScanOptions = {}, more: readonly string[] = 
     prefix: 'scan',
     details: (option) => ({ option }),
   })
+  checkHasValue(range, 'prefix', { code: 'INVALID_OPTION', prefix: 'scan', allowEmpty: true })
   const { prefix = '', after, limit } = range as Readonly<Record<string, unknown>>
   if (typeof prefix !== 'string') throw invalidOption('prefix', prefix, 'a string')
   if (typeof (after ?? '') !== 'string') throw invalidOption('after', after, 'a key')

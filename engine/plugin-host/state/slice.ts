@@ -184,7 +184,7 @@ export interface PluginIndexes {
 /** The keys of a plugin that a scan returns. */
 export interface ScanOptions {
   /** Only keys that start with this; default all. */
-  readonly prefix?: string | undefined
+  readonly prefix?: string
   /** Only keys after this one. */
   readonly after?: Key | undefined
   /** At most this many; default all. */

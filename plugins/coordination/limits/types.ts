@@ -217,7 +217,7 @@ export interface LimitCounter {
 /** The options of `db.limits.list`. */
 export interface LimitListOptions extends CallOptions {
   /** Lists only the counters whose key starts with this text. By default, all counters are listed. */
-  readonly prefix?: string | undefined
+  readonly prefix?: string
   /**
    * To get the next page, pass the `next` of the previous page here. Stop when `next` is null. Passing null is refused,
    * so that your loop cannot start over by mistake.
@@ -322,13 +322,15 @@ export interface LimitMethods {
      * Permissions for counters start with `limits/`. For example, to reset the prefix `login/`, you need the permission
      * `write` on `limits/login/`.
      *
+     * An empty prefix is refused. To reset every key, pass `{ all: true }` instead.
+     *
      * The call works in steps, and other calls can run between those steps. Its default timeout is 10 minutes.
      *
      * @throws `INVALID_ARGUMENT`, and the errors of a write. An error can leave the reset incomplete, so repeat the
      *   call.
      */
     resetPrefix(
-      input: { readonly prefix: string } & Omit<WriteOptions, 'requestId'>,
+      input: ({ readonly prefix: string } | { readonly all: true }) & Omit<WriteOptions, 'requestId'>,
     ): Promise<{ readonly count: number }>
   }
 }

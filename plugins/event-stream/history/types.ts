@@ -128,7 +128,7 @@ export interface RevertOptions extends WriteOptions {
    * `current` from the result of `db.history`. With 0, the key must not exist. The default is the revision that the key
    * has when the call begins.
    */
-  readonly ifRevision?: Revision | undefined
+  readonly ifRevision?: Revision
   /**
    * The seconds until the key expires, greater than 0. The default depends on the value that you bring back:
    *

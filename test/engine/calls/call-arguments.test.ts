@@ -61,7 +61,7 @@ test('a call on tx refuses what the same call on db refuses, and nothing is writ
 
 test('a function that takes db or tx may pass the options that a transaction fulfils', async (t) => {
   const signal = new AbortController().signal
-  const unset = { timeoutMs: undefined, guard: undefined }
+  const unset = { timeoutMs: undefined, requestId: undefined }
   for (const db of await stores(t)) {
     await db.put('a', 1)
     await db.txn(async (tx) => {

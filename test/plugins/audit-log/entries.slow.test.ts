@@ -255,7 +255,7 @@ describe('entries', () => {
     }
     assert.deepEqual(await admin.audit.query(period).toArray(), [found[2]])
     // The command line shows the id of a token without the prefix.
-    const [, id] = found[2]!.user!.split(':')
+    const id = found[2]!.user!.split(':')[1]!
     assert.deepEqual(
       await all(admin.audit.query({ user: id })),
       await all(admin.audit.query({ user: `token:${id}` })),

@@ -108,7 +108,10 @@ for (const kept of ['an anchor', 'the head of a verification']) {
     await writeFile(anchorFile, anchor)
 
     const { db: again } = await reopened(t, dir)
-    assert.deepEqual((await again.audit.verify({ head: head && `${head.seq}:${head.hash}` })).problems, [])
+    assert.deepEqual(
+      (await again.audit.verify(head ? { head: `${head.seq}:${head.hash}` } : {})).problems,
+      [],
+    )
   })
 }
 

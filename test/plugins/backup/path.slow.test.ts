@@ -15,7 +15,7 @@ const plugins = { backup: true } as const
 
 /** Names have milliseconds, so a second backup in the same one would be refused. */
 async function created(db: Store, path?: string): Promise<string> {
-  const { name, createdAt } = await db.backup.create({ path })
+  const { name, createdAt } = await db.backup.create(path === undefined ? {} : { path })
   await until('the clock has moved on', () => Date.now() > Date.parse(createdAt))
   return name
 }

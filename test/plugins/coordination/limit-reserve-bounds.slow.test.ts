@@ -140,7 +140,7 @@ test('without room for new counters, a reserve counts on existing ones, and foll
   assert.equal(await admitted(db, { ...rate, whenFull: 'allow' }, 40, key), 40)
   assert.equal(await admitted(db, full, 5, key), 0)
   await assert.rejects(db.limit(key, rate), { code: 'MEMORY_FULL' })
-  await db.limits.resetPrefix({ prefix: '' })
+  await db.limits.resetPrefix({ all: true })
   await clock.advance(1000)
   assert.equal(await admitted(db, { ...rate, whenFull: 'allow' }, 210, key), 200)
 })

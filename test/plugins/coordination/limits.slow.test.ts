@@ -307,7 +307,7 @@ test('listings and resets by prefix cover keys of all lengths in pages, within t
     assert.ok(counters.length > 0 && counters.every(({ key }) => key.startsWith('ip/')))
   }
   await assert.rejects(limits.list({ prefix: 'ip' }), { code: 'FORBIDDEN' })
-  await assert.rejects(limits.resetPrefix({ prefix: '' }), { code: 'FORBIDDEN' })
+  await assert.rejects(limits.resetPrefix({ all: true }), { code: 'FORBIDDEN' })
   await assert.rejects(limits.list({ prefix: 'ip/', after: 'ip/1' }), /after: found "ip\/1"/)
   await assert.rejects(limits.list({ prefix: 'ip/', after: null as never }), /after: found null/)
   await assert.rejects(limits.list({ prefix: 'ip/', limit: 1001 }), /limit: found 1001/)

@@ -47,7 +47,7 @@ test('a cleanup of backups refuses an unknown parameter, and deletes nothing', a
     assert.equal(status, 400, text)
   }
   assert.equal((await db.backup.list()).length, 2)
-  const { removed } = await db.backup.cleanup({ keepCount: 1, keepDays: 0, cluster: undefined })
+  const { removed } = await db.backup.cleanup({ keepCount: 1, keepDays: 0 })
   assert.equal(removed.length, 1)
 })
 

@@ -41,7 +41,7 @@ for (const limitsWhenFull of ['error', 'allow', 'refuse'] as const) {
     await storage.set('session', 'ada', 3600)
     await limiter.block('known', 60)
     await assert.rejects(limiter.block('a new client', 60), { code: 'MEMORY_FULL' })
-    await db.limits.resetPrefix({ prefix: '' })
+    await db.limits.resetPrefix({ all: true })
     assert.deepEqual(await visit('a new client'), [1, 1, 1])
   })
 }

@@ -148,7 +148,7 @@ const checks: Readonly<Record<string, (db: Store) => Promise<void>>> = {
     }
     const copy = await db.backup.upload({ name: 'copy.backup', at, bytes: new Uint8Array(), isLast: true })
     assert.equal((await db.backup.restore({ name: copy.name, dryRun: true })).changed, 0)
-    assert.deepEqual(await db.backup.cleanup({ keepCount: 1, keepDays: 0, cluster: cluster ?? undefined }), {
+    assert.deepEqual(await db.backup.cleanup({ keepCount: 1, keepDays: 0, cluster: cluster! }), {
       removed: [],
     })
   },

@@ -144,14 +144,15 @@ export function guardTests(subject: Subject, { api }: Surface): void {
       })
     })
 
-    test('guard: undefined keeps the guard of the store', async () => {
+    test('guard: undefined is refused, also on a store with a guard', async () => {
       const db = subject.db.with({ guard: await newGuard() })
       await newGuard()
       await subject.direct.put(key, 1)
-      await assert.rejects(db.put(key, 2, { guard: undefined }), { code: 'GUARD_FAILED' })
-      await assert.rejects(db.deleteWhere({ prefix: key, guard: undefined }), { code: 'GUARD_FAILED' })
-      for (const [name, write] of writes)
-        await assert.rejects(write(db.with({ guard: undefined }), {}), { code: 'GUARD_FAILED' }, name)
+      const missing = { guard: undefined as never }
+      const refusal = { code: 'INVALID_OPTION', message: /guard: found undefined/ }
+      assert.throws(() => db.with(missing), refusal)
+      await assert.rejects(db.deleteWhere({ prefix: key, ...missing }), refusal)
+      for (const [name, write] of writes) await assert.rejects(write(subject.db, missing), refusal, name)
     })
 
     test("a guard covers a plugin's own keys and the commands of its slice", async () => {

@@ -29,7 +29,7 @@ export interface Change extends Stored {
 
 export interface Write {
   readonly requestId?: string | undefined
-  readonly guard?: Guard | undefined
+  readonly guard?: Guard
 }
 
 export const compareKeys = (a: string, b: string): number => Buffer.compare(Buffer.from(a), Buffer.from(b))
