@@ -96,8 +96,9 @@ export function adapterClass(
       return ''
     }
 
-    protected async doPublishResponse(requester: string, response: ClusterResponse): Promise<void> {
-      this.#link.answer(requester, response)
+    protected async doPublishResponse(returnAddress: string, response: ClusterResponse): Promise<void> {
+      const [requester, publicKey] = returnAddress.split(' ')
+      this.#link.answer(requester!, response, publicKey)
     }
 
     receive(message: Request | Command | Takeover, envelope: Envelope): void {
@@ -250,8 +251,11 @@ export function adapterClass(
 
     /** Lets the base class run another server's call on this server, and answer it if it is a request. */
     #run(message: Request | Command): void {
+      // Of the request, the base class passes only `uid` on to `doPublishResponse`, so that carries the key too.
+      const { publicKey } = message.data
+      const returnAddress = publicKey === undefined ? message.uid : `${message.uid} ${publicKey}`
       // The cast is safe, because `Type` has the same numbers as Socket.IO's enum.
-      this.onMessage(message as unknown as ClusterMessage)
+      this.onMessage({ ...message, uid: returnAddress } as unknown as ClusterMessage)
     }
 
     /**

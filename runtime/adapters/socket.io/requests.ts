@@ -11,10 +11,12 @@
  * recipients, and then forwards each client's acknowledgement. The request waits for these acknowledgements too.
  * A `fetchSockets` also stops waiting for a server that has died.
  */
+import type { ECDH } from 'node:crypto'
 import { CallsInProgress } from '../../../engine/helpers/calls-in-progress.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { type Answer, type Request, Type } from './protocol.ts'
 import type { Servers } from './roster.ts'
+import { newKeyPair, unsealAnswer } from './sealing.ts'
 
 /** What `Requests` needs from the link. */
 export interface RequestPort {
@@ -33,6 +35,8 @@ interface Pending {
   expected: string[] | undefined
   /** How many acknowledgements of clients the servers have announced, minus how many have arrived. */
   pendingAcks: number
+  /** Opens the answers. A broadcast has none, because sealing each client's acknowledgement would be slow. */
+  readonly keyPair: ECDH | undefined
   readonly onAnswer: (answer: Answer) => void
   readonly end: (error?: Error) => void
 }
@@ -76,11 +80,14 @@ export class Requests {
     }
     const isFetch = request.type === Type.FETCH_SOCKETS
     const limitMs = timeoutMs || (isFetch ? this.#fetchTimeoutMs : TIMEOUT_MS)
+    const keyPair = request.type === Type.BROADCAST ? undefined : newKeyPair()
+    const publicKey = keyPair?.getPublicKey('base64')
     const pending: Pending = {
       isFetch,
       finished: new Set(),
       expected: undefined,
       pendingAcks: 0,
+      keyPair,
       onAnswer,
       end,
     }
@@ -91,7 +98,7 @@ export class Requests {
         timer = clock.after(limitMs, () => end(timeoutOf(pending)), { keepAlive: true })
     }, end)
     this.#link
-      .sendRequest({ ...request, data: { ...request.data, requestId } } as Request)
+      .sendRequest({ ...request, data: { ...request.data, requestId, publicKey } } as Request)
       .then((servers) => {
         pending.expected = [...servers.keys()]
         endIfComplete(pending)
@@ -116,13 +123,15 @@ export class Requests {
     if (pending === undefined) return
     if (answer.type === 'failure')
       return pending.end(new Error(`another server could not send its answer: ${answer.data.reason}`))
+    // Open it before it counts, so that a request does not succeed without an answer that cannot be opened.
+    const unsealed = unsealAnswer(answer, pending.keyPair)
     if (answer.type === Type.CLIENT_COUNT) pending.pendingAcks += answer.data.clientCount
     if (answer.type !== Type.CLIENT_ANSWER) pending.finished.add(answer.uid)
     else if (pending.finished.has(answer.uid)) pending.pendingAcks--
     // This acknowledgement comes from a server whose count of clients was lost. Ignore it, because it would be counted
     // in place of an acknowledgement that another server has announced.
     else return
-    if (answer.absent !== true) pending.onAnswer(answer)
+    if (answer.absent !== true) pending.onAnswer(unsealed)
     endIfComplete(pending)
   }
 
