@@ -1,6 +1,6 @@
 /** The arguments that all adapters share, and their checks. An adapter throws for bad ones when it is created. */
 import type { Store } from '../../engine/api/store.ts'
-import { invalidArgument } from '../../core/base/arguments.ts'
+import { checkHasValue, invalidArgument } from '../../core/base/arguments.ts'
 import { isThenable } from '../../core/base/guards.ts'
 import { numberHint } from '../../core/base/hints.ts'
 import { optionsCheck, type OptionsShape } from '../../engine/helpers/options.ts'
@@ -27,12 +27,28 @@ export function checkStore(db: StoreSource): void {
   })
 }
 
-/** @param others the options that the adapter checks itself, after it has filled in their defaults. */
-export const checkOptions = (
-  options: unknown,
+/**
+ * A `prefix` that is named must have a value. With the default in its place, two applications would share their keys.
+ *
+ * @param others the options that the adapter checks itself, after it has filled in their defaults.
+ */
+export function checkOptions(
+  options: object,
   others: readonly string[],
   rules?: OptionsShape['rules'],
-): void => optionsCheck({ rules, others, allowArray: true })(options)
+): void {
+  optionsCheck({ rules, others, allowArray: true })(options)
+  // `checkPrefix` refuses an empty prefix, and says what a prefix looks like.
+  checkHasValue(options, 'prefix', {
+    code: 'INVALID_OPTION',
+    details: { option: 'prefix' },
+    allowEmpty: true,
+  })
+}
+
+/** The rule of an option that is a text, and must have a value if it is named. */
+export const strictText = (expected: string) =>
+  ({ expected, accepts: (value: unknown) => typeof value === 'string', strict: true }) as const
 
 /** The rule of the option `reserve` of rate limiters. */
 export const RESERVE = { reserve: { minimum: 1, maximum: 1_000_000 } } as const

@@ -25,7 +25,7 @@ import type { Value } from '../../core/api/types.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import type { StoreSource } from './arguments.ts'
 import { type Cache, backlogFor } from './cache-backlog.ts'
-import { Collection, mapInWindows } from './collection.ts'
+import { Collection, checkName, mapInWindows } from './collection.ts'
 import { endOfWrites, endOfWritesBelow, trackWrite } from './pending-writes.ts'
 import { type Keyed, startQueued, writeInOrder } from './queued-writes.ts'
 import { callRepeatedly } from './repeated-call.ts'
@@ -167,7 +167,7 @@ class CachedItems implements Items {
 
   /** Resolves with the item's value, or with undefined for a miss. An unreachable store counts as a miss. */
   async get(name: string): Promise<unknown> {
-    const key = this.#prefix + name
+    const key = this.#prefix + checkName(name)
     const end = endOfWrites(this.#db, key)
     if (end !== undefined && !(await waitAtMost(systemPorts.clock, READ_WAIT_MS, end))) return undefined
     // If a removal in the backlog concerns this key, the cache may still have the outdated value.
@@ -197,7 +197,7 @@ class CachedItems implements Items {
       ttl: typeof ttl === 'number' && ttl > MAX_TTL_SECONDS ? undefined : ttl,
       tags: this.#tags,
     }
-    const key = this.#prefix + name
+    const key = this.#prefix + checkName(name)
     startQueued(this.#db, key)
     const write = this.#tryCall({ op: 'delete', keys: [key] }, (cache) => cache.set(key, copy, options))
     return (await trackWrite(this.#db, key, write)) ?? false
@@ -217,7 +217,7 @@ class CachedItems implements Items {
   }
 
   async delete(name: string): Promise<boolean> {
-    const key = this.#prefix + name
+    const key = this.#prefix + checkName(name)
     startQueued(this.#db, key)
     const write = this.#call({ op: 'delete', keys: [key] }, undefined, (cache) => cache.delete(key))
     return trackWrite(this.#db, key, write)

@@ -1,7 +1,7 @@
 /** `concord-kv/adapters/rate-limiter-flexible`: a limiter for rate-limiter-flexible. */
 import '../../engine/helpers/supported-node.cts'
 import { invalidArgument } from '../../core/base/arguments.ts'
-import { RESERVE, type StoreSource, checkOptions } from './arguments.ts'
+import { RESERVE, type StoreSource, checkOptions, strictText } from './arguments.ts'
 import { type Count, Counters, limitName } from './counters.ts'
 
 /** Options of `rateLimiter`. All except `prefix` and `reserve` are the library's own, and it checks them. */
@@ -10,7 +10,7 @@ export interface RateLimiterOptions {
    * The prefix of the counters' keys, which comes before `keyPrefix`. It must end in `/` or `:`, and have at
    * most 256 bytes. Default `flexible/`.
    */
-  readonly prefix?: string | undefined
+  readonly prefix?: string
   /**
    * Saves writes by letting a process count up to this many points in advance with one write. It can be 1 to
    * 1,000,000, and is 1 by default.
@@ -27,7 +27,7 @@ export interface RateLimiterOptions {
    * Limiters with the same `prefix` and `keyPrefix` share their counts, in all processes. Without a `keyPrefix`,
    * they share them only if their `points` and `duration` are the same too.
    */
-  readonly keyPrefix?: string | undefined
+  readonly keyPrefix?: string
   /** Seconds for which a key is refused once it has consumed more than `points`. Default 0, for no block. */
   readonly blockDuration?: number | undefined
   /**
@@ -73,7 +73,6 @@ const OPTIONS: readonly (keyof RateLimiterOptions)[] = [
   'prefix',
   'points',
   'duration',
-  'keyPrefix',
   'blockDuration',
   'blockOnConsumed',
   'execEvenly',
@@ -119,7 +118,7 @@ export function rateLimiter<Limiter>(
     const expected = 'the module rate-limiter-flexible, as in rateLimiter(flexible, db, options)'
     throw invalidArgument('library', typeof library, expected, { described: true })
   }
-  checkOptions(options, OPTIONS, RESERVE)
+  checkOptions(options, OPTIONS, { ...RESERVE, keyPrefix: { ...strictText('a string'), allowEmpty: true } })
   const counters = new Counters(db, options.prefix ?? 'flexible/', options.reserve)
   const limiterName = options.keyPrefix ? '' : `${limitName(options.points, options.duration)}/`
 
@@ -134,6 +133,8 @@ export function rateLimiter<Limiter>(
       // A block stores one more than the option `points`, which may have a fraction.
       const whole = isReplacing && typeof points === 'number' ? Math.trunc(points) : points
       if (!Number.isSafeInteger(whole)) throw invalidArgument('points', points, 'a whole number')
+      // The library multiplies the seconds unchecked, so `block(key, undefined)` or `'1h'` would block for ever.
+      if (Number.isNaN(durationMs)) throw invalidArgument('duration', durationMs, 'a number of seconds')
       const ttlMs = durationMs > 0 ? durationMs : Infinity
       return isReplacing
         ? counters.set(limiterName + key, whole, ttlMs, this.points)

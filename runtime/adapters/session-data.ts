@@ -1,5 +1,6 @@
 /** Reads the session objects of express-session and @fastify/session, and converts them to the form that is stored. */
 import { isDeepStrictEqual } from 'node:util'
+import { invalidArgument } from '../../core/base/arguments.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 import { systemPorts } from '../system/system-ports.ts'
 
@@ -52,6 +53,9 @@ export function storedForm(id: string, session: SessionLike): SessionLike {
 
 /** Seconds until the cookie ends; 0 or less if it has ended. A cookie without a valid end gets `defaultTtl`. */
 export function ttlOf({ cookie }: SessionLike, defaultTtl: number): number {
+  // @fastify/session accepts a text, and makes an invalid date of it.
+  for (const maxAge of [cookie?.maxAge, cookie?.originalMaxAge])
+    if (typeof maxAge === 'string') throw invalidArgument('cookie.maxAge', maxAge, 'a number of milliseconds')
   // `maxAge` comes first: the library computes it with the clock that set `expires`, which a test may have replaced.
   let leftMs: number
   if (typeof cookie?.maxAge === 'number') leftMs = cookie.maxAge

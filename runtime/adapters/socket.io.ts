@@ -19,7 +19,7 @@ export interface SocketIoAdapterOptions {
    * The prefix of the adapter's channels and keys. It must end in `/` or `:`, and have at most 256 bytes.
    * Default `socket.io/`. Socket.IO servers with the same prefix form one cluster.
    */
-  readonly prefix?: string | undefined
+  readonly prefix?: string
   /**
    * How often a server tells the others that it is alive, in ms. It can be 100 to 600,000, and is 5000 by
    * default. If a server is killed, the others keep waiting for its answers for three such intervals.

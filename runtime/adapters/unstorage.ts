@@ -1,10 +1,17 @@
 /** `concord-kv/adapters/unstorage`: a driver for unstorage, and so for Nitro and Nuxt. */
 import '../../engine/helpers/supported-node.cts'
 import type { Store } from '../../engine/api/store.ts'
-import { invalidArgument } from '../../core/base/arguments.ts'
+import { definedFields, invalidArgument } from '../../core/base/arguments.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { type Config, connect, open } from '../index.ts'
-import { type StoreSource, checkOptions, checkPrefix, checkSeconds, checkStore } from './arguments.ts'
+import {
+  type StoreSource,
+  checkOptions,
+  checkPrefix,
+  checkSeconds,
+  checkStore,
+  strictText,
+} from './arguments.ts'
 import { checkCache, itemsOf } from './cached-items.ts'
 
 /** Options of `storageDriver`. */
@@ -13,7 +20,7 @@ export interface StorageDriverOptions {
    * The prefix of the driver's keys. It must end in `/` or `:`, and have at most 256 bytes. Default
    * `unstorage/`.
    */
-  readonly prefix?: string | undefined
+  readonly prefix?: string
   /**
    * Stores the items in the cache of this name, which needs the plugin `cache`. The cache evicts items to
    * stay within its budget. By default the items are ordinary keys of the store.
@@ -42,9 +49,9 @@ export interface MountOptions extends StorageDriverOptions {
    * The name of the environment variable that holds the token. You cannot give the token itself, because
    * Nitro would copy it into the build's output.
    */
-  readonly tokenEnv?: string | undefined
+  readonly tokenEnv?: string
   /** The certificates to trust when `connect` is an `https:` URL, as PEM text. */
-  readonly ca?: string | undefined
+  readonly ca?: string
   /** The deadline of each call in ms. Default: that of the store. */
   readonly timeoutMs?: number | undefined
   /** Ignored. Nitro passes the whole entry of its config, with the name of this module. */
@@ -148,10 +155,12 @@ interface OwnStore {
 }
 
 function checkMount(options: MountOptions): void {
-  checkOptions(options, ['prefix', 'ttl', 'cache', 'connect', 'open', 'tokenEnv', 'ca', 'driver'], {
+  checkOptions(options, ['prefix', 'ttl', 'cache', 'connect', 'open', 'driver'], {
+    tokenEnv: strictText('the name of an environment variable'),
+    ca: strictText('certificates as PEM text'),
     timeoutMs: { minimum: 1, maximum: 2 ** 31 - 1 },
   })
-  const { connect: target, open: config, tokenEnv, ca } = options
+  const { connect: target, open: config, ca } = options
   const invalid = (option: string, value: unknown, expected: string): Error =>
     invalidArgument(option, value, expected, { code: 'INVALID_OPTION' })
   if ((target === undefined) === (config === undefined)) {
@@ -166,8 +175,6 @@ function checkMount(options: MountOptions): void {
     throw invalid('connect', target, 'a data directory, a URL, or a list of them')
   if (config !== undefined && config !== true && (typeof config !== 'object' || config === null))
     throw invalid('open', config, 'a config, or true')
-  if (tokenEnv !== undefined && (typeof tokenEnv !== 'string' || tokenEnv === ''))
-    throw invalid('tokenEnv', tokenEnv, 'the name of an environment variable')
   if (ca !== undefined && target === undefined)
     throw new ConcordError('INVALID_OPTION', 'ca: found it beside open, expected it only with connect')
 }
@@ -190,7 +197,7 @@ async function openStore({
   const db =
     target === undefined
       ? await open(config === true ? undefined : config)
-      : await connect(target, { token, ca, timeoutMs, lazy: true })
+      : await connect(target, { ...definedFields({ token, ca }), timeoutMs, lazy: true })
   try {
     // `token: undefined` would make the calls of a trusted application anonymous.
     const defaults = token === undefined ? { timeoutMs } : { token, timeoutMs }

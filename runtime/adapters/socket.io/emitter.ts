@@ -20,11 +20,14 @@ type ArgumentsOf<Listener> = Listener extends (...given: infer Given) => unknown
 export interface SocketIoEmitter<Events = Record<string, (...given: unknown[]) => void>> {
   /** All sockets of a namespace. The default is `/`. */
   of(namespace: string): SocketIoEmitter<Events>
-  /** Selects the sockets in any of these rooms, in addition to the rooms of earlier calls of `to`. */
+  /**
+   * Selects the sockets in any of these rooms, in addition to the rooms of earlier calls of `to`. An empty list selects none.
+   * @throws `INVALID_ARGUMENT` - a room is `undefined` or `null`.
+   */
   to(rooms: string | readonly string[]): SocketIoEmitter<Events>
   /** The same as `to`. */
   in(rooms: string | readonly string[]): SocketIoEmitter<Events>
-  /** Leaves out the sockets in these rooms. */
+  /** Leaves out the sockets in these rooms. Throws like `to`. */
   except(rooms: string | readonly string[]): SocketIoEmitter<Events>
   /**
    * An emitter whose events are dropped for a client that is not ready. Connection state recovery does not replay them.
@@ -70,7 +73,11 @@ export function emitterOf<Events>(
 ): SocketIoEmitter<Events> {
   const changed = (change: Partial<Audience>): SocketIoEmitter<Events> =>
     emitterOf(outbox, nsp, { ...opts, ...change })
-  const to: SocketIoEmitter<Events>['to'] = (rooms) => changed({ rooms: opts.rooms.concat(rooms) })
+  const to: SocketIoEmitter<Events>['to'] = (rooms) => {
+    // No rooms at all would mean every socket. So an empty list becomes a room that nobody is in.
+    const selected = opts.rooms.concat(checkRooms(rooms))
+    return changed({ rooms: selected.length > 0 ? selected : [outbox.id] })
+  }
   const send = (type: Message['type'], data: object): void =>
     void outbox.send({ type, uid: outbox.id, nsp, data } as Message)
   return {
@@ -80,7 +87,7 @@ export function emitterOf<Events>(
     },
     to,
     in: to,
-    except: (rooms) => changed({ except: opts.except.concat(rooms) }),
+    except: (rooms) => changed({ except: opts.except.concat(checkRooms(rooms)) }),
     get volatile() {
       return changed({ flags: { ...opts.flags, volatile: true } })
     },
@@ -94,6 +101,13 @@ export function emitterOf<Events>(
     disconnectSockets: (close = false) => send(Type.DISCONNECT, { close, opts }),
     serverSideEmit: (...event) => send(Type.SERVER_SIDE_EMIT, { packet: checkEvent(event, SERVER_EVENTS) }),
   }
+}
+
+/** Refuses a missing room, with which `except` would leave nobody out. */
+function checkRooms(rooms: string | readonly string[]): readonly string[] {
+  const list = [rooms].flat()
+  if (list.every((room) => room !== undefined && room !== null)) return list
+  throw invalidArgument('rooms', rooms, 'the name of a room, or a list of names')
 }
 
 /**

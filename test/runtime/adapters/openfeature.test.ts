@@ -16,6 +16,7 @@ import { stopSystemClock } from '../../support/clock.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { seeds } from '../../support/seeds.ts'
 import { until } from '../../support/until.ts'
+import { withMethods } from './socket.io-servers.ts'
 
 // Every test with a mirror stops the clock: a watch cancels its last timer a turn later, perhaps on the next test's clock.
 const config = { plugins: { 'event-stream': true } }
@@ -229,4 +230,46 @@ test('the status is FATAL if the promise of the store rejects', async (t) => {
   const error = new Error('no store')
   await assert.rejects(clientOf(t, flagProvider(Promise.reject(error))), error)
   await until('the status is FATAL', () => OpenFeature.getClient(t.name).providerStatus.valueOf() === 'FATAL')
+})
+
+test("a flag with a part that the provider cannot honour gives the caller's default, and an error", async (t) => {
+  stopSystemClock(t)
+  const db = await memoryNode(t, config)
+  const targeting = { if: [{ '==': [{ var: 'region' }, 'eu'] }, 'off', null] }
+  const cases = [
+    [{ targeting }, 'PARSE_ERROR'],
+    [{ targeting: JSON.stringify(targeting) }, 'PARSE_ERROR'],
+    [{ enabled: false }, 'PARSE_ERROR'],
+    [{ state: 'OFF' }, 'PARSE_ERROR'],
+    [{ state: 'DISABLED', targeting }, 'DISABLED'],
+    [{ state: 'ENABLED', targeting: {}, description: 'for all' }, 'STATIC'],
+  ] as const
+  for (const [index, [fields]] of cases.entries())
+    await db.put(`flags/${index}`, { variants: { on: true, off: false }, defaultVariant: 'on', ...fields })
+  await db.put('flags/object', { variants: { on: {} }, targeting })
+  const client = await clientOf(t, flagProvider(db))
+  for (const [index, [, outcome]] of cases.entries()) {
+    const { value, errorCode, reason } = await client.getBooleanDetails(String(index), false)
+    assert.deepEqual([value, errorCode ?? reason], [outcome === 'STATIC', outcome], `flag ${index}`)
+  }
+  assert.match((await client.getObjectDetails('object', {})).errorMessage!, /its field "targeting"/)
+})
+
+test('the provider is ready again, with the same mirror, each time that too many flags fit again', async (t) => {
+  const clock = stopSystemClock(t)
+  const db = await memoryNode(t, config)
+  const mirror = t.mock.fn((options: { prefix: string }) => db.mirror({ ...options, maxKeys: 1 }))
+  await db.put('flags/a', true)
+  const client = await clientOf(t, flagProvider(withMethods(db, { mirror: mirror as Store['mirror'] })))
+  const becomes = (status: string) =>
+    clock.advanceUntil(status, () => client.providerStatus.valueOf() === status, 250)
+  for (const value of [false, true]) {
+    await db.put('flags/b', true)
+    await becomes('ERROR')
+    await db.put('flags/a', value)
+    await db.delete('flags/b')
+    await becomes('READY')
+    assert.equal(await client.getBooleanValue('a', !value), value)
+  }
+  assert.equal(mirror.mock.callCount(), 1)
 })
