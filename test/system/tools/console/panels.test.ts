@@ -339,6 +339,9 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
 
     await page.getByLabel('Key', { exact: true }).focus()
     await search('Key', MARKUP)
+    // An earlier test has cleared a cache of the same name, which the search finds too.
+    await shows(rows(page).last(), `caches.clear ${MARKUP}`)
+    await search('Operation', 'put')
     await shows(rows(page).last(), `put ${MARKUP} bootstrap ok ${revision}`)
     await hasRows(page, 2)
     // The fields and the table have the time of the browser, which is not UTC.
