@@ -17,7 +17,7 @@ export interface SecondaryStorageOptions {
    * The prefix of the adapter's keys. It must end in `/` or `:`, and have at most 256 bytes. Default
    * `better-auth/`.
    */
-  readonly prefix?: string | undefined
+  readonly prefix?: string
 }
 
 /** What better-auth takes as `secondaryStorage`. A key is any string. The functions need no `this`. */
