@@ -231,10 +231,14 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * until `timeoutMs` has passed. If Concord cannot tell whether the writes were applied, the call rejects without
    * another run.
    *
-   * A conflict can also make a read reject. Suppose that the function has read `stock`, and another caller then changes
-   * both `stock` and `price`. `tx.get('price')` now rejects, because it would mix old and new data. Do not catch that
-   * error: Concord catches it and runs the function again. If you pass `tx` to an async helper, await the helper right
-   * away. Otherwise the error can become an unhandled rejection.
+   * If keys change while the function runs, the node keeps their old values for it. Those count towards the memory
+   * quota, and may take up to `limits.iteratorBytes` for all transactions together. They are lost beyond either limit,
+   * when a client reconnects, by `compactHistory` or a restore, and when a member installs a snapshot of the leader. A
+   * read that needs a lost value rejects, which interrupts the run. Do not catch that error: Concord runs the function
+   * again.
+   *
+   * A function takes no `requestId`, because Concord cannot store its result. To retry it safely, let it put a key that
+   * marks the work as done, and return early if it finds that key.
    *
    * Transactions normally run concurrently. To avoid repeated conflicts, those that compete for a key take turns. If
    * transaction A is changing a key that B has read, B waits in a queue until A has finished, and then runs again.
@@ -246,7 +250,7 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * - `putIf` and `deleteIf` also wait in this queue if you pass `expected` or `condition`.
    *
    * @throws `CONFLICT` - Other calls kept changing the key in `details.key` until the call ran out of time. Nothing was
-   *   written, so you can retry.
+   *   written, so you can retry. If the key is a counter, use `tx.add`.
    * @throws `VALUE_TOO_LARGE` - A `TxnRequest` with a `requestId` could return more than 64 KiB of values. Concord has to
    *   keep that result in memory, to answer a retry.
    *
@@ -261,7 +265,12 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * })
    * ```
    */
-  txn<R>(run: (tx: Transaction) => R | Promise<R>, options?: GuardedOptions): Promise<R>
+  txn<R>(
+    run: (tx: Transaction) => R | Promise<R>,
+    options?: GuardedOptions & {
+      readonly requestId?: 'A function takes no requestId. To retry it safely, let it put a key that marks the order as done.'
+    },
+  ): Promise<R>
   txn(request: TxnRequest, options?: WriteOptions): Promise<TxnResult>
 
   /**
