@@ -28,6 +28,7 @@ import type { Telemetry } from '../../core/telemetry.ts'
 import type { CallOptions } from '../../core/api/types.ts'
 import type { Closed } from '../../core/api/status.ts'
 import { CONTROL } from '../../engine/calls/internal.ts'
+import { untilReady } from '../waiting-calls/until-ready.ts'
 
 /** The events of `db.on`. */
 export interface ConcordEvents extends Omit<NodeEvents, 'started'> {
@@ -62,7 +63,9 @@ export interface Concord extends Store, AsyncDisposable {
    * - A member does not respond.
    * - The members' configs disagree on these options.
    *
-   * @throws `NOT_READY` - The node did not become ready within `timeoutMs` (default 5000). You can try again.
+   * Without `timeoutMs`, the call waits as long as it takes, and the log says what the node waits for.
+   *
+   * @throws `NOT_READY` - The node did not become ready within `timeoutMs`, or it is leaving its cluster.
    * @throws `STOPPED`, `AbortError` - The node has stopped, or the `signal` was aborted.
    */
   ready(options?: CallOptions): Promise<void>
@@ -168,17 +171,21 @@ export class OpenNode extends Kv implements Concord {
   }
 
   async ready(options?: CallOptions): Promise<void> {
-    const { rules, replicatedLog } = this.#parts
+    const { rules, replicatedLog, clock, nodeLog } = this.#parts
     const call = checkCall(rules, {}, options, OPTIONS.call)
-    try {
-      await replicatedLog.readPoint('strong', 0, call)
-    } catch (error) {
-      throw asNotReady(error, this.#parts)
-    }
-    await replicatedLog.readiness.wait(call)
+    await untilReady(call, { clock, log: () => nodeLog.log }, async (deadline) => {
+      try {
+        await replicatedLog.readPoint('strong', 0, deadline)
+      } catch (error) {
+        throw asNotReady(error, this.#parts)
+      }
+      await replicatedLog.readiness.wait(deadline)
+    })
+    const deadlineMs =
+      call.options.timeoutMs === undefined ? rules.nowMs() + rules.timeoutMs : call.deadlineMs
     // Wait until the plugins' cluster-wide options are in effect, but ignore a failure. The node works without these
     // options, the reason is logged, and the leader tries again.
-    await replicatedLog.configureSlices(call).catch(() => undefined)
+    await replicatedLog.configureSlices({ deadlineMs, signal: call.signal }).catch(() => undefined)
   }
 
   plugin<R extends PluginName | Plugin>(ref: R): ServiceOf<R> {

@@ -238,7 +238,7 @@ export class Restarter {
     const { signal } = this.#closing
     for (;;) {
       try {
-        return await node.ready({ signal })
+        return await node.ready({ signal, timeoutMs: this.config.timeoutMs })
       } catch (error) {
         const hasStopped = signal.aborted || this.#attempt.earlyStop !== undefined
         if (!ConcordError.is(error) || !error.retryable || hasStopped) return

@@ -25,6 +25,7 @@ import { followService } from './followed-service.ts'
 import { RestartingHandleState, isStopped } from './handle-state.ts'
 import { Restarter } from './restarter.ts'
 import { RestartingStore } from './restarting-store.ts'
+import { untilReady } from '../../waiting-calls/until-ready.ts'
 
 /** A node, or the handle of one that can start again. */
 export type NodeHandle = Concord & Pick<OpenNode, typeof CONTROL>
@@ -74,9 +75,12 @@ class RestartingHandle extends RestartingStore implements NodeHandle {
       }
     }
     // The next node may be replaced too, so start from the top when it is there.
-    const leftMs = (): number =>
-      Math.max(1, Math.ceil(call.deadlineMs - restarter.system.clock.monotonicMs()))
-    return waiting.add(call, undefined, () => this.ready({ ...copy, timeoutMs: leftMs() }))
+    const { clock } = restarter.system
+    await untilReady(call, { clock, log: () => restarter.log }, (deadline) =>
+      waiting.add(deadline, undefined, () => undefined),
+    )
+    if (call.options.timeoutMs === undefined) return this.ready(copy)
+    return this.ready({ ...copy, timeoutMs: Math.max(1, Math.ceil(call.deadlineMs - clock.monotonicMs())) })
   }
 
   /**

@@ -74,7 +74,7 @@ export async function warningsAboutCalls(
     const db = token === undefined ? node : node.with({ token })
     declarations.push(node[CONTROL].orderWarnings.messages)
     opened.push({ name: 'a node', db, close: () => node.close() })
-    await node.ready()
+    await node.ready({ timeoutMs: TIMEOUT_MS })
     for (const step of steps)
       if ('key' in step) await db.put(step.key, step.value as Value).catch(() => undefined)
     return opened.at(-1)!

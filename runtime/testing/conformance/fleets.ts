@@ -26,6 +26,7 @@ import { Handles } from '../../shared-node/open-shared.ts'
 import { Participant } from '../../shared-node/participant.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { foundCluster } from '../cluster.ts'
+import { TIMEOUT_MS } from './beside/checks.ts'
 
 /**
  * How long a cluster runs before a node is replaced. A restarted node applies the recent log entries again, with the
@@ -52,7 +53,7 @@ export interface Fleet {
 }
 
 export async function clusterFleet(first: Config, builtins: BuiltinPlugins): Promise<Fleet> {
-  const cluster = await foundCluster({ config: { ...first, storage: undefined } }, builtins)
+  const cluster = await foundCluster({ config: { ...first, storage: {} } }, builtins)
   const names = cluster.nodes.map(({ name }) => name)
   return {
     get processes() {
@@ -61,8 +62,8 @@ export async function clusterFleet(first: Config, builtins: BuiltinPlugins): Pro
     async replace(at, config) {
       await cluster.advance(BETWEEN_RESTARTS_MS)
       await cluster.stop(names[at]!)
-      const node = await cluster.start(names[at]!, {}, { ...config, storage: undefined })
-      await node.db.ready().catch(async (error: unknown) => {
+      const node = await cluster.start(names[at]!, {}, { ...config, storage: {} })
+      await node.db.ready({ timeoutMs: TIMEOUT_MS }).catch(async (error: unknown) => {
         if (node.isUp) await cluster.stop(node.name)
         throw error
       })
@@ -94,7 +95,7 @@ export async function sharedFleet(first: Config, builtins: BuiltinPlugins): Prom
 export function postgresFleet(
   first: Config,
   builtins: BuiltinPlugins,
-  storage: Config['storage'],
+  storage: NonNullable<Config['storage']>,
 ): Promise<Fleet> {
   const open = async (config: Config): Promise<Process> =>
     openResolved(await resolveConfig({ ...config, storage }, { builtins }), { openEndpoint: undefined })
@@ -115,7 +116,7 @@ async function realFleet(
     processes,
     async replace(at, config) {
       const db = await open(config)
-      await db.ready().catch(async (error: unknown) => {
+      await db.ready({ timeoutMs: TIMEOUT_MS }).catch(async (error: unknown) => {
         await db.close()
         throw error
       })

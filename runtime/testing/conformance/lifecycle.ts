@@ -20,7 +20,7 @@ import type { Concord } from '../../lifecycle/embedded-node.ts'
 import type { BuiltinPlugins } from '../../../engine/plugin.ts'
 import { type MetricValue, metricValueIn } from '../metric-value.ts'
 import { TestCluster } from '../cluster.ts'
-import { isAuthRefusal } from './beside/checks.ts'
+import { TIMEOUT_MS, isAuthRefusal } from './beside/checks.ts'
 import type { ConformanceRule, Findings } from './findings.ts'
 import { Inventory } from './left-behind.ts'
 import { type Observed, observe } from './observed.ts'
@@ -166,7 +166,7 @@ async function use(
   findings: Findings,
 ): Promise<void> {
   try {
-    await db.ready()
+    await db.ready({ timeoutMs: TIMEOUT_MS })
     const basicErrors = await makeBasicCalls(db)
     await exercise(db.plugin(definition.name as never), db, { metric: metricValueIn(observed.metrics) })
     // Create a token only after `exercise`, which may expect a store without tokens.

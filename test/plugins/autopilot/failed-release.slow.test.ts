@@ -82,7 +82,10 @@ test('under a leader without the plugin, an instance is ready only once it votes
   const cluster = await founded(t, { config: { plugins } })
   plugins.autopilot = { ephemeral: true }
   const { db } = await cluster.start('next')
-  await assert.rejects(db.ready(), { code: 'NOT_READY', details: { readiness: 'awaiting-vote' } })
+  await assert.rejects(db.ready({ timeoutMs: 5000 }), {
+    code: 'NOT_READY',
+    details: { readiness: 'awaiting-vote' },
+  })
   assert.match((await db.status()).waitsFor!, /^a leader that can give it a vote: n\d.* has no plugin/)
   await cluster.node('n1').db.cluster.promote('next')
   await db.ready()

@@ -52,7 +52,7 @@ export async function runOnNode(run: NodeRun, isForEveryMember: boolean): Promis
 
 async function runChecks(run: NodeRun, isForEveryMember: boolean): Promise<boolean> {
   const { node, dir, builtins, names, steps, checks } = run
-  await node.ready()
+  await node.ready({ timeoutMs: TIMEOUT_MS })
   // With the plugin `auth` on, a client needs a token. `bootstrap` creates the first one, which has the permissions of an
   // admin.
   let token: string | undefined

@@ -35,7 +35,7 @@ export async function runOnThreeNodes(
 ): Promise<void> {
   let cluster: TestCluster
   try {
-    cluster = await foundCluster({ config: { ...config, storage: undefined } }, builtins)
+    cluster = await foundCluster({ config: { ...config, storage: {} } }, builtins)
   } catch (error) {
     // A plugin may need what a simulated node lacks, such as a data directory.
     return checks.skip({ check: WHERE, reason: messageOf(error) })
