@@ -62,9 +62,9 @@ export interface ConnectOptions {
   readonly lazy?: boolean | undefined
   /**
    * The certificate authorities to trust for `https:` URLs, as PEM text. They replace the authorities that Node.js
-   * trusts by default.
+   * trusts by default. If you name this option, it must not be undefined.
    */
-  readonly ca?: string | undefined
+  readonly ca?: string
   /**
    * Matters only if you connect to several nodes. If true (the default), the client keeps a connection to each node,
    * and the nodes take turns answering when you read keys with `consistency: 'eventual'`. If false, those reads go to
@@ -87,6 +87,9 @@ export interface ConnectOptions {
    */
   readonly shutdownMs?: number | undefined
 }
+
+/** Inside Concord, `ca` is undefined if it was left out. */
+type GivenOptions = Omit<ConnectOptions, 'ca'> & { readonly ca?: string | undefined }
 
 const OPTIONS: ReadonlySet<string> = new Set([
   'token',
@@ -120,6 +123,9 @@ export async function createClient(
   context: { readonly builtins: BuiltinPlugins },
 ): Promise<Remote> {
   addWaitingMethods(context.builtins)
+  // An unset variable must not make the client trust all of the authorities of Node.js.
+  if (isNonArrayObject(options) && 'ca' in options && options['ca'] === undefined)
+    throw invalidOption('ca', undefined, 'PEM text. To trust the usual authorities, leave it out')
   const parts = await partsForTarget(target, options, context.builtins)
   if (options.lazy !== true) return connected(parts)
   const { openLazyClient } = await import('./client/open-client.ts')
@@ -132,7 +138,7 @@ export async function createClient(
  */
 export async function connectTo(
   target: string | readonly string[],
-  options: Omit<ConnectOptions, 'lazy'> = {},
+  options: Omit<GivenOptions, 'lazy'> = {},
   context: { readonly builtins: BuiltinPlugins },
 ): Promise<RemoteStore> {
   return connected(await partsForTarget(target, options, context.builtins))
@@ -154,7 +160,7 @@ async function connected(parts: ClientParts): Promise<RemoteStore> {
 
 async function partsForTarget(
   target: string | readonly string[],
-  options: ConnectOptions,
+  options: GivenOptions,
   builtins: BuiltinPlugins,
 ): Promise<ClientParts> {
   if ([target].flat().some((entry) => typeof entry === 'string' && isConnectionString(entry))) {
@@ -184,7 +190,7 @@ async function partsForTarget(
   return partsForDirectory(await localNodeAt(resolve(target), builtins), checked, builtins)
 }
 
-function partsForDirectory(node: LocalNode, checked: ConnectOptions, builtins: BuiltinPlugins): ClientParts {
+function partsForDirectory(node: LocalNode, checked: GivenOptions, builtins: BuiltinPlugins): ClientParts {
   // Do not give up a connection that has gone silent. If the process at the socket does not respond, connecting again
   // would only reach the same process.
   const dialer = {
@@ -199,7 +205,7 @@ function partsForDirectory(node: LocalNode, checked: ConnectOptions, builtins: B
 /** @param targets URLs, and the paths of directories. */
 async function partsForEndpoints(
   targets: readonly (URL | string)[],
-  options: ConnectOptions,
+  options: GivenOptions,
   builtins: BuiltinPlugins,
 ): Promise<ClientParts> {
   if (targets.length === 0) throw invalidTarget('found an empty array, expected one URL or more')
@@ -226,7 +232,7 @@ async function partsForEndpoints(
  */
 function partsOver(
   dialer: Dialer,
-  { token, timeoutMs = RULES.timeoutMs, shutdownMs = SHUTDOWN_MS, use, logger }: ConnectOptions,
+  { token, timeoutMs = RULES.timeoutMs, shutdownMs = SHUTDOWN_MS, use, logger }: GivenOptions,
   builtins: BuiltinPlugins,
   readDialers: readonly Dialer[] = [],
 ): ClientParts {
@@ -249,13 +255,13 @@ async function clientLog(logger: Log | undefined): Promise<Log> {
 }
 
 /** Checks the options, and returns a copy. `checkCall` does the checks that they share with a store call's options. */
-function checkOptions(options: ConnectOptions): ConnectOptions {
+function checkOptions(options: GivenOptions): GivenOptions {
   const { token, timeoutMs, lazy, ca, spreadReads, use, logger, shutdownMs } = checkCall(
     RULES,
     {},
     options,
     OPTIONS,
-  ).options as ConnectOptions
+  ).options as GivenOptions
   if (lazy !== undefined && typeof lazy !== 'boolean') throw invalidOption('lazy', lazy, 'a boolean')
   if (spreadReads !== undefined && typeof spreadReads !== 'boolean')
     throw invalidOption('spreadReads', spreadReads, 'a boolean')
@@ -335,7 +341,7 @@ export function localNodeOf(config: ResolvedConfig): LocalNode | undefined {
     : { postgres, plugins: Object.keys(config.definitions) }
 }
 
-const dial = (node: LocalNode, { lazy }: ConnectOptions): Promise<Socket> =>
+const dial = (node: LocalNode, { lazy }: GivenOptions): Promise<Socket> =>
   typeof node === 'string' ? dialDirectory(node, lazy) : dialStore(node.postgres, node.plugins)
 
 /** Connects to any node of this user on this machine that has opened this store in PostgreSQL. */

@@ -17,6 +17,7 @@ import {
   type Option,
   type Schema,
 } from '../runtime/config/options.ts'
+import { isStrict } from '../runtime/config/marks.ts'
 import { configSchema } from '../runtime/config/schema.ts'
 import type { AnyDefinition } from '../engine/plugin-host/definition.ts'
 import { builtins } from '../plugins/index.ts'
@@ -82,17 +83,29 @@ async function types(): Promise<string> {
   return formatted('runtime/config/types.ts', `${head}\n${written}\n${full}`)
 }
 
+/** How the docstrings and the tables describe a strict option. */
+const STRICT = 'not undefined or empty'
+
 async function interfaces(schema: Schema, rename: (title: string) => string): Promise<string> {
   const text = await compile(retitled(schema, rename) as object, rename(schema.title!), {
     ignoreMinAndMaxItems: true,
     bannerComment: '',
     style: { semi: false, singleQuote: true, printWidth: 1000 },
   })
-  return text.replace(
-    /^( +)(\w+|\[k: string\])(\??): (.+)$/gm,
-    (_, indent: string, name: string, mark: string, type: string) => {
-      return `${indent}readonly ${name}${mark}: ${type}${mark === '?' ? ' | undefined' : ''}`
-    },
+  const strictFields = new Set<string>()
+  mapSchemas(schema, (one) => {
+    for (const [name, property] of Object.entries(one.properties ?? {}))
+      if (isStrict(property)) strictFields.add(`${rename(one.title!)}.${name}`)
+    return one
+  })
+  return text.replace(/^export interface (\w+) \{$[^]*?^\}/gm, (body, title: string) =>
+    body.replace(
+      /^( +)(\w+|\[k: string\])(\??): (.+)$/gm,
+      (_, indent: string, name: string, mark: string, type: string) => {
+        const mayBeUndefined = mark === '?' && !strictFields.has(`${title}.${name}`)
+        return `${indent}readonly ${name}${mark}: ${type}${mayBeUndefined ? ' | undefined' : ''}`
+      },
+    ),
   )
 }
 
@@ -113,6 +126,7 @@ function facts(schema: Schema): string {
     schema.default === undefined ? '' : `default ${JSON.stringify(schema.default)}`,
     bounds(schema),
     schema['x-unit'] ?? '',
+    isStrict(schema) ? STRICT : '',
   ].filter((word) => word !== '')
   return words.length === 0 ? '' : `(${words.join('; ')})`
 }
@@ -271,7 +285,7 @@ function table(options: readonly Option[]): string {
     const shown = standard === undefined ? '' : `\`${JSON.stringify(standard)}\``
     const variables = variable === undefined ? '' : `\`${variable}\``
     const text = `${schema.description ?? ''}${secret ? ' Concord never prints this value.' : ''}${schema['x-path'] ? ' In a config file, the path is relative to that file.' : ''}`
-    return `| \`${path}\` | ${cell(typeWords(schema))} | ${shown} | ${cell(bounds(schema))} | ${variables} | ${cell(text)} |`
+    return `| \`${path}\` | ${cell(typeWords(schema))} | ${shown} | ${cell([bounds(schema), isStrict(schema) ? STRICT : ''].filter(Boolean).join('; '))} | ${variables} | ${cell(text)} |`
   })
   return `| option | type | default | bounds | variable | description |\n|---|---|---|---|---|---|\n${rows.join('\n')}\n`
 }

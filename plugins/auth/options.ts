@@ -25,7 +25,7 @@ export interface AuthOptions {
    * creates such a token only once, and ignores this option afterwards. Write `sk_concord_` and at least 32 random
    * letters and digits, at most 512 characters in all.
    */
-  readonly bootstrapToken?: string | undefined
+  readonly bootstrapToken?: string
 }
 
 export type AuthConfig = WithDefaults<AuthOptions, 'bootstrapToken'>

@@ -18,7 +18,7 @@ export interface OtelOptions {
    */
   readonly endpoint?: string | undefined
   /** Headers sent with each export, such as the API key of a vendor. */
-  readonly headers?: { readonly [name: string]: string } | undefined
+  readonly headers?: { readonly [name: string]: string }
   /**
    * The fraction of traces to record, such as 0.01 for one in a hundred. It applies only to traces that begin on this
    * node. A trace that a caller began is recorded if the caller records it. If your application has its own tracer

@@ -33,7 +33,11 @@ export const options = optionsSchema<QueryPluginOptions, QueryConfig>({
         required: ['name'],
         properties: {
           name: { type: 'string', minLength: 1, maxLength: 100, description: 'Unique name of the index.' },
-          prefix: { type: 'string', description: 'Indexes only the keys that start with this prefix.' },
+          prefix: {
+            type: 'string',
+            description: 'Indexes only the keys that start with this prefix.',
+            'x-strict': true,
+          },
           path: {
             ...path,
             description:
@@ -46,7 +50,11 @@ export const options = optionsSchema<QueryPluginOptions, QueryConfig>({
             items: path,
             description: 'Several fields to index together, instead of `path`.',
           },
-          unique: { type: 'boolean', description: 'No two keys may have the same value in this index.' },
+          unique: {
+            type: 'boolean',
+            description: 'No two keys may have the same value in this index.',
+            'x-strict': true,
+          },
           multi: {
             type: 'boolean',
             description: 'Set this to true if the field is an array. Each of its items is then indexed.',

@@ -541,7 +541,7 @@ export class TestCluster implements AsyncDisposable {
         ? { members: Object.fromEntries([...names].map((member) => [member, addressOf(member)])) }
         : { expect: discovery.expect, discovery: { dns: [addressOf(DNS_NAME)] } }
     const zone = this.#zones.get(name)
-    const files = { ...(storage === 'memory' ? {} : storage), dir: DIRECTORY, postgres: undefined }
+    const { postgres: _, ...files } = { ...(storage === 'memory' ? {} : storage), dir: DIRECTORY }
     const config: Config = {
       ...rest,
       log,

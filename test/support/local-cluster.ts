@@ -14,7 +14,7 @@ export const SECRET = 'a secret of some length'
 type Cluster = NonNullable<Config['cluster']>
 /** The config of one node, merged over that of all nodes; `cluster: null` means no cluster. */
 export type NodeConfig = Omit<Config, 'cluster'> & {
-  readonly cluster?: Partial<Cluster> | null | undefined
+  readonly cluster?: { readonly [Name in keyof Cluster]?: Cluster[Name] | undefined } | null | undefined
   /** For this start: see `open`. */
   readonly acceptLoss?: boolean
 }
@@ -46,7 +46,8 @@ export async function localCluster(
   const lines = new Map<string, string>()
   const start: LocalCluster['start'] = async (name, { acceptLoss, ...more } = {}) => {
     const write = (line: string): void => void lines.set(name, (lines.get(name) ?? '') + line)
-    const config = {
+    const cluster = { ...common, listen: members[name], ...all.cluster, ...more.cluster }
+    const { cluster: _, ...config } = {
       node: { id: name },
       storage: { dir: join(dir, name) },
       log: { logger: pino({ level: 'info' }, { write }) },
@@ -54,12 +55,12 @@ export async function localCluster(
       shutdownMs: 600,
       ...all,
       ...more,
-      cluster:
-        more.cluster === null
-          ? undefined
-          : { ...common, listen: members[name], ...all.cluster, ...more.cluster },
     }
-    const node = await open(config, { acceptLoss })
+    // A test removes a common option by setting it to undefined.
+    const defined = Object.entries(cluster).filter(([, value]) => value !== undefined)
+    const section =
+      more.cluster === null ? {} : { cluster: Object.fromEntries(defined) as unknown as Cluster }
+    const node = await open({ ...config, ...section }, { acceptLoss })
     atEnd(t, () => node.close())
     return node
   }

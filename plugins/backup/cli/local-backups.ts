@@ -123,7 +123,7 @@ async function localConfig(call: Call): Promise<Partial<BackupConfig>> {
     call.hint(`The config is not used: ${error.message}`)
     return { config: undefined }
   })
-  return (config as BackupConfig | undefined) ?? { key: key || undefined, keyFile: keyFile || undefined }
+  return (config as BackupConfig | undefined) ?? { ...(key && { key }), ...(keyFile && { keyFile }) }
 }
 
 /**

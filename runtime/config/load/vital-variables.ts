@@ -53,6 +53,12 @@ const ALTERNATIVES: readonly (readonly string[])[] = [
   ['plugins.backup.dir', 'plugins.backup.s3', 'plugins.backup.place'],
 ]
 
+/** Returns the options that can be used instead of the one at `path`, or instead of a section around it. */
+export function alternativesTo(path: string): string[] {
+  const isInside = (option: string): boolean => `${path}.`.startsWith(`${option}.`)
+  return ALTERNATIVES.find((group) => group.some(isInside))?.filter((option) => !isInside(option)) ?? []
+}
+
 /**
  * Refuses each vital variable in `env`, from which `config` was not read, unless the config sets that option itself.
  * The variables are not obeyed instead, because an existing store would then seem empty.
@@ -85,9 +91,7 @@ function decides(config: ResolvedConfig, path: string): boolean {
   // Processes on PostgreSQL share their store without a cluster.
   if (section === 'cluster' && isSet('storage.postgres')) return true
   const isTurnedOff = keys.some((_, at) => valueAt(config, keys.slice(0, at)) === false)
-  const isInside = (option: string): boolean => `${path}.`.startsWith(`${option}.`)
-  const others = ALTERNATIVES.find((group) => group.some(isInside))?.filter((option) => !isInside(option))
-  return isTurnedOff || [path, ...(others ?? [])].some(isSet)
+  return isTurnedOff || [path, ...alternativesTo(path)].some(isSet)
 }
 
 // ------------------------------------------------------------------------------------ variables that nobody knows

@@ -47,7 +47,7 @@ test('a bucket in another region is used after one redirect', async (t) => {
   // The config is that for Amazon S3.
   withAws(t, { ...KEYS, AWS_ENDPOINT_URL_S3: server.endpoint })
   server.refuse = (request) => (regionOf(request) === 'eu-west-1' ? undefined : toRegion('eu-west-1'))
-  const db = await opened(t, server, { endpoint: undefined })
+  const db = await memoryNode(t, { plugins: { backup: { s3: { bucket: 'backups' } } } })
   await db.backup.list()
   server.requests.length = 0
   await useBucket(db)

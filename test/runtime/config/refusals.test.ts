@@ -99,7 +99,7 @@ test('open({ … }) refuses a variable that it would ignore, unless the object s
   const backup = { dir: join(dir, 'backups') }
   const memory = { storage: 'memory' } as const
   const cases: [name: string, value: string, refused: Config, accepted: Config][] = [
-    ['CONCORD_DATA_DIR', dir, { storage: { dir: undefined } }, { storage }],
+    ['CONCORD_DATA_DIR', dir, { storage: {} }, { storage }],
     ['CONCORD_DATA_DIR', dir, { thread: true }, memory],
     ['CONCORD_STORAGE_POSTGRES_URL', 'postgres://127.0.0.1:1/app', { storage, shared: true }, memory],
     ['CONCORD_CLUSTER_MEMBERS', 'n1=127.0.0.1:1', { storage }, memory],
@@ -150,7 +150,7 @@ test('an object must set the place in a bucket that a variable names, and needs 
 test('in production, the data directory must be named', async (t) => {
   const dir = join(project(t, {}), 'data')
   const production = { NODE_ENV: 'production' }
-  for (const config of [{}, { storage: { dir: undefined } }, { shared: true }]) {
+  for (const config of [{}, { storage: {} }, { shared: true }]) {
     assert.deepEqual(await refusedByOpen(production, config), ['storage.dir'])
     assert.deepEqual(await refusedWithFile(t, production, config), ['storage.dir'])
   }
@@ -176,7 +176,7 @@ test('a reference to a variable is refused as a key, but old backups stay readab
   assert.deepEqual(await refusedByOpen({ the_key_of_backups: KEY }, inLowerCase), ['plugins.backup.key'])
   const error = await failure(
     'CONFIG_INVALID',
-    open({ storage: 'memory', plugins: { backup: { dir, key: references[0] } } }),
+    open({ storage: 'memory', plugins: { backup: { dir, key: references[0]! } } }),
   )
   assert.match(error.message, /add it to oldKeys/)
   assert.deepEqual(await refused({ key: '5f'.repeat(32), oldKeys: ['${THE_KEY_OF_BACKUPS}'] }), [])

@@ -5,7 +5,7 @@ import { testCluster } from '../../../runtime/testing/index.ts'
 
 for (const auth of [undefined, false])
   test(`writes keep their order while a restarted member catches up (auth: ${auth})`, async (t) => {
-    const cluster = await testCluster({ seed: 1, config: { plugins: { auth } } })
+    const cluster = await testCluster({ seed: 1, config: { plugins: auth === undefined ? {} : { auth } } })
     t.after(() => cluster.close())
     const leader = await cluster.leader()
     const { name } = cluster.nodes.find((node) => node.name !== leader.name)!

@@ -93,7 +93,7 @@ test('with shared, the thread takes over, and starts again after a crash', async
 
   await db.close()
   assert.deepEqual([await db.closed, await nodes[1]!.closed], [{ reason: 'closed' }, { reason: 'closed' }])
-  await (await open({ ...BASE, storage: config.storage })).close()
+  await (await open({ ...BASE, storage: config.storage! })).close()
 })
 
 test('a config file that gives the thread another directory is refused', async (t) => {

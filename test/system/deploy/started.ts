@@ -59,7 +59,8 @@ export async function machines(
     const own = Object.fromEntries(Object.entries(env).map(([key, value]) => [key, here(value)]))
     const [program = '', ...args] = command
     assert.equal(basename(program), 'concord')
-    const all = { ...own, ...extra }
+    // An empty value in `extra` removes the variable.
+    const all = Object.fromEntries(Object.entries({ ...own, ...extra }).filter(([key]) => extra[key] !== ''))
     return { name, running: launch(t, args, { cwd, env: all }), cwd, env: all, at }
   }
 }

@@ -28,7 +28,15 @@ async function started(t: TestContext, id: string, dir: string, key?: string): P
     storage: { postgres: { url: server.url } },
     log: { level: 'silent' },
     timeoutMs: TIMEOUT_MS,
-    plugins: { 'audit-log': { dir, key, oldKeys: [OLD], retentionDays: 36_500, deadlineMs: TIMEOUT_MS } },
+    plugins: {
+      'audit-log': {
+        dir,
+        ...(key && { key }),
+        oldKeys: [OLD],
+        retentionDays: 36_500,
+        deadlineMs: TIMEOUT_MS,
+      },
+    },
   })
   atEnd(t, () => db.close())
   return db

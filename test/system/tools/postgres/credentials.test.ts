@@ -162,7 +162,7 @@ describe('password', () => {
 
   test('neither the printed config nor its digests depend on it', async () => {
     const configOf = (password?: PostgresConfigOptions['password']) =>
-      resolveConfig({ storage: { postgres: { url: urlOf('app'), password } } })
+      resolveConfig({ storage: { postgres: { url: urlOf('app'), ...(password && { password }) } } })
     for (const config of [await configOf('hunter2'), await configOf(() => 'hunter2')]) {
       const explained = explain(config, 'storage.postgres.password')
       assert.equal(explained.value, '[secret]')

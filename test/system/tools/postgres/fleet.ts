@@ -34,7 +34,7 @@ type End = (close: () => Promise<unknown>) => void
 export interface Route {
   readonly name: string
   /** A store of its own, once the tests run. */
-  readonly storage: () => Config['storage']
+  readonly storage: () => NonNullable<Config['storage']>
 }
 
 /** The two ways to a server that runs for all tests of the calling file. */

@@ -1,0 +1,95 @@
+/**
+ * Refuses a secret, a protection or a place that is named but has no value. That is what an unset variable gives, as in
+ * `key: process.env.KEY` or `CONCORD_BACKUP_KEY=`. Taking it for an option that was left out would turn the protection
+ * off, or select another store.
+ *
+ * Such options are "strict". A schema declares them with `x-strict`, `x-secret` or `x-path`: see marks.ts.
+ */
+import { CHOOSE_THE_STORE, type Environment } from '../load/environment.ts'
+import { type ConfigLayer, mergeLayers, sourceOf, type Tree, treeOf, valueAt } from '../load/layers.ts'
+import { ORIGINAL_NAMES } from '../load/original-variables.ts'
+import { alternativesTo } from '../load/vital-variables.ts'
+import type { Place } from '../marks.ts'
+import type { Option } from '../options.ts'
+import { type Refusal, refuseVariable } from './findings.ts'
+import { asUnset, placeOf } from './problems.ts'
+
+/** Returns the strict places in a config or in one of its layers, including those that are undefined. */
+type StrictPlaces = (values: Tree) => Place[]
+
+/**
+ * Refuses each strict option that is undefined or empty, unless a later layer supplies it. An earlier layer does not
+ * count: `env.production` must not fall back on the key that is meant for development.
+ */
+export function missingValues(layers: readonly ConfigLayer[], strictIn: StrictPlaces): Refusal[] {
+  const refusals = new Map<string, Refusal>()
+  for (const [at, { values }] of layers.entries()) {
+    const places = strictIn(values).filter((place) => isMissing(partAt(values, place)))
+    if (places.length === 0) continue
+    const merged = mergeLayers(layers.slice(at))
+    for (const place of places) {
+      const value = partAt(merged.values, place)
+      // A later layer may have replaced the whole section, as `storage: 'memory'` does.
+      const isInUse = typeof partAt(merged.values, place.slice(0, -1)) === 'object'
+      if (!isMissing(value) || !isInUse || hasAlternative(merged.values, place)) continue
+      const option = place.join('.')
+      const path = placeOf(option, sourceOf(merged.sources, option) ?? layers[at]!.layer)
+      const message = `expected a value, found ${value === '' ? 'an empty text' : 'undefined'}. Is a variable unset? To go without this option, leave it out`
+      refusals.set(option, asUnset({ path, message }))
+    }
+  }
+  return [...refusals.values()]
+}
+
+/**
+ * Refuses the empty variable of a strict option that is absent or off. If the config has a value, the variable merely
+ * does not override it.
+ */
+export function emptyVariables(
+  env: Environment,
+  options: readonly Option[],
+  layers: readonly ConfigLayer[],
+  strictIn: StrictPlaces,
+): Refusal[] {
+  const { values } = mergeLayers(layers)
+  return options.flatMap(({ variable, keys, path }) => {
+    const empty =
+      variable && [variable, ORIGINAL_NAMES.get(variable)].find((name) => name && env[name] === '')
+    if (!empty || !strictIn(treeOf(keys, undefined)).some((place) => place.length === keys.length)) return []
+    const value = valueAt(values, keys)
+    const isSettled = (value !== undefined && value !== false) || hasValue(env, variable)
+    if (isSettled || isInUnusedSection(values, keys) || hasAlternative(values, keys)) return []
+    return [
+      refuseVariable(empty, `is empty, expected a value for ${path}. To go without it, unset the variable`),
+    ]
+  })
+}
+
+const isMissing = (value: unknown): boolean => value === undefined || value === ''
+
+/** Whether one of an option's two variables has a value, although the other is empty. */
+const hasValue = (env: Environment, variable: string): boolean =>
+  Boolean(env[variable] || env[ORIGINAL_NAMES.get(variable) ?? variable])
+
+/** Like `valueAt`, but also looks into lists. */
+const partAt = (values: Tree, place: Place): unknown =>
+  place.reduce<unknown>((outer, key) => (outer as Tree | null | undefined)?.[key], values)
+
+/** Whether the config answers the same question with another option, as with `keyFile` instead of `key`. */
+function hasAlternative(values: Tree, place: Place): boolean {
+  const path = place.join('.')
+  const otherStorage = { 'storage.dir': 'storage.postgres', 'storage.postgres': 'storage.dir' }[path] ?? []
+  return alternativesTo(path)
+    .concat(otherStorage)
+    .some((option) => valueAt(values, option.split('.')) !== undefined)
+}
+
+/** Whether a section around the option is off, and a variable could not turn it on. */
+function isInUnusedSection(values: Tree, keys: Place): boolean {
+  return keys.some((_, length) => {
+    const outer = keys.slice(0, length)
+    const section = valueAt(values, outer)
+    if (section === undefined) return CHOOSE_THE_STORE.has(outer.join('.'))
+    return section !== true && typeof section !== 'object'
+  })
+}
