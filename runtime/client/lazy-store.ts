@@ -209,7 +209,7 @@ export class LazyClient extends LazyClientStore implements Remote {
     const connection = this.#connection
     if (connection.hasConnected) return await connection.rootStore().ready(options)
     const call = connection.check({}, options, OPTIONS.call)
-    await connection.client.whenConnected(call, undefined, () => void connection.rootStore())
+    await connection.client.untilConnected(call, () => void connection.rootStore())
   }
 
   close(): Promise<void> {

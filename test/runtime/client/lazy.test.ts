@@ -149,9 +149,9 @@ test('a waiting call ends at its deadline, by its signal, or when the client clo
   const { signal } = abort
   const long = db.with({ timeoutMs: 60_000 })
   const short = outcome(db.put('k', 1, { timeoutMs: 1000 }))
-  const plain = [db.ready(), db.watch().next(), db.entries().next()].map((call) => outcome<unknown>(call))
+  const plain = [db.watch().next(), db.entries().next()].map((call) => outcome<unknown>(call))
   const aborted = [long.with({ signal }).put('k', 1), long.watch({ signal }).next()]
-  const closed = [long.put('k', 1), long.mirror({ prefix: '' }), long.lock('job')].map((call) =>
+  const closed = [db.ready(), long.put('k', 1), long.mirror({ prefix: '' }), long.lock('job')].map((call) =>
     fails(call, 'STOPPED'),
   )
   const watching = long.watch().next()
@@ -160,7 +160,7 @@ test('a waiting call ends at its deadline, by its signal, or when the client clo
   const { code, outcome: effect, retryable, message } = short.error!
   assert.deepEqual([code, effect, retryable], ['CANNOT_CONNECT', 'not-applied', true])
   assert.match(message, /does not exist/)
-  assert.deepEqual(plain, [{}, {}, {}])
+  assert.deepEqual(plain, [{}, {}])
   await clock.advance(2000)
   for (const { error } of plain) assert.equal(error?.code, 'CANNOT_CONNECT')
   abort.abort()
