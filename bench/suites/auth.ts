@@ -51,9 +51,9 @@ async function subjectsOf(stack: AsyncDisposableStack, durable: Durable): Promis
   const without = await openSubject(stack, durable, { ...records, kind: 'auth off' })
   const on = await openSubject(stack, durable, records, ON)
   const auth = on.db.plugin('auth')
-  await auth.createRole('app', [{ prefix: '', permissions: ['read', 'write'] }])
-  const { token } = await auth.createToken({ name: 'app', roles: ['app'] })
-  const { token: brief } = await auth.createToken({ name: 'brief', roles: ['app'], ttl: 24 * 3600 })
+  await auth.createRole('app', [{ prefix: 'app/', permissions: ['read', 'write'] }])
+  const { token } = await auth.createToken({ name: 'app', roles: ['app', 'editor'] })
+  const { token: brief } = await auth.createToken({ name: 'brief', roles: ['app', 'editor'], ttl: 24 * 3600 })
   const named = (kind: string, db: object): readonly [string, Subject] => [
     kind,
     { ...on, kind, db: db as Concord },

@@ -24,7 +24,7 @@ export const role = { type: 'string', minLength: 1, description: 'name of the ro
 export const grants = {
   type: 'value',
   schema: grantsSchema,
-  description: 'permissions on every key that begins with `prefix`; "" stands for all keys and the cluster',
+  description: 'permissions on every key that begins with `prefix`; "*" stands for all keys and the cluster',
 } as const satisfies Field
 export const force = {
   type: 'boolean',

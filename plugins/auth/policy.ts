@@ -11,7 +11,10 @@ import { ConcordError, type Access, type Permission, abridge, quote } from '../.
 
 /** Gives permissions on every key that starts with a prefix, such as `{ prefix: 'app/', permissions: ['read'] }`. */
 export interface Grant {
-  /** The prefix of the keys. The empty prefix `''` covers all keys, and also the cluster itself. */
+  /**
+   * The prefix of the keys. Pass `'*'` for all keys, and also the cluster itself. Results show that as `''`. You cannot
+   * pass `''`, because an unset variable gives it too.
+   */
   readonly prefix: string
   /** The permissions on these keys. */
   readonly permissions: readonly Permission[]
@@ -32,6 +35,9 @@ export interface Permissions {
 }
 
 export const PERMISSIONS: readonly Permission[] = ['read', 'write', 'delete', 'admin']
+
+/** What users write for all keys. It is stored as the empty prefix. */
+const ALL_KEYS = '*'
 
 const everywhere = (...permissions: Permission[]): readonly Grant[] => [{ prefix: '', permissions }]
 
@@ -103,7 +109,8 @@ export function readable(rulings: readonly Ruling[], prefix: string): ((key: str
 }
 
 /**
- * Validates a list of grants that a user has given, and returns a copy. `field` is the list's name in errors.
+ * Validates a list of grants that a user has given, and returns them as they are stored. `field` is the list's name in
+ * errors.
  *
  * @throws `INVALID_ARGUMENT` - names the faulty field and what was expected.
  */
@@ -115,24 +122,27 @@ export function checkGrants(grants: unknown, field: string): readonly Grant[] {
     const { prefix, permissions, ...rest } = grant as Record<string, unknown>
     const [unknown] = Object.keys(rest)
     if (unknown !== undefined) throw invalid(`${here}.${abridge(unknown)}`, 'only prefix and permissions')
-    if (typeof prefix !== 'string' || Buffer.byteLength(prefix) > 1024) {
-      throw invalid(`${here}.prefix`, 'a text of at most 1024 bytes; "" is all keys')
+    if (typeof prefix !== 'string' || prefix === '' || Buffer.byteLength(prefix) > 1024) {
+      throw invalid(`${here}.prefix`, 'a text of 1 to 1024 bytes; "*" is all keys')
     }
-    checkPrefix(prefix, `${here}.prefix`)
-    return { prefix, permissions: checkPermissions(permissions, `${here}.permissions`) }
+    return {
+      prefix: storedPrefix(prefix, `${here}.prefix`),
+      permissions: checkPermissions(permissions, `${here}.permissions`),
+    }
   })
 }
 
 /**
- * Refuses a prefix that contains `*`. Someone who writes `app/*` means a pattern, but prefixes are compared literally,
- * so the grant would not cover `app/x`.
+ * Returns the prefix to store. Refuses `*` unless it stands alone. Someone who writes `app/*` means a pattern, but
+ * prefixes are compared literally, so the grant would not cover `app/x`.
  */
-function checkPrefix(prefix: string, field: string): void {
+function storedPrefix(prefix: string, field: string): string {
+  if (prefix === ALL_KEYS) return ''
   const at = prefix.indexOf('*')
-  if (at < 0) return
+  if (at < 0) return prefix
   const meant = prefix.slice(0, at)
   const scope = meant === '' ? 'all keys' : `all keys that begin with ${quote(meant)}`
-  throw invalid(field, `a prefix, which has no *; write ${quote(meant)} for ${scope}`, prefix)
+  throw invalid(field, `a prefix, which has no *; write ${quote(meant || ALL_KEYS)} for ${scope}`, prefix)
 }
 
 export function checkPermissions(input: unknown, field: string): readonly Permission[] {
@@ -146,16 +156,13 @@ export function checkPermission(input: unknown, field: string): Permission {
   throw typeof input === 'string' ? invalid(field, expected, input) : invalid(field, expected)
 }
 
-/** Stands for all keys in the text form of a grant. An empty prefix does not, because an unset variable gives one. */
-const ALL_KEYS = '*'
-
 /** Parses the text form of a grant: `read,write:app/`, or `read:*` for all keys. @throws `INVALID_ARGUMENT` */
 export function grantIn(word: string): Grant {
   const colon = word.indexOf(':')
   const permissions = word.slice(0, colon).split(',') as Permission[]
   const prefix = word.slice(colon + 1)
   if (colon > 0 && prefix !== '' && permissions.every((permission) => PERMISSIONS.includes(permission))) {
-    return { permissions: [...new Set(permissions)], prefix: prefix === ALL_KEYS ? '' : prefix }
+    return { permissions: [...new Set(permissions)], prefix }
   }
   const example = 'such as "read,write:app/"; "read:*" is on all keys'
   throw invalid('grant', `permissions (${PERMISSIONS.join(', ')}), a colon and a prefix, ${example}`, word)

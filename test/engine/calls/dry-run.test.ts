@@ -61,7 +61,7 @@ test('a dry run counts values as compressed, unless the real write would not com
 
 test('a dry run needs the permission to read what it gets or increments', async (t) => {
   const db = await memoryNode(t, { plugins: { auth: { embedded: 'trusted' } } })
-  const grants = [{ permissions: ['write'], prefix: '' }] as const
+  const grants = [{ permissions: ['write'], prefix: '*' }] as const
   const writer = db.with({ token: (await db.tokens.create({ name: 'writer', grants })).token })
   for (const op of ['get', 'increment'] as const) {
     const request = { success: [...putOf('a', 1).success, { op, key: 'b' }] }

@@ -130,7 +130,7 @@ test('a node with more data than its quota starts, and revokes tokens, takes bac
   const before = await fileNode(t, dir, { plugins })
   await before.putMany(Array.from({ length: 300 }, (_, n) => ({ key: `key/${n}`, value: VALUE })))
   await before.indexes.create({ name: 'name', prefix: 'key/', path: 'name' })
-  const grants = [{ prefix: '', permissions: ['read', 'write', 'delete'] }] as const
+  const grants = [{ prefix: '*', permissions: ['read', 'write', 'delete'] }] as const
   const [kept, revoked] = [
     await before.tokens.create({ name: 'kept', grants }),
     await before.tokens.create({ name: 'revoked', grants }),

@@ -463,7 +463,7 @@ describe('changes of rights', () => {
     const t = await testCluster({ nodes: 3, seed: 8, config })
     try {
       const [one, two] = t.nodes.map(({ db }) => db.plugin('auth'))
-      await one!.createRole('boss', [{ prefix: '', permissions: ['admin'] }])
+      await one!.createRole('boss', [{ prefix: '*', permissions: ['admin'] }])
       const boss = await one!.createToken({ name: 'boss', roles: ['boss'] })
       await one!.createToken({ name: 'brief', roles: ['admin'], ttl: 3600 })
       assert.equal(await outcome(one!.revokeToken(boss.id)), 'CHANGE_REFUSED')
@@ -471,10 +471,10 @@ describe('changes of rights', () => {
       assert.equal(await outcome(one!.deleteRole('boss')), 'CHANGE_REFUSED')
       const other = await one!.createToken({
         name: 'other',
-        grants: [{ prefix: '', permissions: ['admin'] }],
+        grants: [{ prefix: '*', permissions: ['admin'] }],
       })
       assert.equal(await outcome(one!.setGrants(other.id, [])), 'done')
-      await one!.setGrants(other.id, [{ prefix: '', permissions: ['admin'] }])
+      await one!.setGrants(other.id, [{ prefix: '*', permissions: ['admin'] }])
       const both = await Promise.all([
         outcome(one!.revokeToken(boss.id)),
         outcome(two!.revokeToken(other.id)),

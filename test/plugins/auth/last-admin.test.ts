@@ -6,7 +6,7 @@ import { test, type TestContext } from 'node:test'
 import { memoryNode } from '../../support/node.ts'
 import { type Answer, apiOf } from '../../support/http-api.ts'
 
-const BOSS = [{ prefix: '', permissions: ['admin'] }] as const
+const BOSS = [{ prefix: '*', permissions: ['admin'] }] as const
 
 async function guarded(t: TestContext) {
   const db = await memoryNode(t, { plugins: { http: { port: 0 }, auth: true } })
@@ -51,7 +51,7 @@ test('a name as id is 400; revoking a missing token succeeds', async (t) => {
   assert.ok((named.body.error.message as string).includes(id))
   assert.deepEqual((await call('DELETE', '/tokens/NoSuchToken0')).body.data, { revoked: false })
   assert.equal(
-    (await call('POST', '/tokens', { name: 'x', grants: [{ prefix: '', permissions: ['red'] }] })).status,
+    (await call('POST', '/tokens', { name: 'x', grants: [{ prefix: '*', permissions: ['red'] }] })).status,
     400,
   )
   assert.deepEqual(await auth.can(id, 'write', 'k'), { allowed: true, by: 'role admin', prefix: '' })

@@ -7,7 +7,7 @@ import { testCluster } from '../../../runtime/testing/index.ts'
 import { memoryNode } from '../../support/node.ts'
 
 const plugins = { auth: { embedded: 'trusted' } } as const
-const ALL = [{ prefix: '', permissions: ['read', 'write', 'admin'] }] as const
+const ALL = [{ prefix: '*', permissions: ['read', 'write', 'admin'] }] as const
 const FORBIDDEN = { code: 'FORBIDDEN' }
 
 const rolesOfTokens = async (db: Store): Promise<string[]> =>

@@ -117,7 +117,7 @@ test('a client that has not written to the data directory chooses only as an adm
   await orderAt(db)
   const { token } = await db.tokens.create({
     name: 'app',
-    grants: [{ prefix: '', permissions: ['read', 'write'] }],
+    grants: [{ prefix: '*', permissions: ['read', 'write'] }],
   })
   await assert.rejects(choose({}, token), { code: 'FORBIDDEN' })
   assert.equal(choicesOf(app).length, 1)

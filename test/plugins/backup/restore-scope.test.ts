@@ -123,7 +123,7 @@ test('an observer that the backup lacks is named if it keeps keys', async (t) =>
 test('a backup without tokens leaves the current ones', async (t) => {
   const { dir, name } = await plainBackup(t)
   const db = await memoryNode(t, configOf(dir, { auth: { embedded: 'trusted' } }))
-  await db.roles.create({ name: 'reader', grants: [{ prefix: '', permissions: ['read'] }] })
+  await db.roles.create({ name: 'reader', grants: [{ prefix: '*', permissions: ['read'] }] })
   const roles = await db.plugin('auth').listRoles()
   assert.equal((await db.backup.restore({ name })).leftOut, undefined)
   assert.deepEqual((await db.backup.restore({ name, withAuth: true })).leftOut, [

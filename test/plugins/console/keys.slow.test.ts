@@ -32,7 +32,7 @@ test('the routes of the Keys view', async (t) => {
     (await db.tokens.create({ name: 'a', grants })).token
   const reader = (...prefixes: string[]): Promise<string> =>
     tokenWith(...prefixes.map((prefix): Grant => ({ prefix, permissions: ['read'] })))
-  const editor = await tokenWith({ prefix: '', permissions: ['read', 'write'] })
+  const editor = await tokenWith({ prefix: '*', permissions: ['read', 'write'] })
   const ask = (method: string, path: string, token: string, body?: object) =>
     call(method, `/api/v1/console/${path}`, { headers: { 'x-api-key': token }, body })
   const list = (query: Query, token = editor) =>
@@ -126,7 +126,7 @@ test('the routes of the Keys view', async (t) => {
   await t.test('a save is conditional, needs the permission, and keeps the time of expiry', async () => {
     const { revision } = (await save(1, 0, 3600)).body.data
     assert.deepEqual((await save(2, 0)).body.data, { ok: false })
-    assert.equal((await save(2, revision, 'keep', await reader(''))).status, 403)
+    assert.equal((await save(2, revision, 'keep', await reader('*'))).status, 403)
     const second = (await save(3, revision)).body.data
     assert.deepEqual((await save(4, revision)).body.data, { ok: false })
     const { value, ttl } = (await db.getEntry('edited'))!

@@ -61,7 +61,7 @@ test('each token has its own limit', async (t) => {
   const db = await memoryNode(t, { plugins: { 'event-stream': { watchesPerCaller: 1 }, auth: true } })
   const auth = db.plugin('auth')
   const { token } = await auth.bootstrap()
-  const other = await auth.createToken({ name: 'r', grants: [{ prefix: '', permissions: ['read'] }] })
+  const other = await auth.createToken({ name: 'r', grants: [{ prefix: '*', permissions: ['read'] }] })
   const watches = [db.watch({ token }), db.watch({ token: other.token })]
   for (const watch of watches) await watch.next()
   assert.match(

@@ -43,7 +43,10 @@ test('before the call', async (t) => {
   const before = await stateOf(db)
 
   const tokenWith = async (access: readonly Access[]): Promise<string> => {
-    const grants = access.map(({ permission, prefix }) => ({ prefix: prefix!, permissions: [permission] }))
+    const grants = access.map(({ permission, prefix }) => ({
+      prefix: prefix || '*',
+      permissions: [permission],
+    }))
     return (await db.tokens.create({ name: CALLER, grants })).token
   }
   const assertRefused = async (token: string, some: readonly ExampleCall[], code: string): Promise<void> => {

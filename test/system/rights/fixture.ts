@@ -194,7 +194,7 @@ export const LOSSES: readonly Loss[] = [
       const role = `${CALLER}-${++roles}`
       await db.roles.create({
         name: role,
-        grants: [{ prefix: '', permissions: ['read', 'write', 'delete', 'admin'] }],
+        grants: [{ prefix: '*', permissions: ['read', 'write', 'delete', 'admin'] }],
       })
       const { token } = await db.tokens.create({ name: CALLER, roles: [role] })
       return { token, lose: () => db.roles.delete({ role }) }

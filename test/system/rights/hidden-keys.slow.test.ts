@@ -159,7 +159,7 @@ describe('keys that the caller may not read', () => {
     assert.match(await reportOf(db.with({ token: await narrowToken(db) })), /two keys have the same value/)
     const { token } = await db.tokens.create({
       name: 'operator',
-      grants: [{ prefix: '', permissions: ['admin'] }],
+      grants: [{ prefix: '*', permissions: ['admin'] }],
     })
     await assert.rejects(db.indexes.create({ ...index, token }), {
       message: /two keys/,

@@ -104,7 +104,7 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   'tokens.rotate': adminWith(({ spareToken }) => ({ id: spareToken })),
   'tokens.grant': adminWith(({ spareToken }) => ({
     id: spareToken,
-    grants: [{ prefix: '', permissions: ['admin'] }],
+    grants: [{ prefix: '*', permissions: ['admin'] }],
   })),
   'roles.list': admin(),
   'roles.create': admin({ name: 'another', grants: [] }),

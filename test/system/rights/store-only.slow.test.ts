@@ -49,7 +49,7 @@ async function start(t: TestContext) {
   const follower = cluster.nodes.find(({ name }) => name !== leader.name)!
   const { db } = leader
   for (const permission of ALL)
-    await db.roles.create({ name: `may-${permission}`, grants: [{ prefix: '', permissions: [permission] }] })
+    await db.roles.create({ name: `may-${permission}`, grants: [{ prefix: '*', permissions: [permission] }] })
   const { id, token } = await db.tokens.create({ name: 'app', roles: ALL.map((name) => `may-${name}`) })
   const store = follower.db.with({ token }) as Probed
   await store.cache('pages').set('/', 'home')

@@ -25,7 +25,7 @@ function bodyOf(form: FormData, rows: readonly number[]): object {
   const blank = prefixes.indexOf('')
   if (blank >= 0) throw new Error(`Grant ${blank + 1} has no prefix. Enter one, or * for all keys.`)
   const grants = rows.map((row, at) => ({
-    prefix: prefixes[at] === '*' ? '' : prefixes[at],
+    prefix: prefixes[at],
     permissions: form.getAll(`permissions-${row}`),
   }))
   const empty = grants.findIndex(({ permissions }) => permissions.length === 0)

@@ -160,7 +160,7 @@ export class Workload {
     const db = this.#db
     const { connect, httpPort, dir, signal } = this.#around
     const name = randomUUID()
-    const grants = [{ prefix: '', permissions: ['read', 'write', 'delete'] }] as const
+    const grants = [{ prefix: '*', permissions: ['read', 'write', 'delete'] }] as const
     let made!: { readonly id: string; readonly token: string }
     await persist('a token', async () => (made = await db.tokens.create({ name, grants, ttl: 600 })))
     const { id, token } = made
