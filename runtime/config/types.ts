@@ -11,9 +11,9 @@
 export interface CoreOptions {
   readonly node?: NodeOptions | undefined
   /**
-   * Where the node keeps its data. Give an object with `dir` for a directory, or with `postgres` for PostgreSQL. With the string `'memory'`, the data is kept only in memory, so the node is empty after every start.
+   * Where the node keeps its data. Give an object with `dir` for a directory, or with `postgres` for PostgreSQL. With the string `'memory'`, the data is kept only in memory, so the node is empty after every start. (not undefined or empty)
    */
-  readonly storage?: 'memory' | StorageOptions | undefined
+  readonly storage?: 'memory' | StorageOptions
   /**
    * Lets several processes on one machine open the same data directory. One process runs the node, and the others connect to it as clients. When the process with the node ends, one of the others takes over. (default false)
    */
@@ -22,7 +22,7 @@ export interface CoreOptions {
    * Makes `open()` run the node on a worker thread, so that a busy event loop in your application does not delay the node. `concord start` ignores this option. (default false)
    */
   readonly thread?: boolean | undefined
-  readonly cluster?: ClusterOptions | undefined
+  readonly cluster?: ClusterOptions
   readonly reads?: ReadsOptions | undefined
   /**
    * How long a call may take if it does not pass its own `timeoutMs`. After this time the call rejects, so it never hangs. (default 5000; 1 to 2 147 483 647; milliseconds)
@@ -57,9 +57,9 @@ export interface NodeOptions {
 }
 export interface StorageOptions {
   /**
-   * The directory in which the node keeps its data (the log of writes and the snapshots). Only one process can use the directory at a time, unless you set `shared`. In production (`NODE_ENV=production`), you must set it. (default "./data")
+   * The directory in which the node keeps its data (the log of writes and the snapshots). Only one process can use the directory at a time, unless you set `shared`. In production (`NODE_ENV=production`), you must set it. (default "./data"; not undefined or empty)
    */
-  readonly dir?: string | undefined
+  readonly dir?: string
   /**
    * When writes are flushed to the disk. With `always`, a write is flushed before its promise resolves. With `interval`, writes are flushed at least every `intervalMs`. With `never`, flushing is left to the operating system. In all three modes, acknowledged writes survive a crash of the process. Only `always` also protects them against a power failure. (default "always")
    */
@@ -72,36 +72,36 @@ export interface StorageOptions {
    * The size of each file of the log in which the node records writes. The node creates the next file in advance, so that the disk space is allocated before it is needed. (default 67108864; 1 048 576 to 1 073 741 824; bytes)
    */
   readonly segmentBytes?: number | undefined
-  readonly postgres?: PostgresOptions | undefined
+  readonly postgres?: PostgresOptions
 }
 /**
- * Keeps the data (the log of writes and the snapshots) in PostgreSQL instead of a directory. This needs the package `pg`, and cannot be combined with `storage.dir`, `cluster` or `shared`. See docs/postgres.md.
+ * Keeps the data (the log of writes and the snapshots) in PostgreSQL instead of a directory. This needs the package `pg`, and cannot be combined with `storage.dir`, `cluster` or `shared`. See docs/postgres.md. (not undefined or empty)
  */
 export interface PostgresOptions {
   /**
-   * The URL of the primary PostgreSQL server, or of a connection pooler in front of it, such as `postgres://user:password@host:5432/database`. If you set it, Concord keeps its data (the log of writes and the snapshots) in that database instead of in `storage.dir`.
+   * The URL of the primary PostgreSQL server, or of a connection pooler in front of it, such as `postgres://user:password@host:5432/database`. If you set it, Concord keeps its data (the log of writes and the snapshots) in that database instead of in `storage.dir`. (not undefined or empty)
    */
   readonly url: string
   /**
-   * The password for PostgreSQL. It overrides a password in `url`. If your config is code, you can also give a function that returns the password. The function may be async, and is called for each new connection.
+   * The password for PostgreSQL. It overrides a password in `url`. If your config is code, you can also give a function that returns the password. The function may be async, and is called for each new connection. (not undefined or empty)
    */
-  readonly password?: string | undefined
+  readonly password?: string
   /**
-   * A file that contains the password for PostgreSQL. Concord reads the file again for each new connection, and ignores line breaks at its end. You cannot set both this option and `password`.
+   * A file that contains the password for PostgreSQL. Concord reads the file again for each new connection, and ignores line breaks at its end. You cannot set both this option and `password`. (not undefined or empty)
    */
-  readonly passwordFile?: string | undefined
+  readonly passwordFile?: string
   /**
-   * The PostgreSQL schema in which Concord keeps its tables. The schema is created if it does not exist. Its name can have at most 63 bytes. (default "concord")
+   * The PostgreSQL schema in which Concord keeps its tables. The schema is created if it does not exist. Its name can have at most 63 bytes. (default "concord"; not undefined or empty)
    */
-  readonly schema?: string | undefined
+  readonly schema?: string
   /**
-   * The name of this store in the database. Several stores can use the same tables, and stores with different names do not see each other's data. (default "default"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * The name of this store in the database. Several stores can use the same tables, and stores with different names do not see each other's data. (default "default"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores; not undefined or empty)
    */
-  readonly name?: string | undefined
+  readonly name?: string
   /**
-   * Whether the connection to PostgreSQL uses TLS. `true` turns TLS on and verifies the certificate of the server. An object with TLS options does the same, and `false` turns TLS off. If you leave this option out, the parameter `sslmode` in `url` decides.
+   * Whether the connection to PostgreSQL uses TLS. `true` turns TLS on and verifies the certificate of the server. An object with TLS options does the same, and `false` turns TLS off. If you leave this option out, the parameter `sslmode` in `url` decides. (not undefined or empty)
    */
-  readonly tls?: boolean | PostgresTlsOptions | undefined
+  readonly tls?: boolean | PostgresTlsOptions
   /**
    * How often an idle process polls PostgreSQL for the writes of other processes. This matters behind a connection pooler in transaction mode, which does not pass on the notifications (`NOTIFY`) that announce writes. There, watches and `eventual` reads can lag by up to `pollMs`. A process that does receive notifications polls less often, with pauses of up to twice `pollMs`. (default 250; 10 to 10 000; milliseconds)
    */
@@ -117,17 +117,17 @@ export interface PostgresOptions {
 }
 export interface PostgresTlsOptions {
   /**
-   * A PEM file with the certificate authorities that may sign the certificate of the PostgreSQL server. By default, Concord trusts the same authorities as Node.js.
+   * A PEM file with the certificate authorities that may sign the certificate of the PostgreSQL server. By default, Concord trusts the same authorities as Node.js. (not undefined or empty)
    */
-  readonly ca?: string | undefined
+  readonly ca?: string
   /**
-   * A PEM file with the client certificate that Concord presents to PostgreSQL. Set `key` as well.
+   * A PEM file with the client certificate that Concord presents to PostgreSQL. Set `key` as well. (not undefined or empty)
    */
-  readonly cert?: string | undefined
+  readonly cert?: string
   /**
-   * A PEM file with the private key for the client certificate in `cert`.
+   * A PEM file with the private key for the client certificate in `cert`. (not undefined or empty)
    */
-  readonly key?: string | undefined
+  readonly key?: string
   /**
    * The host name for which the certificate of the PostgreSQL server must be valid. The default is the host in `storage.postgres.url`.
    */
@@ -138,14 +138,14 @@ export interface PostgresTlsOptions {
   readonly verify?: boolean | undefined
 }
 /**
- * Makes this node part of a cluster. Without this section, the node runs alone and opens no port for other nodes. There are two ways to create a new cluster: list its first nodes in `members`, or set `expect` to their number and let them find each other through `discovery`. Once the cluster exists, these options are only hints for finding the other members.
+ * Makes this node part of a cluster. Without this section, the node runs alone and opens no port for other nodes. There are two ways to create a new cluster: list its first nodes in `members`, or set `expect` to their number and let them find each other through `discovery`. Once the cluster exists, these options are only hints for finding the other members. (not undefined or empty)
  */
 export interface ClusterOptions {
   /**
    * The name of the cluster. It must be the same on all members. (a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly name: string
-  readonly members?: FoundersOptions | undefined
+  readonly members?: FoundersOptions
   /**
    * The number of nodes that create a new cluster together. Use it instead of `members` if the nodes find each other by DNS or multicast (`discovery`). With `expect: 3`, the cluster is created when three new nodes have found each other. With the plugin `autopilot`, the default is 3. At first, start fewer than twice this number of nodes. Six new nodes with `expect: 3` could form two separate clusters, so they refuse to create any. If you use `autopilot` with `discovery.dns`, you can start more nodes at once. (1 to 15)
    */
@@ -160,13 +160,13 @@ export interface ClusterOptions {
    */
   readonly replaceAfterMs?: number | undefined
   /**
-   * A secret of at least 16 characters that all members share. They use it to authenticate each other and to encrypt their connections. You can also give a list of up to four secrets, such as the old and the new one during a rotation. Two nodes can connect if they have at least one secret in common. In the environment variable `CONCORD_CLUSTER_SECRET`, write the list as a JSON array. (at least 16 characters)
+   * A secret of at least 16 characters that all members share. They use it to authenticate each other and to encrypt their connections. You can also give a list of up to four secrets, such as the old and the new one during a rotation. Two nodes can connect if they have at least one secret in common. In the environment variable `CONCORD_CLUSTER_SECRET`, write the list as a JSON array. (at least 16 characters; not undefined or empty)
    *
    * @minItems 1
    * @maxItems 4
    */
-  readonly secret?: string | string[] | undefined
-  readonly tls?: PeerTlsOptions | undefined
+  readonly secret?: string | string[]
+  readonly tls?: PeerTlsOptions
   /**
    * The address on which this node listens for the other members. The default follows the address of this node in `cluster.advertise` or `cluster.members`. If that address is remote and you set `cluster.secret` or `cluster.tls`, the node listens at its port on all interfaces. If `cluster.members` has a loopback address, such as `127.0.0.1:4102`, the node listens there. With `autopilot` and a secret or TLS, it listens on all interfaces, at port 4100 or the port in `cluster.discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */
@@ -181,7 +181,7 @@ export interface ClusterOptions {
   readonly insecure?: boolean | undefined
 }
 /**
- * Lists all the nodes that create the cluster together. The object maps the `node.id` of each node to the address at which the other members reach that node. As an environment variable, it looks like this: `CONCORD_CLUSTER_MEMBERS=n1=10.0.0.1:4100,n2=10.0.0.2:4100`. (at least 1)
+ * Lists all the nodes that create the cluster together. The object maps the `node.id` of each node to the address at which the other members reach that node. As an environment variable, it looks like this: `CONCORD_CLUSTER_MEMBERS=n1=10.0.0.1:4100,n2=10.0.0.2:4100`. (at least 1; not undefined or empty)
  */
 export interface FoundersOptions {
   readonly [k: string]: string
@@ -200,19 +200,19 @@ export interface DiscoveryOptions {
   readonly multicast?: boolean | undefined
 }
 /**
- * Protects the connections between the members with mutual TLS, as an alternative to `cluster.secret`. All three options name PEM files, which the node reads again when they change.
+ * Protects the connections between the members with mutual TLS, as an alternative to `cluster.secret`. All three options name PEM files, which the node reads again when they change. (not undefined or empty)
  */
 export interface PeerTlsOptions {
   /**
-   * A PEM file with the certificate of the authority that signed the certificates of all members.
+   * A PEM file with the certificate of the authority that signed the certificates of all members. (not undefined or empty)
    */
   readonly ca: string
   /**
-   * A PEM file with the certificate that this node presents to the other members.
+   * A PEM file with the certificate that this node presents to the other members. (not undefined or empty)
    */
   readonly cert: string
   /**
-   * A PEM file with the private key of this node.
+   * A PEM file with the private key of this node. (not undefined or empty)
    */
   readonly key: string
 }
@@ -242,7 +242,7 @@ export interface LimitsOptions {
    */
   readonly entryBytes?: number | undefined
   /**
-   * An `entries()` iterator sees the data as it was when the iterator started, so the node keeps the old values of keys that change meanwhile. This option limits the memory for those old values. Above the limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. The error has a key in `details.cursor`, and you can start a new iterator after that key. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
+   * An `entries()` iterator sees the data as it was when the iterator started, so the node keeps the old values of keys that change meanwhile. This option limits the memory for those old values. Above the limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. The error has a key in `details.cursor`, and you can start a new iterator after that key. Open transaction functions may keep the same amount of old values again. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly iteratorBytes?: number | undefined
   /**
@@ -322,7 +322,7 @@ export interface LogOptions {
 export interface CoreConfig {
   readonly node: NodeConfig
   /**
-   * Where the node keeps its data. Give an object with `dir` for a directory, or with `postgres` for PostgreSQL. With the string `'memory'`, the data is kept only in memory, so the node is empty after every start.
+   * Where the node keeps its data. Give an object with `dir` for a directory, or with `postgres` for PostgreSQL. With the string `'memory'`, the data is kept only in memory, so the node is empty after every start. (not undefined or empty)
    */
   readonly storage: 'memory' | StorageConfig
   /**
@@ -333,7 +333,7 @@ export interface CoreConfig {
    * Makes `open()` run the node on a worker thread, so that a busy event loop in your application does not delay the node. `concord start` ignores this option. (default false)
    */
   readonly thread: boolean
-  readonly cluster?: ClusterConfig | undefined
+  readonly cluster?: ClusterConfig
   readonly reads: ReadsConfig
   /**
    * How long a call may take if it does not pass its own `timeoutMs`. After this time the call rejects, so it never hangs. (default 5000; 1 to 2 147 483 647; milliseconds)
@@ -368,7 +368,7 @@ export interface NodeConfig {
 }
 export interface StorageConfig {
   /**
-   * The directory in which the node keeps its data (the log of writes and the snapshots). Only one process can use the directory at a time, unless you set `shared`. In production (`NODE_ENV=production`), you must set it. (default "./data")
+   * The directory in which the node keeps its data (the log of writes and the snapshots). Only one process can use the directory at a time, unless you set `shared`. In production (`NODE_ENV=production`), you must set it. (default "./data"; not undefined or empty)
    */
   readonly dir: string
   /**
@@ -383,36 +383,36 @@ export interface StorageConfig {
    * The size of each file of the log in which the node records writes. The node creates the next file in advance, so that the disk space is allocated before it is needed. (default 67108864; 1 048 576 to 1 073 741 824; bytes)
    */
   readonly segmentBytes: number
-  readonly postgres?: PostgresConfig | undefined
+  readonly postgres?: PostgresConfig
 }
 /**
- * Keeps the data (the log of writes and the snapshots) in PostgreSQL instead of a directory. This needs the package `pg`, and cannot be combined with `storage.dir`, `cluster` or `shared`. See docs/postgres.md.
+ * Keeps the data (the log of writes and the snapshots) in PostgreSQL instead of a directory. This needs the package `pg`, and cannot be combined with `storage.dir`, `cluster` or `shared`. See docs/postgres.md. (not undefined or empty)
  */
 export interface PostgresConfig {
   /**
-   * The URL of the primary PostgreSQL server, or of a connection pooler in front of it, such as `postgres://user:password@host:5432/database`. If you set it, Concord keeps its data (the log of writes and the snapshots) in that database instead of in `storage.dir`.
+   * The URL of the primary PostgreSQL server, or of a connection pooler in front of it, such as `postgres://user:password@host:5432/database`. If you set it, Concord keeps its data (the log of writes and the snapshots) in that database instead of in `storage.dir`. (not undefined or empty)
    */
   readonly url: string
   /**
-   * The password for PostgreSQL. It overrides a password in `url`. If your config is code, you can also give a function that returns the password. The function may be async, and is called for each new connection.
+   * The password for PostgreSQL. It overrides a password in `url`. If your config is code, you can also give a function that returns the password. The function may be async, and is called for each new connection. (not undefined or empty)
    */
-  readonly password?: string | undefined
+  readonly password?: string
   /**
-   * A file that contains the password for PostgreSQL. Concord reads the file again for each new connection, and ignores line breaks at its end. You cannot set both this option and `password`.
+   * A file that contains the password for PostgreSQL. Concord reads the file again for each new connection, and ignores line breaks at its end. You cannot set both this option and `password`. (not undefined or empty)
    */
-  readonly passwordFile?: string | undefined
+  readonly passwordFile?: string
   /**
-   * The PostgreSQL schema in which Concord keeps its tables. The schema is created if it does not exist. Its name can have at most 63 bytes. (default "concord")
+   * The PostgreSQL schema in which Concord keeps its tables. The schema is created if it does not exist. Its name can have at most 63 bytes. (default "concord"; not undefined or empty)
    */
   readonly schema: string
   /**
-   * The name of this store in the database. Several stores can use the same tables, and stores with different names do not see each other's data. (default "default"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * The name of this store in the database. Several stores can use the same tables, and stores with different names do not see each other's data. (default "default"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores; not undefined or empty)
    */
   readonly name: string
   /**
-   * Whether the connection to PostgreSQL uses TLS. `true` turns TLS on and verifies the certificate of the server. An object with TLS options does the same, and `false` turns TLS off. If you leave this option out, the parameter `sslmode` in `url` decides.
+   * Whether the connection to PostgreSQL uses TLS. `true` turns TLS on and verifies the certificate of the server. An object with TLS options does the same, and `false` turns TLS off. If you leave this option out, the parameter `sslmode` in `url` decides. (not undefined or empty)
    */
-  readonly tls?: boolean | PostgresTlsConfig | undefined
+  readonly tls?: boolean | PostgresTlsConfig
   /**
    * How often an idle process polls PostgreSQL for the writes of other processes. This matters behind a connection pooler in transaction mode, which does not pass on the notifications (`NOTIFY`) that announce writes. There, watches and `eventual` reads can lag by up to `pollMs`. A process that does receive notifications polls less often, with pauses of up to twice `pollMs`. (default 250; 10 to 10 000; milliseconds)
    */
@@ -428,17 +428,17 @@ export interface PostgresConfig {
 }
 export interface PostgresTlsConfig {
   /**
-   * A PEM file with the certificate authorities that may sign the certificate of the PostgreSQL server. By default, Concord trusts the same authorities as Node.js.
+   * A PEM file with the certificate authorities that may sign the certificate of the PostgreSQL server. By default, Concord trusts the same authorities as Node.js. (not undefined or empty)
    */
-  readonly ca?: string | undefined
+  readonly ca?: string
   /**
-   * A PEM file with the client certificate that Concord presents to PostgreSQL. Set `key` as well.
+   * A PEM file with the client certificate that Concord presents to PostgreSQL. Set `key` as well. (not undefined or empty)
    */
-  readonly cert?: string | undefined
+  readonly cert?: string
   /**
-   * A PEM file with the private key for the client certificate in `cert`.
+   * A PEM file with the private key for the client certificate in `cert`. (not undefined or empty)
    */
-  readonly key?: string | undefined
+  readonly key?: string
   /**
    * The host name for which the certificate of the PostgreSQL server must be valid. The default is the host in `storage.postgres.url`.
    */
@@ -449,14 +449,14 @@ export interface PostgresTlsConfig {
   readonly verify: boolean
 }
 /**
- * Makes this node part of a cluster. Without this section, the node runs alone and opens no port for other nodes. There are two ways to create a new cluster: list its first nodes in `members`, or set `expect` to their number and let them find each other through `discovery`. Once the cluster exists, these options are only hints for finding the other members.
+ * Makes this node part of a cluster. Without this section, the node runs alone and opens no port for other nodes. There are two ways to create a new cluster: list its first nodes in `members`, or set `expect` to their number and let them find each other through `discovery`. Once the cluster exists, these options are only hints for finding the other members. (not undefined or empty)
  */
 export interface ClusterConfig {
   /**
    * The name of the cluster. It must be the same on all members. (a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly name: string
-  readonly members?: FoundersConfig | undefined
+  readonly members?: FoundersConfig
   /**
    * The number of nodes that create a new cluster together. Use it instead of `members` if the nodes find each other by DNS or multicast (`discovery`). With `expect: 3`, the cluster is created when three new nodes have found each other. With the plugin `autopilot`, the default is 3. At first, start fewer than twice this number of nodes. Six new nodes with `expect: 3` could form two separate clusters, so they refuse to create any. If you use `autopilot` with `discovery.dns`, you can start more nodes at once. (1 to 15)
    */
@@ -471,13 +471,13 @@ export interface ClusterConfig {
    */
   readonly replaceAfterMs: number
   /**
-   * A secret of at least 16 characters that all members share. They use it to authenticate each other and to encrypt their connections. You can also give a list of up to four secrets, such as the old and the new one during a rotation. Two nodes can connect if they have at least one secret in common. In the environment variable `CONCORD_CLUSTER_SECRET`, write the list as a JSON array. (at least 16 characters)
+   * A secret of at least 16 characters that all members share. They use it to authenticate each other and to encrypt their connections. You can also give a list of up to four secrets, such as the old and the new one during a rotation. Two nodes can connect if they have at least one secret in common. In the environment variable `CONCORD_CLUSTER_SECRET`, write the list as a JSON array. (at least 16 characters; not undefined or empty)
    *
    * @minItems 1
    * @maxItems 4
    */
-  readonly secret?: string | string[] | undefined
-  readonly tls?: PeerTlsConfig | undefined
+  readonly secret?: string | string[]
+  readonly tls?: PeerTlsConfig
   /**
    * The address on which this node listens for the other members. The default follows the address of this node in `cluster.advertise` or `cluster.members`. If that address is remote and you set `cluster.secret` or `cluster.tls`, the node listens at its port on all interfaces. If `cluster.members` has a loopback address, such as `127.0.0.1:4102`, the node listens there. With `autopilot` and a secret or TLS, it listens on all interfaces, at port 4100 or the port in `cluster.discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */
@@ -492,7 +492,7 @@ export interface ClusterConfig {
   readonly insecure: boolean
 }
 /**
- * Lists all the nodes that create the cluster together. The object maps the `node.id` of each node to the address at which the other members reach that node. As an environment variable, it looks like this: `CONCORD_CLUSTER_MEMBERS=n1=10.0.0.1:4100,n2=10.0.0.2:4100`. (at least 1)
+ * Lists all the nodes that create the cluster together. The object maps the `node.id` of each node to the address at which the other members reach that node. As an environment variable, it looks like this: `CONCORD_CLUSTER_MEMBERS=n1=10.0.0.1:4100,n2=10.0.0.2:4100`. (at least 1; not undefined or empty)
  */
 export interface FoundersConfig {
   readonly [k: string]: string
@@ -511,19 +511,19 @@ export interface DiscoveryConfig {
   readonly multicast: boolean
 }
 /**
- * Protects the connections between the members with mutual TLS, as an alternative to `cluster.secret`. All three options name PEM files, which the node reads again when they change.
+ * Protects the connections between the members with mutual TLS, as an alternative to `cluster.secret`. All three options name PEM files, which the node reads again when they change. (not undefined or empty)
  */
 export interface PeerTlsConfig {
   /**
-   * A PEM file with the certificate of the authority that signed the certificates of all members.
+   * A PEM file with the certificate of the authority that signed the certificates of all members. (not undefined or empty)
    */
   readonly ca: string
   /**
-   * A PEM file with the certificate that this node presents to the other members.
+   * A PEM file with the certificate that this node presents to the other members. (not undefined or empty)
    */
   readonly cert: string
   /**
-   * A PEM file with the private key of this node.
+   * A PEM file with the private key of this node. (not undefined or empty)
    */
   readonly key: string
 }
@@ -553,7 +553,7 @@ export interface LimitsConfig {
    */
   readonly entryBytes: number
   /**
-   * An `entries()` iterator sees the data as it was when the iterator started, so the node keeps the old values of keys that change meanwhile. This option limits the memory for those old values. Above the limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. The error has a key in `details.cursor`, and you can start a new iterator after that key. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
+   * An `entries()` iterator sees the data as it was when the iterator started, so the node keeps the old values of keys that change meanwhile. This option limits the memory for those old values. Above the limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. The error has a key in `details.cursor`, and you can start a new iterator after that key. Open transaction functions may keep the same amount of old values again. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly iteratorBytes: number
   /**
