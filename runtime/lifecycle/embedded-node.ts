@@ -16,6 +16,7 @@ import { ConcordError } from '../../core/errors.ts'
 import type { NodeEvents } from '../../core/api/hook-events.ts'
 import { Kv } from '../../engine/calls/kv.ts'
 import type { ReadBudget } from '../../engine/calls/read-budget.ts'
+import type { WriteHolds } from '../../engine/calls/write/write-holds.ts'
 import type { FirstState } from './managed/first-state.ts'
 import { NodeCalls, storePartsOf } from './node-calls.ts'
 import { NodeControl } from './node-control.ts'
@@ -110,6 +111,7 @@ export interface NodeParts extends Omit<ShutdownParts, 'calls' | 'offerRestart' 
   readonly id: string
   readonly rules: CallRules
   readonly reads: ReadBudget
+  readonly writeHolds: WriteHolds
   readonly telemetry: Telemetry
   /** Connects the node to the code that opens the next node when this one fails. Undefined if there is no such code. */
   readonly run?: NodeRun | undefined

@@ -34,6 +34,7 @@ import type { ReadBudget } from '../../engine/calls/read-budget.ts'
 import { ReadMemory } from '../../engine/calls/read-memory.ts'
 import { CONTEXT, CONTROL, KEY_LOCKS } from '../../engine/calls/internal.ts'
 import { authorizeAction, beginAction } from '../../engine/calls/other-actions.ts'
+import type { WriteHolds } from '../../engine/calls/write/write-holds.ts'
 import type { OpenNode } from './embedded-node.ts'
 import { membershipPortOf } from './managed/membership-port.ts'
 import type { NodeStorage } from './node-storage.ts'
@@ -56,6 +57,7 @@ export interface OpeningNode {
   }
   /** Limits the memory that the results of reads may take. */
   readonly reads: ReadBudget
+  readonly writeHolds: WriteHolds
   readonly late: Readonly<LateParts>
 }
 
@@ -196,7 +198,7 @@ export function hostPortsOf(
           return authorizeAction(clients, operation, ADMIN, hasTokens() ? { token } : {}, 'step')
         },
       }),
-    indexes: (plugin) => pluginIndexes(plugin, logOfPlugins, () => opening.host().hooks),
+    indexes: (plugin) => pluginIndexes(plugin, logOfPlugins, () => opening.host().hooks, opening.writeHolds),
     sliceSettings: (plugin) => activeSlice(log().machine, plugin)?.settings?.value,
     confirmEveryMember: (plugin, { timeoutMs, signal }) =>
       log().confirmEveryMember(plugin, checkCall(rules(), {}, { timeoutMs, signal }, OPTIONS.call)),

@@ -4,6 +4,7 @@ import { stoppedError } from '../../node/state-errors.ts'
 import type { Hooks } from '../../../core/hooks/hooks.ts'
 import {
   FieldIndex,
+  type IndexDefinition,
   addUse,
   countKeys,
   indexOf,
@@ -17,6 +18,8 @@ import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import { IndexCheck, indexCheckOf, maxCheckSteps } from '../../calls/scan/index-check.ts'
 import { isSameIndex } from '../../calls/scan/key-scan.ts'
 import { OWN_READ, refusedFor, tapsWrite } from '../../calls/transforms.ts'
+import type { WriteHolds } from '../../calls/write/write-holds.ts'
+import { MESSAGE_PREFIX } from '../../helpers/message-keys.ts'
 import type { PluginIndexes } from './slice.ts'
 
 /** @param log throws `NOT_READY` until the node runs. */
@@ -24,6 +27,7 @@ export const pluginIndexes = (
   plugin: string,
   log: () => ReplicatedLog,
   hooks: () => Hooks,
+  holds: WriteHolds,
 ): PluginIndexes => ({
   list: () => indexesOf(log().machine, plugin),
   count: ({ name, members }, prefix) => {
@@ -76,7 +80,34 @@ export const pluginIndexes = (
       await running.pause()
     }
   },
+  require: (name, definition, create) => {
+    const isInForce = inForceTest(log, `${plugin}/${name}`, definition)
+    holds.add({
+      covers: (write) => {
+        if (!write.key.startsWith(definition.prefix) || write.op === 'touch' || isInForce()) return false
+        // Messages and locks are kept among the users' keys, and must not stop for an index on all keys.
+        return !write.key.startsWith(MESSAGE_PREFIX) && !hooks().records.hidesWrite(write)
+      },
+      pass: async (deadline) => {
+        // A node that is behind may only not have seen the index yet.
+        await log().readPoint('leader', 0, deadline)
+        if (!isInForce()) await create(deadline)
+      },
+    })
+  },
 })
+
+/** Returns a test of whether the unique index checks writes. It runs for each write, so it compares definitions once. */
+function inForceTest(log: () => ReplicatedLog, id: string, definition: IndexDefinition): () => boolean {
+  let equalDefinition: IndexDefinition | undefined
+  return () => {
+    const index = log().machine.indexes.get(id)
+    if (index?.unique?.isInForce !== true) return false
+    if (index.definition !== equalDefinition && !isSameIndex(definition, index.definition)) return false
+    equalDefinition = index.definition
+    return true
+  }
+}
 
 /** Counts the entries of a new index in steps, and throws `MEMORY_FULL` as soon as they exceed the quota. */
 async function checkSize(

@@ -179,6 +179,21 @@ export interface PluginIndexes {
    * @throws `MEMORY_FULL` - this process cannot hold the index.
    */
   build(name: string): Promise<void>
+  /**
+   * Keeps this node's writes from getting past a unique index that does not exist yet, or is still being built.
+   * Call it during `setup`. Whenever the index is not ready, each put or increment under its prefix calls `create`,
+   * and waits for it. If `create` rejects, the write is refused with that error.
+   *
+   * @param create gets the write's signal, and its deadline in ms on `ctx.clock.monotonicMs()`.
+   */
+  require(
+    name: string,
+    definition: IndexDefinition,
+    create: (deadline: {
+      readonly deadlineMs: number
+      readonly signal?: AbortSignal | undefined
+    }) => Promise<void>,
+  ): void
 }
 
 /** The keys of a plugin that a scan returns. */

@@ -12,6 +12,7 @@ import { createTelemetry } from '../../../core/telemetry.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { heldNode } from '../../support/held/node.ts'
 import { ReadBudget } from '../../../engine/calls/read-budget.ts'
+import { WriteHolds } from '../../../engine/calls/write/write-holds.ts'
 import { CONTROL } from '../../../engine/calls/internal.ts'
 import { ampleMemory } from '../../support/result-memory.ts'
 
@@ -70,7 +71,13 @@ async function nodeThat(close: NodeStorage['close']) {
   const methods = new MethodRunner([], { ...systemPorts, shutdownMs: SHUTDOWN_MS, logOf: notUsed })
   const reads = new ReadBudget(clock, () => Infinity)
   const parts = { config, clock, host, methods, rules, nodeLog, telemetry, peers: undefined, reads }
-  const node = new OpenNode({ ...parts, replicatedLog: raftNode, storage, id: 'n1/x' })
+  const node = new OpenNode({
+    ...parts,
+    writeHolds: new WriteHolds(),
+    replicatedLog: raftNode,
+    storage,
+    id: 'n1/x',
+  })
   return { ...held, node }
 }
 

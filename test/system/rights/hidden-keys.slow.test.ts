@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { describe, test, type TestContext } from 'node:test'
 import { ConcordError, definePlugin, type Store } from '../../../engine/plugin.ts'
-import { memoryNode } from '../../support/node.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { rejection } from '../../support/outcome.ts'
 import { holdTimeDuringRealWork } from '../../support/real-work.ts'
@@ -137,22 +137,15 @@ describe('keys that the caller may not read', () => {
 
   test('are not named when a unique index cannot be created', async (t) => {
     const index = { name: 'email', path: 'email', unique: true }
-    const early = definePlugin({
-      name: 'early',
-      version: '1.0.0',
-      apiVersion: 1,
-      setup: (ctx) =>
-        ctx.onReady(
-          async () =>
-            void (await ctx.store.putMany(
-              ['secret/1', 'secret/2'].map((key) => ({ key, value: { email: 'same' } })),
-            )),
-        ),
-    })
-    const db = await memoryNode(t, {
-      use: [early],
-      plugins: { early: true, ...AUTH, query: { indexes: [index] } } as never,
-    })
+    const dir = await temporary(t)
+    const before = await fileNode(t, dir, { plugins: AUTH })
+    await before.putMany(['secret/1', 'secret/2'].map((key) => ({ key, value: { email: 'same' } })))
+    await before.close()
+    const db = await fileNode(t, dir, { plugins: { ...AUTH, query: { indexes: [index] } } })
+    await assert.rejects(
+      db.put('k', 1),
+      ({ message }: Error) => /two keys/.test(message) && !/secret/.test(message),
+    )
     const reportOf = async (store: Store): Promise<string> =>
       JSON.stringify((await store.status()).reports['query'])
     await until('the status names the keys', async () => (await reportOf(db)).includes('secret/1'))
