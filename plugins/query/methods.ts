@@ -138,7 +138,8 @@ export interface QueryMethods {
   explain<T = unknown>(query?: Query<T> & QueryOptions): Promise<Explanation>
   /**
    * Deletes the keys that match the selection. The call first finds the keys with a linearizable read, which sees every
-   * completed write. If someone changes a key after that read, the key is not deleted.
+   * completed write. A key that someone changes after that read is deleted too, unless its new value does not match
+   * `where`. Your own later writes under the selection's prefix wait for the call, so they are not deleted.
    *
    * The keys are deleted in batches of at most `limits.batch` keys (an option in the config). Each batch is atomic, but
    * the call as a whole is not. `timeoutMs` is the time limit for all batches together.
@@ -147,10 +148,10 @@ export interface QueryMethods {
    * such as `logs/*.tmp`, you need it on `logs/`, the part before the first `*`. Keys that you may not read are not
    * deleted.
    *
-   * @throws `INVALID_ARGUMENT` - the selection could match every key. If you mean that, pass `all: true`. Nothing was
-   *   deleted.
+   * @throws `INVALID_ARGUMENT` - the selection could match every key. If you mean that, pass `all: true`. Or a text in
+   *   the selection is empty, such as `prefix` or `startsWith`. Nothing was deleted.
    * @throws `TIMEOUT` and other errors whose `outcome` is `unknown` - some keys may have been deleted. Repeat the call
-   *   to delete the others.
+   *   to delete the others. With `where`, the call can also time out on a key that another node writes without pause.
    */
   deleteWhere<T = unknown>(selection: DeleteSelection<T> & QueryOptions & GuardedOptions): Promise<Deletion>
 }

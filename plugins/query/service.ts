@@ -8,6 +8,7 @@
  *
  * A "selection" is the argument that says which keys a query matches, for example by a prefix or by their values.
  */
+import { isOptionsObject } from '../../core/base/guards.ts'
 import {
   ConcordError,
   invalidArgument,
@@ -95,8 +96,7 @@ export function serviceOf(store: Store): QueryService {
 }
 
 function checked<T extends object>(selection: T): T {
-  const isObject = typeof selection === 'object' && selection !== null && !Array.isArray(selection)
-  if (isObject) return selection
+  if (isOptionsObject(selection)) return selection
   throw invalidArgument('selection', selection, 'an object')
 }
 

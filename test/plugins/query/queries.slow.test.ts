@@ -289,7 +289,7 @@ describe('a selection never becomes wider by mistake', () => {
 })
 
 describe('deleteWhere', () => {
-  test('deletes the selected keys, except those that have changed meanwhile', async (t) => {
+  test('deletes the selected keys, except those that no longer match', async (t) => {
     const db = await on(t, { limits: { batch: 600 } })
     const keys = await numbered(db, 1300)
     const changed = ['n/0007', 'n/0700']
@@ -297,7 +297,7 @@ describe('deleteWhere', () => {
     const told = await db.deleteWhere<{ n: number }>({
       prefix: 'n/',
       where: ({ n }, { key }) => {
-        if (changed.includes(key)) puts.push(anotherCaller(db).put(key, 'changed'))
+        if (changed.includes(key)) puts.push(anotherCaller(db).put(key, { n: 1000 }))
         return n !== 1000
       },
     })
@@ -320,9 +320,9 @@ describe('deleteWhere', () => {
     const { lastIndex } = await db.status()
     const others = keys.filter((_, n) => n % 2 === 1)
     let changing: Promise<unknown> | undefined
-    const where = (): boolean => {
+    const where = ({ n }: { n: number }): boolean => {
       changing ??= anotherCaller(db).putMany(others.map((key) => ({ key, value: { n: -1 } })))
-      return true
+      return n >= 0
     }
     assert.equal((await db.deleteWhere({ prefix: 'n/', where })).deleted, 200)
     await changing
