@@ -3,7 +3,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { api } from '../../support/http-api.ts'
 
-const plugins = { auth: { embedded: 'trusted' }, query: true, coordination: true } as const
+const plugins = {
+  auth: { embedded: 'trusted' },
+  query: true,
+  coordination: true,
+  'event-stream': true,
+} as const
 
 test('an empty or null input changes nothing', async (t) => {
   const { db, call } = await api(t, {}, { plugins })
@@ -12,6 +17,10 @@ test('an empty or null input changes nothing', async (t) => {
   const { revision } = await db.put('a', 1)
   const success = [{ op: 'delete', key: 'a' }]
   const requests: readonly (readonly [line: string, body?: object | undefined, headers?: object])[] = [
+    ['GET /watch?key='],
+    ['POST /cluster/leader?to='],
+    ['POST /limits/reset-prefix?prefix='],
+    ['POST /limits/reset-prefix?all='],
     ['DELETE /kv?key='],
     ['DELETE /kv/a?guard='],
     ['DELETE /kv/a', undefined, { 'if-match': '' }],

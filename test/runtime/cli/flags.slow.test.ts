@@ -1,8 +1,6 @@
-// What the command line makes of its flags: repeated ones, empty ones, and those that plugins declare.
+// What the command line makes of its flags: repeated ones, and those that plugins declare.
 
 import assert from 'node:assert/strict'
-import { writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { definePlugin } from '../../../engine/plugin.ts'
 import { commands, type Run } from '../../support/cli/command.ts'

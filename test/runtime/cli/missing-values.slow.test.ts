@@ -5,6 +5,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { definePlugin } from '../../../engine/plugin.ts'
+import type { Config } from '../../../runtime/index.ts'
 import { commands, launch, type Ran } from '../../support/cli/command.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 
@@ -43,7 +44,7 @@ test('a flag does not take the next flag as its value', async (t) => {
 
 test('an empty flag or argument is refused, unless it is a value or only lists', async (t) => {
   const cwd = await temporary(t)
-  const plugins = { query: true, coordination: true, 'audit-log': true, backup: true }
+  const plugins = { query: true, coordination: true, 'audit-log': true, backup: true, http: { port: 0 } }
   const db = await fileNode(t, cwd, { plugins })
   await db.put('a', 1)
   const run = commands(t, cwd)
@@ -72,6 +73,7 @@ test('an empty flag or argument is refused, unless it is a value or only lists',
     "export ''",
     "query ''",
     "locks list --prefix ''",
+    'limit reset-prefix --all --yes',
     'audit search',
     'audit verify',
     'backup cleanup',
@@ -80,6 +82,11 @@ test('an empty flag or argument is refused, unless it is a value or only lists',
     assert.equal(code, 0, `${line}: ${stderr}`)
   }
   assert.equal(await db.get('b'), '')
+  // With `--endpoint`, the node passes the flags on to its operations, which refuse a filter that is undefined.
+  for (const verb of ['search', 'tail', 'export', 'verify']) {
+    const { code, stderr } = await run(['audit', verb, '--endpoint', db.plugin('http').url!])
+    assert.equal(code, 0, `${verb}: ${stderr}`)
+  }
 })
 
 test('del deletes every key only with --all', async (t) => {
@@ -180,7 +187,7 @@ const notes = definePlugin({
 
 test("the declarations of a plugin say which of its verbs' flags may be empty", async (t) => {
   const cwd = await temporary(t)
-  await fileNode(t, cwd, { use: [notes], plugins: { notes: true } })
+  await fileNode(t, cwd, { use: [notes], plugins: { notes: true } } as Config)
   const run = commands(t, cwd)
   assertRefused(await run(words("notes purge --prefix ''")), '--prefix: found ""')
   for (const verb of ['echo', 'purge']) {
