@@ -22,6 +22,11 @@ export function measureLag(node: RaftNode): void {
   const commits = needsMajority ? { done: log.commitIndex, due: log.lastIndex } : NOTHING_DUE
   lag.measure('commits', commits, 'a majority to store its writes')
 
+  const { proposals, applier, isFull } = node
+  const isBackedUp = leader.isHere && proposals.hasUnplaced && !applier.isRestoring && !isFull
+  const source = log.isAlone ? awaitedByLog(node, log) : 'a majority to store its writes'
+  lag.measure('proposals', isBackedUp ? proposals.progress : NOTHING_DUE, source)
+
   const isFollowing = leader.otherId !== null
   lag.measure('forwards', isFollowing ? forwarding.progress : NOTHING_DUE, 'its leader to take its writes')
   lag.measure('readPoints', isFollowing ? reader.progress : NOTHING_DUE, 'its leader to confirm its reads')

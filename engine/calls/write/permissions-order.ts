@@ -12,7 +12,7 @@
  * together, the refused writes first. If each refused write were proposed again at once, a further change of permissions
  * could refuse an earlier write once more, and let a later write through.
  *
- * A node has one `PermissionsOrder`, which all its callers share.
+ * A node has one `PermissionsOrder`, which all its callers share. Only urgent writes (urgent-writes.ts) have their own.
  */
 import { inMicrotask } from '../../helpers/deferred.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -40,6 +40,11 @@ export class PermissionsOrder {
   /** @param limitBytes bound of the memory of all waiting commands. */
   constructor(limitBytes: number) {
     this.#limitBytes = limitBytes
+  }
+
+  /** Returns an order whose writes do not wait for those of this one. */
+  another(): PermissionsOrder {
+    return new PermissionsOrder(this.#limitBytes)
   }
 
   /** Whether a write that was admitted by `permissions` may be proposed now, without overtaking an earlier write. */

@@ -7,7 +7,7 @@ import type { ConcordError } from '../../../core/errors.ts'
 import { Proposals } from '../../../engine/node/proposals.ts'
 
 function desk() {
-  const proposals = new Proposals({ entryBytes: 1024, queueBytes: 1024 * 1024 })
+  const proposals = new Proposals({ entryBytes: 1024, queueBytes: 1024 * 1024 }, () => 0)
   /** The result, or the code and the outcome of the error. */
   const write = (command: string): Promise<unknown> => {
     const { writer } = proposals
