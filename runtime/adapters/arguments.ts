@@ -37,7 +37,7 @@ export function checkOptions(
   others: readonly string[],
   rules?: OptionsShape['rules'],
 ): void {
-  optionsCheck({ rules, others, allowArray: true })(options)
+  optionsCheck({ rules, others })(options)
   // `checkPrefix` refuses an empty prefix, and says what a prefix looks like.
   checkHasValue(options, 'prefix', {
     code: 'INVALID_OPTION',

@@ -19,7 +19,7 @@ const EVENTS: readonly (keyof MirrorEvents)[] = ['change', 'invalid', 'stale', '
 
 const OF_WAITS = { timeoutMs: { minimum: 1, maximum: 2 ** 31 - 1 }, signal: 'signal' } as const
 
-export const checkWaitOptions = optionsCheck({ rules: OF_WAITS, allowArray: true })
+export const checkWaitOptions = optionsCheck({ rules: OF_WAITS })
 
 const checkMirrorOptions = optionsCheck({
   rules: {
@@ -43,7 +43,6 @@ const checkMirrorOptions = optionsCheck({
     maxBytes: { minimum: 1, maximum: Number.MAX_SAFE_INTEGER },
   },
   others: ['consistency', 'token'],
-  allowArray: true,
 })
 
 /** @throws `INVALID_OPTION` */
