@@ -20,7 +20,7 @@ type Exceptions = Readonly<Record<string, RegExp>>
 
 const OF_CALLS: Exceptions = {
   'Array.map and Array.from pass an index, and no option of these calls is a number on its own':
-    /^(?:tx\.get|tx\.getMany|db\.resetLimit): a number in place/,
+    /^(?:tx\.get|tx\.getEntry|tx\.getMany|db\.resetLimit): a number in place/,
   'the method sets this field of its operation itself, so it is not an option of the method':
     /^db\.(?:(?:limit|resetLimit): key|schedules\.runAndWait: wait) of the wrong type/,
   'the sample has no run to renew, so it makes no write that a guard could refuse':
