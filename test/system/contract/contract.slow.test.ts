@@ -7,6 +7,7 @@ import { lockTests } from './locks.ts'
 import { methodTests } from './methods.ts'
 import { mirrorTests } from './mirrors.ts'
 import { scheduleTests } from './schedules.ts'
+import { snapshotTests } from './snapshots.ts'
 import { MAIN_SURFACES, ON_THREAD, SURFACES, onEverySurface } from './surfaces.ts'
 import { transactionTests } from './transactions.ts'
 
@@ -26,6 +27,7 @@ onEverySurface(
     scheduleTests(subject)
     argumentTests(subject)
     transactionTests(subject)
+    snapshotTests(subject)
     historyTests(subject)
   },
   [ON_THREAD],

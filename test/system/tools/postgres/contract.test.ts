@@ -2,6 +2,7 @@
 
 import { variants } from '../../../support/repeats.ts'
 import { argumentTests } from '../../contract/arguments.ts'
+import { counterTests } from '../../contract/counters.ts'
 import { errorTests } from '../../contract/errors.ts'
 import { guardTests } from '../../contract/guards.ts'
 import { lockTests } from '../../contract/locks.ts'
@@ -11,6 +12,7 @@ import { scheduleTests } from '../../contract/schedules.ts'
 import { mutating } from '../../contract/mutating.ts'
 import { optionTests } from '../../contract/options.ts'
 import { selectionTests } from '../../contract/selections.ts'
+import { snapshotTests } from '../../contract/snapshots.ts'
 import { onEverySurface, type Subject, type Surface } from '../../contract/surfaces.ts'
 import { transactionTests } from '../../contract/transactions.ts'
 import { valueTests } from '../../contract/values.ts'
@@ -55,6 +57,8 @@ for (const route of routes) {
       optionTests(observed, surface)
       guardTests(subject, surface)
       selectionTests(subject)
+      snapshotTests(subject)
+      counterTests(subject)
     }
     errorTests(subject, surface)
   }
