@@ -28,6 +28,11 @@ for (const isRestarted of [false, true]) {
     }
     const mirror = await cluster.node(follower.name).db.mirror(options)
     assert.ok(mirror.isStale && mirror.staleMs > 8000, `staleMs is ${mirror.staleMs}`)
+    const observer = await cluster
+      .node(follower.name)
+      .db.with({ consistency: 'eventual' })
+      .observeLeader('job')
+    assert.ok(observer.isStale)
     await cluster.advance(1500)
     assert.ok(mirror.isStale)
 
