@@ -103,7 +103,7 @@ test('a failed save releases a large response, and a stream that has begun is no
   })
   const url = await serve(t, app)
   const stream = (await fetch(`${url}/stream`)).body!.getReader()
-  assert.equal(Buffer.from((await stream.read()).value!).toString(), 'event')
+  assert.equal(Buffer.from((await stream.read()).value).toString(), 'event')
   await stream.cancel()
   const large = fetch(`${url}/large`)
   await once(saving, 'save')
