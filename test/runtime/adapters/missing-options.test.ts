@@ -32,7 +32,7 @@ const ADAPTERS: readonly ((db: Store, options: never) => unknown)[] = [
   storageDriver,
   (db, options) => expressSessions(session, db, options),
   (db, options) => rateLimiter(flexible, db, options),
-  (_, options) => mountedDriver(options),
+  (_, options: object) => mountedDriver(Object.assign(options, { connect: './data' })),
 ]
 
 test('a prefix, a name or a secret that is named must have a value, and a promise is no options object', async (t) => {
