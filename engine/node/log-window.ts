@@ -6,11 +6,17 @@
  *
  * The window follows the time that commands take. Some of that time does not depend on the amount, as with a distant
  * leader or a busy event loop, and a smaller window would only cost throughput. So the window aims at the time that the
- * least amount takes, plus `DELAY_MS`.
+ * least amount takes, plus a tolerated delay.
  */
 
 /** How much longer a command may take because others are in flight before it. */
 const DELAY_MS = 750
+/**
+ * A further delay, as a multiple of the time of a small write. A slow disk or a busy event loop works in rounds, and a
+ * command that has just missed them takes up to three times as long, however little is in flight.
+ */
+const DELAY_IN_SMALL_WRITES = 2
+const SMALL_BYTES = 16 * 1024
 /** The window is at most this many times the amount that was measured last. */
 const GROWTH = 8
 /** The least window, with which a burst begins. */
@@ -32,6 +38,8 @@ export class LogWindow {
   #measuredBytes = 0
   /** How long the last flight with `isLeast` has taken, or a later flight if that was quicker. */
   #leastMs = 0
+  /** How long the last flight of at most `SMALL_BYTES` has taken. */
+  #smallMs = 0
 
   constructor(nowMs: () => number) {
     this.#nowMs = nowMs
@@ -42,18 +50,16 @@ export class LogWindow {
     return Math.max(leastBytes, this.#measuredBytes)
   }
 
-  /** Begins a measurement. Returns undefined for an amount too small to widen the window, which saves reading the clock. */
-  started(bytes: number, isLeast: boolean): Flight | undefined {
-    if (bytes * GROWTH > LEAST_WINDOW_BYTES) return { startedMs: this.#nowMs(), bytes, isLeast }
-    // The last burst is over, and the links may be slower by the time of the next.
-    this.#measuredBytes = 0
-    return undefined
+  started(bytes: number, isLeast: boolean): Flight {
+    return { startedMs: this.#nowMs(), bytes, isLeast }
   }
 
   /** Called when the last command of a flight has been applied. */
   ended({ startedMs, bytes, isLeast }: Flight): void {
     const tookMs = this.#nowMs() - startedMs
+    if (bytes <= SMALL_BYTES) this.#smallMs = tookMs
     if (isLeast || tookMs < this.#leastMs) this.#leastMs = tookMs
-    this.#measuredBytes = bytes * Math.min(GROWTH, (this.#leastMs + DELAY_MS) / tookMs)
+    const aimMs = this.#leastMs + DELAY_MS + DELAY_IN_SMALL_WRITES * Math.min(this.#smallMs, this.#leastMs)
+    this.#measuredBytes = bytes * Math.min(GROWTH, aimMs / tookMs)
   }
 }
