@@ -145,7 +145,7 @@ export async function resetLimit(
   key: string,
   options?: WriteOptions,
 ): Promise<boolean> {
-  if (options !== undefined && !isOptionsObject(options as unknown))
+  if (options !== undefined && !isOptionsObject(options))
     throw invalidArgument('resetLimit: options', options, 'an object')
   reserves.get(signal)?.forget(key)
   return (await store.limits.reset({ ...options, key })).reset
