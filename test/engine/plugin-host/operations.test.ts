@@ -188,7 +188,8 @@ test('with auth on, an operation needs the same permission on every surface', as
     codes.add(answer.body.error?.code ?? 'OK')
     assert.equal(answer.status, { OK: 200, UNAUTHORIZED: 401, FORBIDDEN: 403 }[[...codes][0]!])
     const typed = await concord([...name.split('.'), ...Object.values(input)], {
-      env: { CONCORD_TOKEN: token },
+      // The command refuses an empty variable. Undefined removes the admin's token from the environment.
+      env: { CONCORD_TOKEN: token === '' ? (undefined as never) : token },
     })
     codes.add(typed.code === 0 ? 'OK' : typed.stderr.split(':', 1)[0]!)
     assert.equal(typed.code, codes.has('OK') ? 0 : 4, typed.stderr)
