@@ -5,7 +5,7 @@
  * The response itself goes on as usual. Only its bytes wait, in the buffer of the corked socket, as on a slow network.
  */
 import type { ServerResponse } from 'node:http'
-import { Socket } from 'node:net'
+import { Writable } from 'node:stream'
 
 /** `headersSent` is true once the headers are composed, but `_headerSent` only once they were passed to the socket. */
 type Response = ServerResponse & { readonly _headerSent?: boolean }
@@ -17,9 +17,9 @@ export interface SessionRequest {
 }
 
 /** For each corked socket, the number of writes for which it waits. */
-const holds = new WeakMap<Socket, number>()
+const holds = new WeakMap<Writable, number>()
 
-function holdSocket(socket: Socket): void {
+function holdSocket(socket: Writable): void {
   const count = holds.get(socket) ?? 0
   holds.set(socket, count + 1)
   if (count > 0) return
@@ -28,7 +28,7 @@ function holdSocket(socket: Socket): void {
   socket.uncork = () => undefined
 }
 
-function releaseSocket(socket: Socket): void {
+function releaseSocket(socket: Writable): void {
   const count = holds.get(socket)! - 1
   holds.set(socket, count)
   if (count > 0) return
@@ -39,7 +39,7 @@ function releaseSocket(socket: Socket): void {
 /** Holds a response until `write` has ended. One whose headers have left is not held, so a stream of events flows on. */
 function hold(response: Response | undefined, write: Promise<unknown>): void {
   const socket = response?.req?.socket
-  if (!(socket instanceof Socket) || response?.['_headerSent'] === true) return
+  if (!(socket instanceof Writable) || response?.['_headerSent'] === true) return
   holdSocket(socket)
   const release = (): void => releaseSocket(socket)
   write.then(release, release)
