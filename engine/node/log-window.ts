@@ -11,11 +11,13 @@
 
 /** How much longer a command may take because others are in flight before it. */
 const DELAY_MS = 750
+/** That delay is not granted beyond this time, which leaves a margin for a lock with the default TTL of 10 s. */
+const MAX_AIM_MS = 2000
 /**
- * A further delay, as a multiple of the time of a small write. A slow disk or a busy event loop works in rounds, and a
- * command that has just missed them takes up to three times as long, however little is in flight.
+ * A slow disk or a busy event loop works in rounds. A command that has just missed them takes up to this many times as
+ * long as a small write, however little is in flight. So that time is always granted.
  */
-const DELAY_IN_SMALL_WRITES = 2
+const SMALL_WRITES = 3
 const SMALL_BYTES = 16 * 1024
 /** The window is at most this many times the amount that was measured last. */
 const GROWTH = 8
@@ -31,18 +33,20 @@ export interface Flight {
   readonly bytes: number
   /** The least window would have let them through too. */
   readonly isLeast: boolean
+  /** Nothing else was in flight. */
+  readonly isAlone: boolean
 }
 
 export class LogWindow {
-  readonly #nowMs: () => number
+  readonly nowMs: () => number
   #measuredBytes = 0
   /** How long the last flight with `isLeast` has taken, or a later flight if that was quicker. */
   #leastMs = 0
-  /** How long the last flight of at most `SMALL_BYTES` has taken. */
+  /** How long the last flight of at most `SMALL_BYTES` has taken, or a later flight if that was quicker. */
   #smallMs = 0
 
   constructor(nowMs: () => number) {
-    this.#nowMs = nowMs
+    this.nowMs = nowMs
   }
 
   /** The size of the window, if it is not to be below `leastBytes`. */
@@ -50,16 +54,15 @@ export class LogWindow {
     return Math.max(leastBytes, this.#measuredBytes)
   }
 
-  started(bytes: number, isLeast: boolean): Flight {
-    return { startedMs: this.#nowMs(), bytes, isLeast }
-  }
-
   /** Called when the last command of a flight has been applied. */
-  ended({ startedMs, bytes, isLeast }: Flight): void {
-    const tookMs = this.#nowMs() - startedMs
-    if (bytes <= SMALL_BYTES) this.#smallMs = tookMs
+  ended({ startedMs, bytes, isLeast, isAlone }: Flight): void {
+    const tookMs = this.nowMs() - startedMs
     if (isLeast || tookMs < this.#leastMs) this.#leastMs = tookMs
-    const aimMs = this.#leastMs + DELAY_MS + DELAY_IN_SMALL_WRITES * Math.min(this.#smallMs, this.#leastMs)
-    this.#measuredBytes = bytes * Math.min(GROWTH, aimMs / tookMs)
+    if (bytes <= SMALL_BYTES || tookMs < this.#smallMs) this.#smallMs = tookMs
+    const unavoidableMs = SMALL_WRITES * this.#smallMs
+    const aimMs = Math.max(unavoidableMs + DELAY_MS, Math.min(this.#leastMs + DELAY_MS, MAX_AIM_MS))
+    const estimatedBytes = bytes * Math.min(GROWTH, aimMs / tookMs)
+    // An estimate is too high if the commands before the flight had nearly arrived, so it counts only half.
+    this.#measuredBytes = isAlone ? estimatedBytes : (estimatedBytes + this.#measuredBytes) / 2
   }
 }

@@ -6,9 +6,7 @@ import type { Backend } from '../operation.ts'
 
 /** Returns the backend for one call of such an operation. Its writes keep their order only among themselves. */
 export function urgentBackend(backend: Backend): Backend {
-  const writeState = {
-    ...backend.writeState,
-    permissionsOrder: backend.writeState.permissionsOrder.another(),
-  }
+  const permissionsOrder = backend.writeState.permissionsOrder.another()
+  const writeState = Object.assign({}, backend.writeState, { permissionsOrder })
   return { ...backend, lane: {}, writeState, isUrgent: true }
 }
