@@ -61,10 +61,7 @@ export interface QueryService {
    * after those options are applied. For example, 25 matches with `offset: 20` give 5.
    */
   count<T = unknown>(selection?: Selection<T> & Part & ListOptions): Promise<number>
-  /**
-   * Deletes the matching keys as `db.deleteWhere` does, but resolves with just the number of deleted keys. The service
-   * is shared by all callers, so your later writes do not wait for this call. Await it before you write matching keys.
-   */
+  /** Deletes the matching keys as `db.deleteWhere` does, but resolves with just the number of deleted keys. */
   deleteWhere<T = unknown>(selection: DeleteSelection<T> & ListOptions): Promise<number>
 }
 

@@ -143,6 +143,7 @@ export class OpenNode extends Kv implements Concord {
   readonly #shutdown: Shutdown
   readonly #listeners: Listeners<ConcordEvents>
   readonly #control: NodeControl
+  #queryService: ServiceOf<'query'> | undefined
 
   constructor(parts: NodeParts) {
     const { config, host, replicatedLog, firstState } = parts
@@ -191,7 +192,15 @@ export class OpenNode extends Kv implements Concord {
   }
 
   plugin<R extends PluginName | Plugin>(ref: R): ServiceOf<R> {
-    return this.#parts.host.service(ref) as ServiceOf<R>
+    const service = this.#parts.host.service(ref)
+    const isQuery = (typeof ref === 'string' ? ref : ref.name) === 'query'
+    if (!isQuery) return service as ServiceOf<R>
+    // A plugin's calls keep no order with the application's, so its deletion could remove what a later put has written.
+    this.#queryService ??= Object.freeze<ServiceOf<'query'>>({
+      ...(service as ServiceOf<'query'>),
+      deleteWhere: async (selection) => (await this.deleteWhere(selection)).deleted,
+    })
+    return this.#queryService as ServiceOf<R>
   }
 
   on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void {

@@ -85,6 +85,18 @@ test("the caller's own later put waits for a slow deletion, and is not deleted",
   assert.deepEqual(await db.getMany(keys.slice(-2)), [undefined, 'new'])
 })
 
+test("the service's deletion keeps its place among the application's writes", async (t) => {
+  const { db } = await start(t)
+  const { deleteWhere } = db.plugin('query')
+  const [, deleted] = await Promise.all([
+    db.put('s/earlier', 'old'),
+    deleteWhere({ prefix: 's/' }),
+    db.put(keys[0]!, 'new'),
+  ])
+  assert.equal(deleted, keys.length + 1)
+  assert.deepEqual(await db.getMany(['s/earlier', keys[0]!]), [undefined, 'new'])
+})
+
 test('an empty or missing filter never widens a deletion', async (t) => {
   const db = await memoryNode(t, config)
   await fill(db)
