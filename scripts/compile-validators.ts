@@ -4,7 +4,7 @@
 import { readFileSync } from 'node:fs'
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import standalone from 'ajv/dist/standalone/index.js'
-import { DIALECT, FOR_PLUGINS, NO_OPTIONS } from '../runtime/config/validate/dialect.ts'
+import { DIALECT, FOR_PLUGINS, NO_OPTIONS, rulesOf } from '../runtime/config/validate/dialect.ts'
 import { configSchema } from '../runtime/config/schema.ts'
 
 const AS_MODULE = { source: true, esm: true, lines: true }
@@ -39,7 +39,7 @@ export function compiledPluginValidators(): string {
   const file = new URL('../config.schema.json', import.meta.url)
   const { $defs } = JSON.parse(readFileSync(file, 'utf8')) as { $defs: Record<string, object> }
   const ofPlugins = Object.entries($defs).filter(([name]) => /^plugin\.[^.]+$/.test(name))
-  const texts = [...new Set(ofPlugins.map(([, schema]) => JSON.stringify(schema)))]
+  const texts = [...new Set(ofPlugins.map(([, schema]) => rulesOf(schema)))]
   const names = texts.map((_, at) => `plugin${at}`)
   const ajv = new Ajv2020({ ...FOR_PLUGINS, code: AS_MODULE })
   for (const [at, text] of texts.entries()) ajv.addSchema(JSON.parse(text) as object, names[at])

@@ -1,5 +1,5 @@
 /**
- * The validators of the built-in plugins' options, by the JSON text of their schema. The sources have none, and compile them
+ * The validators of the built-in plugins' options, by `rulesOf` their schema. The sources have none, and compile them
  * at run time; in dist/ the build replaces this module (scripts/compile-validators.ts, docs/decisions/0012).
  */
 import type { Validate } from './dialect.ts'

@@ -14,7 +14,7 @@
 import type { Ajv2020 } from 'ajv/dist/2020.js'
 import { ConcordError } from '../../../core/errors.ts'
 import { compiledCore, compiledNone } from './core-validators.ts'
-import { FOR_PLUGINS, type Validate } from './dialect.ts'
+import { FOR_PLUGINS, rulesOf, type Validate } from './dialect.ts'
 import { ownsVariable, isInjectedByKubernetes } from '../load/environment.ts'
 import type { Layer, Tree } from '../load/layers.ts'
 import { marked } from '../marks.ts'
@@ -83,7 +83,7 @@ async function compilePlugin(name: string, schema: object, isTrusted: boolean): 
   if (before !== undefined) return before
   if (isTrusted) {
     const { compiledAhead } = await import('./plugin-validators.ts')
-    const ahead = compiledAhead.get(JSON.stringify(schema))
+    const ahead = compiledAhead.get(rulesOf(schema))
     if (ahead !== undefined) return ahead
   }
   const { Ajv2020 } = await import('ajv/dist/2020.js')

@@ -7,7 +7,13 @@ import { fileURLToPath } from 'node:url'
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import type * as PluginValidators from '../../../runtime/config/validate/plugin-validators.ts'
 import type * as Validators from '../../../runtime/config/validate/core-validators.ts'
-import { DIALECT, FOR_PLUGINS, KEYWORDS, NO_OPTIONS } from '../../../runtime/config/validate/dialect.ts'
+import {
+  DIALECT,
+  FOR_PLUGINS,
+  KEYWORDS,
+  NO_OPTIONS,
+  rulesOf,
+} from '../../../runtime/config/validate/dialect.ts'
 import { CLI_VARIABLES, filesIn, loadConfig, resolveConfig } from '../../../runtime/config/index.ts'
 import { configSchema } from '../../../runtime/config/schema.ts'
 import { builtinSchemas, generate } from '../../../scripts/generate-schema.ts'
@@ -78,16 +84,17 @@ test("dist/ has a validator of each built-in plugin's options, with the errors a
   const { compiledAhead } = (await import(built.href)) as typeof PluginValidators
   const ajv = new Ajv2020(FOR_PLUGINS)
   for (const [name, schema] of await builtinSchemas()) {
-    const ahead = compiledAhead.get(JSON.stringify(schema))
+    const ahead = compiledAhead.get(rulesOf(schema))
     assert.ok(ahead, name)
     const atRunTime = ajv.compile(schema)
+    const rulesIn = ({ errors }: typeof ahead) => rulesOf(errors ?? [])
     const names = Object.keys((schema as { properties?: object }).properties ?? {})
     const allOf = (value: unknown) => Object.fromEntries(names.map((option) => [option, value]))
     for (const options of [{}, { unknown: 1 }, ...[-1, 1, '', 'text', true, {}, ['a', 'a']].map(allOf)]) {
       const [first, second] = [structuredClone(options), structuredClone(options)]
       assert.deepEqual(
-        [ahead(first), ahead.errors, first],
-        [atRunTime(second), atRunTime.errors, second],
+        [ahead(first), rulesIn(ahead), first],
+        [atRunTime(second), rulesIn(atRunTime), second],
         name,
       )
     }
