@@ -222,12 +222,14 @@ test('no kind of node starts with a missing secret, but a client still finds its
     const { message } = await failure('CONFIG_INVALID', open(config))
     assert.match(message, /plugins\.backup\.key: expected a value, found undefined/)
   }
-  await using node = await open({ storage })
+  const node = await open({ storage })
+  t.after(() => node.close())
   await node.put('k', 1)
-  await using client = await connect(app)
-  assert.equal(await client.get('k'), 1)
+  const client = await connect(app)
+  assert.equal(await client.get('k').finally(() => client.close()), 1)
   await assert.rejects(connect(app, { ca: undefined as never }), {
     code: 'INVALID_OPTION',
     message: /^ca: found undefined/,
   })
+  await node.close()
 })
