@@ -12,7 +12,7 @@ test('a verb ends without waiting for a call that a hung node does not answer', 
   const data = await fakeNode(t, () => arrived.resolve())
   stopSystemClock(t)
   let failing: Promise<unknown> | undefined
-  await withNode({ data, token: async () => undefined } as Cli, async (node) => {
+  await withNode({ data, token: async () => undefined, checkDataVariable() {} } as Cli, async (node) => {
     failing = fails(node.put('key', 1), 'CONNECTION_LOST')
     await arrived.promise
   })

@@ -157,14 +157,14 @@ test('a stream that was slow to begin has the default timeout to resume', async 
   atEnd(t, () => db.close())
   const stream = (db as Remote & { ticks(): AsyncIterator<unknown> }).ticks()
   await until('the probe arrives', () => answerProbe !== undefined)
-  const reading = fails(stream.next(), 'STOPPED')
+  const reading = stream.next()
   await clock.advance(4000)
   answerProbe!()
   await until('the stream opens', () => timeoutsMs.length === 1)
   await clock.advanceUntil('the stream resumes', () => timeoutsMs.length === 2, 10)
   assert.ok(Number(timeoutsMs[1]) > 1000, `${String(timeoutsMs[1])} ms`)
   await db.close()
-  await reading
+  assert.equal((await reading).done, true)
 })
 
 test('a busy client reaches a node that listens only at the first address of its host', async (t) => {
