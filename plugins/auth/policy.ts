@@ -12,8 +12,8 @@ import { ConcordError, type Access, type Permission, abridge, quote } from '../.
 /** Gives permissions on every key that starts with a prefix, such as `{ prefix: 'app/', permissions: ['read'] }`. */
 export interface Grant {
   /**
-   * The prefix of the keys. Pass `'*'` for all keys, and also the cluster itself. Results show that as `''`. You cannot
-   * pass `''`, because an unset variable gives it too.
+   * The prefix of the keys. `'*'` stands for all keys, and also the cluster itself. You cannot pass `''`, because an
+   * unset variable gives it too.
    */
   readonly prefix: string
   /** The permissions on these keys. */
@@ -133,6 +133,13 @@ export function checkGrants(grants: unknown, field: string): readonly Grant[] {
 }
 
 /**
+ * Returns stored grants as users write them, so that a result can be passed to another call. They are copies, because a
+ * caller that changed the stored objects would change the permissions of tokens.
+ */
+export const shownGrants = (grants: readonly Grant[]): Grant[] =>
+  grants.map(({ prefix, permissions }) => ({ prefix: prefix || ALL_KEYS, permissions: [...permissions] }))
+
+/**
  * Returns the prefix to store. Refuses `*` unless it stands alone. Someone who writes `app/*` means a pattern, but
  * prefixes are compared literally, so the grant would not cover `app/x`.
  */
@@ -192,9 +199,9 @@ export const grantsIn = (texts: string | readonly string[] = []): Grant[] =>
     .filter((word) => word !== '')
     .map(grantIn)
 
-/** The text form that `grantsIn` parses. */
+/** Turns the grants of a result into the text form that `grantsIn` parses. */
 export const grantsText = (grants: readonly Grant[]): string =>
-  grants.map(({ permissions, prefix }) => `${permissions.join(',')}:${prefix || ALL_KEYS}`).join(' ')
+  grants.map(({ permissions, prefix }) => `${permissions.join(',')}:${prefix}`).join(' ')
 
 const NAME = /^[a-z0-9][a-z0-9._-]{0,62}$/
 

@@ -22,7 +22,7 @@ import {
 } from '../../engine/plugin.ts'
 import type { Draft } from './draft.ts'
 import type { TokenInfo } from './index.ts'
-import { isName } from './policy.ts'
+import { isName, shownGrants } from './policy.ts'
 import { BOOTSTRAP, ENDS, OLD, TOKENS, type TokenRecord } from './records.ts'
 import { hashOf, isGenerated, isId, isSameHash, tokenIn, tokensIn, type Token } from './token.ts'
 import { lastUses } from './token-use.ts'
@@ -166,5 +166,5 @@ export function infoOf(
   usedAt: number | null,
 ): TokenInfo {
   const { name, roles, grants, createdAt, createdBy } = record
-  return { id, name, roles, grants, createdAt, createdBy, expiresIn: ttl, usedAt }
+  return { id, name, roles, grants: shownGrants(grants), createdAt, createdBy, expiresIn: ttl, usedAt }
 }

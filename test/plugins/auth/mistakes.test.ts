@@ -39,7 +39,7 @@ test('the prefix of a typed grant may contain spaces', async (t) => {
   assert.deepEqual((await db.roles.list()).at(-1)!.grants, [
     { prefix: 'my  files/', permissions: ['read'] },
     { prefix: 'a b', permissions: ['write'] },
-    { prefix: '', permissions: ['delete'] },
+    { prefix: '*', permissions: ['delete'] },
   ])
 })
 

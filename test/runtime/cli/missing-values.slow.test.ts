@@ -148,7 +148,7 @@ test('a grant on all keys is written with a star', async (t) => {
   }
   assert.equal((await run(['role', 'create', 'app', 'read:* write:a/'])).code, 0)
   assert.deepEqual((await db.roles.list()).at(-1)!.grants, [
-    { prefix: '', permissions: ['read'] },
+    { prefix: '*', permissions: ['read'] },
     { prefix: 'a/', permissions: ['write'] },
   ])
   assert.equal(JSON.parse((await run(['role', 'list'])).stdout).at(-1).grants, 'read:* write:a/')

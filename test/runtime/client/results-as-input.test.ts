@@ -138,6 +138,17 @@ const checks: Readonly<Record<string, (db: Store) => Promise<void>>> = {
     assert.deepEqual(await db.tokens.revoke({ id }), { revoked: true })
   },
 
+  async 'grants on all keys'(db) {
+    const viewer = (await db.roles.list()).find(({ name }) => name === 'viewer') ?? assert.fail()
+    const created = await db.roles.create({ name: 'reader-of-all', grants: viewer.grants })
+    const updated = await db.roles.update({ role: created.name, grants: created.grants })
+    const { id, token, grants } = await db.tokens.create({ name: 'all', grants: updated.grants })
+    assert.deepEqual(grants, [{ prefix: '*', permissions: ['read'] }])
+    const listed = (await db.tokens.list()).find((info) => info.id === id) ?? assert.fail()
+    await db.tokens.grant({ id, grants: listed.grants })
+    assert.equal(await db.with({ token }).get('absent'), undefined)
+  },
+
   async backups(db) {
     const { name, cluster } = await db.backup.create()
     assert.equal((await db.backup.verify({ name })).isValid, true)

@@ -31,6 +31,6 @@ export interface TokenWithSecret extends Token {
 
 export const GrantText = ({ grant: { prefix, permissions } }: { readonly grant: Grant }): VNode => (
   <>
-    {permissions.join(', ') || 'nothing'} on {prefix === '' ? 'all keys' : <code>{labelOf(prefix)}</code>}
+    {permissions.join(', ') || 'nothing'} on {prefix === '*' ? 'all keys' : <code>{labelOf(prefix)}</code>}
   </>
 )
