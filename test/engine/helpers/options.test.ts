@@ -49,7 +49,7 @@ test('an unknown option is refused with a suggestion', () => {
   })
 })
 
-test('options must be an object, and an array only if the shape allows it', () => {
+test('options must be an object, and no array', () => {
   const shape = { name: 'job', others: ['a', 'b'], code: 'INVALID_ARGUMENT' } as const
   for (const given of [undefined, null, 5, []]) {
     assert.throws(() => optionsCheck(shape)(given), {
@@ -58,5 +58,4 @@ test('options must be an object, and an array only if the shape allows it', () =
       details: { field: 'job' },
     })
   }
-  assert.doesNotThrow(() => optionsCheck({ ...shape, allowArray: true })([]))
 })
