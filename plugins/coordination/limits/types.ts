@@ -316,8 +316,8 @@ export interface LimitMethods {
      */
     list(input?: LimitListOptions): Promise<LimitPage>
     /**
-     * Removes the rate-limit counters of all keys that start with `prefix`. Pass `''` to remove all counters. In the
-     * result, `count` is the number of keys that were reset.
+     * Removes the rate-limit counters of all keys that start with `prefix`. In the result, `count` is the number of
+     * keys that were reset.
      *
      * Permissions for counters start with `limits/`. For example, to reset the prefix `login/`, you need the permission
      * `write` on `limits/login/`.
