@@ -18,7 +18,7 @@ export interface FollowOptions extends WatchOptions {
 
 /**
  * The batches of `db.watch` with `snapshot` and `marks`, starting after `after`. A snapshot can arrive at any time. An
- * interrupted one is followed by another, or by the changes after the last complete batch.
+ * interrupted one is followed by another.
  *
  * Ends when `signal` aborts, or you close the store. Rejects like `db.watch` if it cannot start, and
  * later with errors that a retry cannot fix, such as a revoked token.
@@ -37,8 +37,7 @@ export async function* follow(
         hasBegun = true
         stops = 0
         yield batch
-        // The caller has processed this batch. A watch cannot be resumed in the middle of a snapshot.
-        if (batch.snapshot === 'begin' || batch.snapshot === 'part') continue
+        // The caller has processed this batch.
         after = batch.revision
         afterMark = batch.mark
       }

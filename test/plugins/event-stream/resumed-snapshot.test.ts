@@ -26,6 +26,32 @@ for (const isCompacted of [false, true]) {
   })
 }
 
+test('a watch that is resumed from inside a snapshot gets a whole snapshot, without deleted keys', async (t) => {
+  const db = await memoryNode(t, { plugins: { 'event-stream': true } })
+  await db.putMany(['deleted', 'kept'].map((key) => ({ key, value: 1 })))
+  await db.delete('deleted')
+  const options = { snapshot: true, types: ['put'] } as const
+  const interrupted = db.watch(options)
+  const { revision: after } = (await interrupted.next()).value!
+  const keys: string[] = []
+  for await (const { snapshot, changes } of db.watch({ ...options, after })) {
+    assert.notEqual(snapshot, undefined)
+    keys.push(...changes.map(({ key }) => key))
+    if (snapshot === 'end') break
+  }
+  assert.deepEqual(keys, ['kept'])
+})
+
+test('the end of the snapshot of a new store is a position from which a watch continues', async (t) => {
+  const db = await memoryNode(t, { plugins: { 'event-stream': true } })
+  const first = db.watch({ snapshot: true, after: 0, marks: true })
+  const { revision: after, mark: afterMark, snapshot } = (await first.next()).value!
+  assert.equal(snapshot, undefined)
+  await db.put('a', 1)
+  const resumed = db.watch({ snapshot: true, after, afterMark })
+  assert.equal((await resumed.next()).value!.snapshot, undefined)
+})
+
 test('the id of events is reset when a snapshot replaces the keys of a page that had a position', async (t) => {
   const db = await memoryNode(t, { plugins: { 'event-stream': true, http: { port: 0 } } })
   const { revision } = await db.put('a', 1)

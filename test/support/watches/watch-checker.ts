@@ -209,7 +209,7 @@ export class WatchChecker {
     if (!snapshot) this.#fail('a snapshot is asked for', `at ${revision}`)
     const { position } = this.application
     // It was read too slowly if it begins again before its end.
-    if (this.#shown === undefined && !(isFirst && after === undefined)) this.#excuse(position!)
+    if (this.#shown === undefined && !(isFirst && (after ?? 0) === 0)) this.#excuse(position!)
     // During a watch, a snapshot has the state of its node.
     const known = isFirst ? this.#least : 0
     const least = Math.max(known, position ?? 0, this.#shown?.least ?? 0)
