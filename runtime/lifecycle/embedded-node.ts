@@ -12,7 +12,7 @@ import { Listeners } from '../../engine/helpers/listeners.ts'
 import { describe } from '../../core/base/arguments.ts'
 import { type ResolvedConfig, postgresIn } from '../config/index.ts'
 import { restartReasonOf } from '../config/storage.ts'
-import { ConcordError } from '../../core/errors.ts'
+import { AbortError, ConcordError } from '../../core/errors.ts'
 import type { NodeEvents } from '../../core/api/hook-events.ts'
 import { Kv } from '../../engine/calls/kv.ts'
 import type { ReadBudget } from '../../engine/calls/read-budget.ts'
@@ -29,6 +29,7 @@ import type { Telemetry } from '../../core/telemetry.ts'
 import type { CallOptions } from '../../core/api/types.ts'
 import type { Closed } from '../../core/api/status.ts'
 import { CONTROL } from '../../engine/calls/internal.ts'
+import { joinSignals } from '../../core/base/joined-signal.ts'
 import { untilReady } from '../waiting-calls/until-ready.ts'
 
 /** The events of `db.on`. */
@@ -176,13 +177,17 @@ export class OpenNode extends Kv implements Concord {
   async ready(options?: CallOptions): Promise<void> {
     const { rules, replicatedLog, clock, nodeLog } = this.#parts
     const call = checkCall(rules, {}, options, OPTIONS.call)
-    await untilReady(call, { clock, log: () => nodeLog.log }, async (deadline) => {
+    const { closesUnready } = this.#shutdown
+    const signal = joinSignals(closesUnready, call.signal)
+    await untilReady({ ...call, signal }, { clock, log: () => nodeLog.log }, async (deadline) => {
       try {
         await replicatedLog.readPoint('strong', 0, deadline)
       } catch (error) {
         throw asNotReady(error, this.#parts)
       }
       await replicatedLog.readiness.wait(deadline)
+    }).catch((error: unknown) => {
+      throw closesUnready.aborted && error instanceof AbortError ? this.#shutdown.refusal : error
     })
     const deadlineMs =
       call.options.timeoutMs === undefined ? rules.nowMs() + rules.timeoutMs : call.deadlineMs

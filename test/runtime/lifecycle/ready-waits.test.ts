@@ -47,6 +47,20 @@ test('the wait of a node ends with its signal, or when the node closes', async (
   await stopped
 })
 
+test('a node closes at once while the application waits for it', async (t) => {
+  const [n1, n2] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`) as [string, string]
+  const db = await open({
+    node: { id: 'n1' },
+    storage: { dir: await temporary(t) },
+    cluster: { name: 'app', members: { n1, n2 } },
+    log: { level: 'silent' },
+    shutdownMs: 600_000,
+  })
+  const stopped = assert.rejects(db.ready({ timeoutMs: 600_000 }), { code: 'STOPPED' })
+  await db.close()
+  await stopped
+})
+
 test('a shared store waits until its own handle closes', async (t) => {
   const { logger, lines } = waitingLog()
   const [n1, n2] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`) as [string, string]
