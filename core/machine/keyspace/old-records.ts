@@ -18,6 +18,8 @@ export interface Pin {
   /** The set that the pin belongs to. Undefined once the pin has been released or dropped. */
   owner: OldRecords | undefined
   holders: number
+  /** The cluster time of the last entry that began at this revision. Once the store has moved on, that entry moved it. */
+  lastEntryTime: number
   older: Pin | undefined
   newer: Pin | undefined
   readonly records: Map<string, RawRecord>
@@ -44,7 +46,15 @@ export class OldRecords {
       older.holders++
       return older
     }
-    const pin: Pin = { revision, owner: this, holders: 1, older, newer: undefined, records: new Map() }
+    const pin: Pin = {
+      revision,
+      owner: this,
+      holders: 1,
+      lastEntryTime: Infinity,
+      older,
+      newer: undefined,
+      records: new Map(),
+    }
     if (older === undefined) this.#oldest = pin
     else older.newer = pin
     this.newest = pin
@@ -54,6 +64,11 @@ export class OldRecords {
   release(pin: Pin): void {
     pin.holders--
     if (pin.holders === 0) this.#drop(pin)
+  }
+
+  /** Called before each entry of the log is applied, with the store's revision and the entry's cluster time. */
+  noteEntry(revision: number, clusterTime: number): void {
+    if (this.newest?.revision === revision) this.newest.lastEntryTime = clusterTime
   }
 
   /** Whether a pin can see a present record of this revision. */

@@ -20,21 +20,30 @@ import { isRecordDue } from '../due-keys.ts'
 export class NodeSnapshot {
   #pin: Pin | undefined
   #isClosed = false
-  /** The cluster time of the snapshot, which decides whether a key had expired. */
-  clusterTime = 0
+  /** The cluster time of the read that set the snapshot. */
+  #readTime = 0
 
   /** Moves the snapshot to the machine's present state. `limitBytes` bounds the old records of all snapshots. */
   moveTo({ users, revision }: Machine, clusterTime: number, limitBytes: number): void {
     if (this.#isClosed) return
     const previous = this.#pin
     this.#pin = users.oldRecords.pin(revision, limitBytes)
-    this.clusterTime = clusterTime
+    this.#readTime = clusterTime
     previous?.owner?.release(previous)
   }
 
   /** False if the snapshot is gone, because its records were dropped or the machine has been replaced. */
   isHeldIn({ users }: Machine): boolean {
     return this.#pin?.owner === users.oldRecords
+  }
+
+  /**
+   * The cluster time of the snapshot, which decides whether a key had expired. It is no later than the next write, which
+   * may have been in the log already. Otherwise a key that this write renews just in time would seem to have expired.
+   */
+  timeIn({ revision }: Machine): number {
+    const pin = this.#pin!
+    return revision === pin.revision ? this.#readTime : Math.min(this.#readTime, pin.lastEntryTime)
   }
 
   /** The record that a key had at the snapshot. Undefined if the key was absent or due, or if the snapshot is gone. */
@@ -45,7 +54,7 @@ export class NodeSnapshot {
     const slot = find(users, key)
     const isUnchanged = slot >= 0 && revisionAt(users, slot) <= pin.revision
     const rawRecord = isUnchanged ? rawAt(users, slot) : users.oldRecords.find(pin, key)
-    return rawRecord === undefined || isRecordDue(rawRecord, this.clusterTime)
+    return rawRecord === undefined || isRecordDue(rawRecord, this.timeIn(machine))
       ? undefined
       : recordOf(rawRecord)
   }

@@ -2,8 +2,9 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { DISCONNECT } from '../../../engine/calls/internal.ts'
-import type { Concord, Config, Store, Transaction } from '../../../runtime/index.ts'
+import { type Concord, type Config, type Store, type Transaction, open } from '../../../runtime/index.ts'
 import { listening } from '../../support/endpoint.ts'
+import { atEnd, temporary } from '../../support/node.ts'
 import { seededIntegers } from '../../support/seeds.ts'
 import { until } from '../../support/until.ts'
 
@@ -145,4 +146,24 @@ test('two clients that number their runs alike do not share a snapshot, and a cl
   await until('the old values are freed', async () => (await usedBytes(node)) < 300 * KiB)
   ended.resolve()
   await running.catch(() => undefined)
+})
+
+test('a snapshot has a key whose renewal was still on its way to the disk, and lacks one that has expired', async (t) => {
+  const db = await open({ storage: { dir: await temporary(t) }, log: { level: 'silent' }, timeoutMs: 60_000 })
+  atEnd(t, () => db.close())
+  for (const isRenewed of [true, false]) {
+    await db.put('lease', 'held', { ttl: 0.2 })
+    const endMs = performance.now() + 205
+    let renewal: Promise<{ touched: boolean }> | undefined
+    const seen = await db.txn(async (tx) => {
+      renewal = isRenewed ? db.touch('lease', 600) : undefined
+      await new Promise(setImmediate)
+      // Block the process, so that the snapshot begins after the deadline, but before the next write is applied.
+      while (performance.now() < endMs);
+      await tx.get('a')
+      await db.put('a', isRenewed)
+      return tx.get('lease')
+    })
+    assert.equal(seen, (await renewal)?.touched === true ? 'held' : undefined)
+  }
 })
