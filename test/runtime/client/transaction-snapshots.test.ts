@@ -112,6 +112,20 @@ for (const kind of ['the process', 'a client']) {
     assert.deepEqual(await readAcross(db, () => writeBoth('new').then(() => node.status())), ['old'])
   })
 
+  test(`in ${kind}, a function that only reads ends, although it was called beside a write`, async (t) => {
+    const { db, writeBoth } = await start(t)
+    let runs = 0
+    void db.put('unrelated', 1)
+    const [a, b] = await db.txn(async (tx) => {
+      assert.ok(++runs <= 3)
+      const first = await tx.get('a')
+      await db.put('unrelated', 2)
+      await writeBoth(`run ${runs}`)
+      return [first, await tx.get('b')]
+    })
+    assert.equal(a, b)
+  })
+
   test(`in ${kind}, an old value does not hide the write that minRevision asks for`, async (t) => {
     const { db, writeBoth } = await start(t)
     let runs = 0
