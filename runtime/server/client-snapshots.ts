@@ -27,7 +27,8 @@ export class ClientSnapshots {
       this.#open.delete(id)
       snapshot.close()
     }
-    return { snapshot, readsSnapshot: head['readsSnapshot'] === true }
+    const keptTtls = Array.isArray(head['keptTtls']) ? (head['keptTtls'] as number[]) : []
+    return { snapshot, readsSnapshot: head['readsSnapshot'] === true, keptTtls }
   }
 
   closeAll(): void {

@@ -75,6 +75,8 @@ export interface SnapshotUse {
   readonly snapshot: NodeSnapshot
   /** Whether the request reads at the snapshot. Any other read moves the snapshot, if its comparisons hold. */
   readonly readsSnapshot: boolean
+  /** For a commit: see `RunStore.commit`. */
+  readonly keptTtls: readonly number[]
 }
 
 export const snapshotUseIn = (options: object): SnapshotUse | undefined =>

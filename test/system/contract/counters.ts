@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { rejection } from '../../support/outcome.ts'
+import { until } from '../../support/until.ts'
 import type { Subject } from './surfaces.ts'
 
 export function counterTests(subject: Subject): void {
@@ -90,6 +91,25 @@ export function counterTests(subject: Subject): void {
     })
     const { value, ttl } = (await db.getEntry('entry/cart'))!
     assert.ok(value === 3 && ttl !== null && ttl <= 600)
+  })
+
+  test('a put with the ttl of tx.getEntry does not add the duration of the function to the lifetime', async () => {
+    const { db } = subject
+    await db.putMany(['entry/kept', 'entry/renewed'].map((key) => ({ key, value: 1, ttl: 600 })))
+    const ttlOf = async (key: string): Promise<number> => (await db.getEntry(key))!.ttl!
+    let ttlAtRead = 0
+    await db.txn(async (tx) => {
+      ttlAtRead = (await tx.getEntry('entry/kept'))!.ttl!
+      await tx.getEntry('entry/renewed')
+      await until('time has passed', async () => (await ttlOf('entry/kept')) < ttlAtRead - 0.3)
+      tx.put('entry/renewed', 2, { ttl: 600.5 })
+      tx.put('entry/kept', 2, { ttl: ttlAtRead })
+    })
+    const [renewed, kept] = await db.txn((tx) =>
+      Promise.all([tx.getEntry('entry/renewed'), tx.getEntry('entry/kept')]),
+    )
+    // Both TTLs count from the same commit, so their difference shows what the put has asked for.
+    assert.ok(renewed!.ttl! - kept!.ttl! > 600.5 - ttlAtRead + 0.25)
   })
 
   test('CONFLICT names the key that changes, and suggests tx.add only for a counter', async () => {
