@@ -166,8 +166,8 @@ test('a snapshot has a key whose renewal was still on its way to the disk, and l
   const db = await open({ storage: { dir: await temporary(t) }, log: { level: 'silent' }, timeoutMs: 60_000 })
   atEnd(t, () => db.close())
   for (const isRenewed of [true, false]) {
-    await db.put('lease', 'held', { ttl: 0.2 })
-    const endMs = performance.now() + 205
+    await db.put('lease', 'held', { ttl: 0.1 })
+    const endMs = performance.now() + 105
     let renewal: Promise<{ touched: boolean }> | undefined
     const seen = await db.txn(async (tx) => {
       renewal = isRenewed ? db.touch('lease', 600) : undefined
