@@ -1,7 +1,7 @@
 /**
  * Joins the `signal` of a call with the signal that `db.with` has given to its store, so that either ends the call.
  *
- * `AbortSignal.any` is not used. It registers each new signal with its sources until the next garbage collection, which
+ * `AbortSignal.any` is avoided. It registers each new signal with its sources until the next garbage collection, which
  * is costly for a signal that lives as long as the application, and it follows only signals of Node.js itself.
  */
 import { OVERRIDES, addAbortListener, removeAbortListener } from './abort-listeners.ts'
@@ -22,20 +22,31 @@ export function joinSignals(
   return new JoinedSignal([ofCall, ofStore]) as unknown as AbortSignal
 }
 
+/**
+ * Returns the signal to show to a third party's code. `AbortSignal.any` would silently not follow a `JoinedSignal`, so
+ * one that joins real signals is replaced by a real signal.
+ */
+export function realSignal(signal: AbortSignal | undefined): AbortSignal | undefined {
+  if (!(signal instanceof JoinedSignal)) return signal
+  const sources = signal.sources.map((source) => realSignal(source)!)
+  const isReal = (source: AbortSignal): boolean => Object.getPrototypeOf(source) === AbortSignal.prototype
+  return sources.every(isReal) ? AbortSignal.any(sources) : signal
+}
+
 type Listener = (this: unknown, event: Event) => void
 
 /** Listens to its sources only while it has listeners itself. So it needs no cleanup, and the sources do not keep it. */
 class JoinedSignal {
-  readonly #sources: readonly AbortSignal[]
+  readonly sources: readonly AbortSignal[]
   readonly #listeners = new Set<Listener>()
   #abortedSource: AbortSignal | undefined
 
   constructor(sources: readonly AbortSignal[]) {
-    this.#sources = sources
+    this.sources = sources
   }
 
   get aborted(): boolean {
-    this.#abortedSource ??= this.#sources.find(({ aborted }) => aborted)
+    this.#abortedSource ??= this.sources.find(({ aborted }) => aborted)
     return this.#abortedSource !== undefined
   }
 
@@ -49,13 +60,13 @@ class JoinedSignal {
 
   addEventListener(_: 'abort', listener: Listener): void {
     if (this.aborted) return
-    if (this.#listeners.size === 0) for (const source of this.#sources) addAbortListener(source, this.#notify)
+    if (this.#listeners.size === 0) for (const source of this.sources) addAbortListener(source, this.#notify)
     this.#listeners.add(listener)
   }
 
   removeEventListener(_: 'abort', listener: Listener): void {
     if (!this.#listeners.delete(listener) || this.#listeners.size > 0) return
-    for (const source of this.#sources) removeAbortListener(source, this.#notify)
+    for (const source of this.sources) removeAbortListener(source, this.#notify)
   }
 
   readonly #notify = (): void => {
