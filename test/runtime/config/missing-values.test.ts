@@ -226,7 +226,9 @@ test('no kind of node starts with a missing secret, but a client still finds its
   t.after(() => node.close())
   await node.put('k', 1)
   const client = await connect(app)
-  assert.equal(await client.get('k').finally(() => client.close()), 1)
+  const value = await client.get('k')
+  await client.close()
+  assert.equal(value, 1)
   await assert.rejects(connect(app, { ca: undefined as never }), {
     code: 'INVALID_OPTION',
     message: /^ca: found undefined/,
