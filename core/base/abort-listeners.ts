@@ -45,22 +45,6 @@ class SharedListener {
   }
 }
 
-/** Marks a signal that applies in place of a store's signal (joined-signal.ts). Shared by all copies of this package. */
-export const OVERRIDES = Symbol.for('concord.overridesSignal')
-
-/**
- * A signal that never aborts. `db.with` can set a signal for all calls. But some calls, such as the release of a lock,
- * must go ahead even after that signal has aborted. They override it with `NEVER_ABORTS`.
- *
- * This signal discards the listeners that are added to it. It lives as long as the process, so a listener that it kept
- * would prevent the garbage collection of the store that the listener refers to.
- */
-export const NEVER_ABORTS: AbortSignal = Object.assign(new AbortController().signal, {
-  [OVERRIDES]: true,
-  addEventListener: () => {},
-  removeEventListener: () => {},
-})
-
 const bySignal = new WeakMap<AbortSignal, SharedListener>()
 
 /**
@@ -71,7 +55,7 @@ const bySignal = new WeakMap<AbortSignal, SharedListener>()
  * @param signal if undefined, nothing happens.
  */
 export function addAbortListener(signal: AbortSignal | undefined, listener: Listener): void {
-  if (signal == null || signal === NEVER_ABORTS) return
+  if (signal == null) return
   let shared = bySignal.get(signal)
   if (shared === undefined) {
     // A signal without `dispatchEvent` is not a real `AbortSignal`, but the cheap imitation that plugins' operations

@@ -29,7 +29,7 @@ import type { Telemetry } from '../../core/telemetry.ts'
 import type { CallOptions } from '../../core/api/types.ts'
 import type { Closed } from '../../core/api/status.ts'
 import { CONTROL } from '../../engine/calls/internal.ts'
-import { joinSignals } from '../../core/base/joined-signal.ts'
+import { joinSignals } from '../../engine/helpers/joined-signal.ts'
 import { untilReady } from '../waiting-calls/until-ready.ts'
 
 /** The events of `db.on`. */

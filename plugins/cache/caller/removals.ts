@@ -15,8 +15,7 @@
  * The answer to a read has a "ticket", a string that is empty or has the form `EPOCH.REVISION`. The epoch is a number
  * that normally differs between stores, so this file uses it to tell whether two clients talk to the same store.
  */
-import { overriding } from '../../../core/base/joined-signal.ts'
-import { limitsOf } from '../../../engine/private-interfaces/call-limits.ts'
+import { limitsOf, overriding } from '../../../engine/private-interfaces/call-limits.ts'
 import { BACKLOG, type Removal, RemovalBacklog } from '../../../engine/helpers/removal-backlog.ts'
 import {
   type CallOptions,

@@ -11,7 +11,7 @@
  * counts the call and `extra` further units in the store. So `take(0)` is the plain call.
  */
 import { isOptionsObject } from '../../../core/base/guards.ts'
-import { joinSignals } from '../../../core/base/joined-signal.ts'
+import { joinSignals } from '../../../engine/helpers/joined-signal.ts'
 import { limitsOf } from '../../../engine/private-interfaces/call-limits.ts'
 import {
   type CallOptions,

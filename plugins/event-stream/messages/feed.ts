@@ -19,7 +19,7 @@
  * A client resumes a stream by itself after a lost connection. The feed's loop is for the errors that end a stream,
  * which also happen with a node in this process.
  */
-import { overriding } from '../../../core/base/joined-signal.ts'
+import { overriding } from '../../../engine/private-interfaces/call-limits.ts'
 import { decodedBytes } from '../../../engine/helpers/to-array.ts'
 import { type Reaction, StreamLoop } from '../../../engine/helpers/stream-loop.ts'
 import {
