@@ -11,13 +11,13 @@
 
 /** How much longer a command may take because others are in flight before it. */
 const DELAY_MS = 750
-/** That delay is not granted beyond this time, which leaves a margin for a lock with the default TTL of 10 s. */
-const MAX_AIM_MS = 2000
 /**
- * A slow disk or a busy event loop works in rounds. A command that has just missed them takes up to this many times as
- * long as a small write, however little is in flight. So that time is always granted.
+ * A slow disk or a busy event loop works in rounds, and a command may just miss a round at each member that it passes.
+ * It then takes up to this many times the latency, however little is in flight. So that time is always granted.
  */
-const SMALL_WRITES = 3
+const LATENCIES = 3
+/** A write that makes the log grow needs up to this many times the disk operations of a small one. */
+const LARGE_WRITE_COST = 3
 const SMALL_BYTES = 16 * 1024
 /** The window is at most this many times the amount that was measured last. */
 const GROWTH = 8
@@ -40,10 +40,10 @@ export interface Flight {
 export class LogWindow {
   readonly nowMs: () => number
   #measuredBytes = 0
-  /** How long the last flight with `isLeast` has taken, or a later flight if that was quicker. */
-  #leastMs = 0
-  /** How long the last flight of at most `SMALL_BYTES` has taken, or a later flight if that was quicker. */
-  #smallMs = 0
+  /** The last flight with `isLeast`, or a later flight if that was quicker. */
+  #least = { bytes: 0, tookMs: 0 }
+  /** The part of a flight's time that does not depend on its size. */
+  #latencyMs = 0
 
   constructor(nowMs: () => number) {
     this.nowMs = nowMs
@@ -57,12 +57,22 @@ export class LogWindow {
   /** Called when the last command of a flight has been applied. */
   ended({ startedMs, bytes, isLeast, isAlone }: Flight): void {
     const tookMs = this.nowMs() - startedMs
-    if (isLeast || tookMs < this.#leastMs) this.#leastMs = tookMs
-    if (bytes <= SMALL_BYTES || tookMs < this.#smallMs) this.#smallMs = tookMs
-    const unavoidableMs = SMALL_WRITES * this.#smallMs
-    const aimMs = Math.max(unavoidableMs + DELAY_MS, Math.min(this.#leastMs + DELAY_MS, MAX_AIM_MS))
+    const isLatencyBound = isAlone && !isLeast && this.#tookHardlyLonger(bytes, tookMs)
+    if (isLeast || tookMs < this.#least.tookMs) this.#least = { bytes, tookMs }
+    if (bytes <= SMALL_BYTES) this.#latencyMs = LARGE_WRITE_COST * tookMs
+    else if (isLatencyBound) this.#latencyMs = this.#least.tookMs
+    // A small write may have been slow by chance.
+    const latencyMs = Math.min(this.#latencyMs, this.#least.tookMs)
+    const aimMs = Math.max(LATENCIES * latencyMs, this.#least.tookMs) + DELAY_MS
     const estimatedBytes = bytes * Math.min(GROWTH, aimMs / tookMs)
     // An estimate is too high if the commands before the flight had nearly arrived, so it counts only half.
     this.#measuredBytes = isAlone ? estimatedBytes : (estimatedBytes + this.#measuredBytes) / 2
+  }
+
+  /** Whether a flight was larger than the least one, and took hardly longer. That reveals the latency during a burst. */
+  #tookHardlyLonger(bytes: number, tookMs: number): boolean {
+    const addedBytesShare = bytes / this.#least.bytes - 1
+    const addedTimeShare = tookMs / this.#least.tookMs - 1
+    return addedBytesShare > 0.1 && addedTimeShare < addedBytesShare / 4
   }
 }
