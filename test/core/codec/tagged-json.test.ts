@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { fromJson, parseJson, toJson } from '../../../core/codec/tagged-json.ts'
 import { inCell, readable, table } from '../../../runtime/cli/text.ts'
 import { deepEqualValues } from '../../../core/codec/index.ts'

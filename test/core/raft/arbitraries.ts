@@ -1,5 +1,5 @@
 /** Arbitrary memberships and their parts, for tests of codecs. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Membership } from '../../../core/raft/types.ts'
 
 export const text = fc.string({ unit: 'grapheme' })

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { ConcordError } from '../../../core/errors.ts'
 import { sortPlugins } from '../../../engine/plugin-host/order.ts'
 import { plugin } from './host-fixture.ts'

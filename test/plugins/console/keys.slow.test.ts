@@ -1,7 +1,7 @@
 /** The node's half of the Keys view: folders, the search, the caller's rights, and the save of an edit. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { definePlugin, toJson, type Value } from '../../../engine/plugin.ts'
 import type { Grant } from '../../../plugins/auth/policy.ts'
 import type { NameList } from '../../../plugins/console/keys-api.ts'

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { type TestContext, describe, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { KIND, type Message, PROTOCOL } from '../../../runtime/protocol/frames.ts'
 import { definePlugin } from '../../../engine/plugin.ts'
 import { type Config, ConcordError, connect } from '../../../runtime/index.ts'

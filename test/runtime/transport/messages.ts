@@ -1,6 +1,6 @@
 // Arbitrary messages of every type, for tests of their transport.
 
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 import type { Message } from '../../../core/raft/message.ts'
 import type { Entry, SnapshotMeta } from '../../../core/raft/types.ts'

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { inspect, isDeepStrictEqual } from 'node:util'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { unicodeText } from '../../support/unicode.ts'
 import { readsOn, write } from './reads.ts'
 import type { Subject, Surface } from './surfaces.ts'
