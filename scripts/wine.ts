@@ -2,19 +2,11 @@
 
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import {
-  closeSync,
-  existsSync,
-  mkdirSync,
-  openSync,
-  readFileSync,
-  readSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs'
+import { closeSync, existsSync, mkdirSync, openSync, readFileSync, readSync, rmSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
-import { forwardingDll } from './forwarding-dll.ts'
 
+/** Node.js needs placeholders of `VirtualAlloc2`, which Wine 8 lacks. */
+const OLDEST_WINE = 10
 const POLL_MS = 100
 
 export interface RunOptions {
@@ -31,23 +23,36 @@ export interface Ran {
   readonly output: string
 }
 
+/** The major version of Wine, or 0 if its program `loader` does not run. */
+export function versionOf(loader: string): number {
+  const { status, stdout } = spawnSync(loader, ['--version'], { encoding: 'utf8' })
+  return status === 0 ? Number(/^wine-(\d+)/.exec(stdout)?.[1] ?? 0) : 0
+}
+
+/** The program that WINE names, or else `wine` on the PATH. Returns nothing if both are missing or too old. */
+export function installedWine(): string | undefined {
+  return [process.env['WINE'], 'wine'].find((loader) => loader && versionOf(loader) >= OLDEST_WINE)
+}
+
 export class Wine {
   /** The folder that Windows programs see as C:\. */
   readonly drive: string
   readonly #folder: string
-  readonly #loader: string = process.env['WINE'] ?? 'wine'
-  readonly #server: string
+  readonly #loader: string
   readonly #env: NodeJS.ProcessEnv
   #runs = 0
 
-  /** @param folder gets all files of Wine. The caller removes it after `stop()`. */
-  constructor(folder: string) {
+  /**
+   * @param folder gets all files of Wine. The caller removes it after `stop()`.
+   * @param loader the program `wine`. It need not exist before `start()`.
+   */
+  constructor(folder: string, loader: string) {
     this.#folder = folder
+    this.#loader = loader
     this.drive = join(folder, 'prefix/drive_c')
-    const beside = join(dirname(this.#loader), 'wineserver')
-    this.#server = process.env['WINESERVER'] ?? (existsSync(beside) ? beside : 'wineserver')
     // Windows programs would take these for their own, and they name files of Linux or describe its npm.
-    const foreign = /^(?:NODE(?:_|$)|npm_|GATE_TIMES_FILE$|(?:WAYLAND_)?DISPLAY$|WINEARCH$|XDG_RUNTIME_DIR$)/
+    const foreign =
+      /^(?:NODE(?:_|$)|npm_|GATE_TIMES_FILE$|(?:WAYLAND_)?DISPLAY$|WINE(?:ARCH|LOADER|SERVER)$|XDG_RUNTIME_DIR$)/
     this.#env = {
       ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !foreign.test(name))),
       WINEPREFIX: join(folder, 'prefix'),
@@ -61,15 +66,11 @@ export class Wine {
     }
   }
 
-  /** Such as `wine-8.0`. Throws, and says what to install, if Wine does not run. */
-  version(): string {
-    const { status, stdout } = spawnSync(this.#loader, ['--version'], { env: this.#env, encoding: 'utf8' })
-    if (status === 0) return stdout.trim().split(' ')[0]!
-    throw new Error(
-      `cannot run "${this.#loader} --version". Install Wine for 64-bit programs, on Debian with\n` +
-        '  sudo apt-get install --no-install-recommends wine wine64\n' +
-        'or set WINE to the path of its program "wine".',
-    )
+  get #server(): string {
+    const { WINE: namedLoader, WINESERVER: namedServer } = process.env
+    if (namedServer !== undefined && namedLoader === this.#loader) return namedServer
+    const beside = join(dirname(this.#loader), 'wineserver')
+    return existsSync(beside) ? beside : 'wineserver'
   }
 
   /** Creates the prefix, and starts Wine's server and services. They run until `stop()`. */
@@ -77,21 +78,8 @@ export class Wine {
     mkdirSync(this.drive, { recursive: true })
     const server = spawn(this.#server, ['--persistent'], { env: this.#env, stdio: 'ignore' })
     await once(server, 'exit')
-    // A new prefix of Wine 8 reports Windows 7, on which Node.js refuses to start.
-    const { code, output } = await this.run('winecfg', ['-v', 'win10'], { cwd: this.drive })
+    const { code, output } = await this.run('wineboot', [], { cwd: this.drive })
     if (code !== 0) throw new Error(`Wine could not create its prefix:\n${output}`)
-    this.#addRandomBytes()
-  }
-
-  /**
-   * Programs in Go and Rust, such as tsc and esbuild, get random bytes from `ProcessPrng`. Wine 8.0 lacks it, but has an
-   * older function with the same parameters.
-   */
-  #addRandomBytes(): void {
-    const library = 'bcryptprimitives.dll'
-    const file = join(this.drive, 'windows/system32', library)
-    if (!existsSync(file))
-      writeFileSync(file, forwardingDll(library, 'ProcessPrng', 'advapi32.SystemFunction036'))
   }
 
   /** Ends all processes of this prefix, and no others. */

@@ -36,7 +36,7 @@ jobs:
       FORM: ${{ (inputs.release || github.event_name == 'schedule') && '--release' || '' }}
     container:
       # .ci/run installs Debian's packages. Ubuntu has chromium only as a snap.
-      image: node:24-bookworm
+      image: node:26-bookworm
       # Tests wait for orphaned processes to end, which needs an init. They also mount small volumes and create
       # network namespaces.
       options: >-

@@ -9,7 +9,6 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { until } from '../../support/until.ts'
-import { needs } from '../../support/features.ts'
 
 const concord = fileURLToPath(new URL('../../../dist/runtime/cli/concord.js', import.meta.url))
 const cwd = mkdtempSync(join(tmpdir(), 'concord-windows-'))
@@ -85,15 +84,11 @@ test('a batch file on the path gets its arguments as they are, and gives its exi
   assert.equal(output().trim(), JSON.stringify(WORDS))
 })
 
-test(
-  'a batch file gets percent signs as they are',
-  needs('percent signs in the arguments of batch files'),
-  async () => {
-    const { ended, output } = lock('percent', 'show', ...WORDS, ...WITH_PERCENT)
-    assert.equal(await ended, 7, output())
-    assert.equal(output().trim(), JSON.stringify([...WORDS, ...WITH_PERCENT]))
-  },
-)
+test('a batch file gets percent signs as they are', async () => {
+  const { ended, output } = lock('percent', 'show', ...WORDS, ...WITH_PERCENT)
+  assert.equal(await ended, 7, output())
+  assert.equal(output().trim(), JSON.stringify([...WORDS, ...WITH_PERCENT]))
+})
 
 test('a program gets a line break, which is refused for a batch file', async () => {
   const words = [...WORDS, ...WITH_PERCENT, 'a\nb']
@@ -119,7 +114,7 @@ function isRunning(pid: number): boolean {
   }
 }
 
-test('a job and its child end when concord is killed', needs('taskkill /t'), async () => {
+test('a job and its child end when concord is killed', async () => {
   const { child, ended } = lock('killed', 'job', 'pids')
   const file = join(cwd, 'pids')
   const text = await until(
