@@ -35,7 +35,6 @@ export default {
     'gcc',
     'ip',
     'knip',
-    'mkfifo',
     'mount',
     'nginx',
     'oxfmt',

@@ -5,4 +5,4 @@ import type { Settings } from './suite.ts'
 const [name = '', settings = ''] = process.argv.slice(2)
 const suite = await SUITES[name]!.load()
 const result = await suite(JSON.parse(settings) as Settings, (line) => console.error(`  ${name}: ${line}`))
-process.send?.(result, () => process.disconnect())
+process.send?.(result, () => process.disconnect?.())

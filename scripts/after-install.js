@@ -5,24 +5,16 @@
 // JavaScript, because it runs on the machine's own Node.js.
 
 import { spawnSync } from 'node:child_process'
-import { existsSync, linkSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, linkSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
+const OLDEST_MAJOR = 26
 /** The registry does not have every version for every machine, so another of the same major is the second choice. */
-const VERSIONS = ['24.21.0', '24']
+const VERSIONS = ['26.15.1', '26']
 
 const root = fileURLToPath(new URL('..', import.meta.url))
 const modules = join(root, 'node_modules')
-const { engines } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
-
-/** `engines.node` has ranges of the forms `^22.18` and `>=24`. */
-function isSupported(version) {
-  const [major, minor] = version.split('.').map(Number)
-  return [...engines.node.matchAll(/(\^|>=)(\d+)(?:\.(\d+))?/g)].some(([, kind, first, least = 0]) =>
-    major === Number(first) ? minor >= Number(least) : kind === '>=' && major > Number(first),
-  )
-}
 
 /** Puts Node.js into node_modules/.bin/, where npm's scripts find it first, and returns its path. */
 function installNode() {
@@ -48,7 +40,7 @@ function installNode() {
     return path
   }
   console.error(
-    `${failure}Concord needs Node.js ${engines.node}. This is ${process.versions.node}, and npm could not install ` +
+    `${failure}Concord needs Node.js ${OLDEST_MAJOR} or later. This is ${process.versions.node}, and npm could not install ` +
       `${name}. Install a newer Node.js, and run the command again.`,
   )
   process.exit(1)
@@ -56,7 +48,8 @@ function installNode() {
 
 // Without the development dependencies there is nothing to run.
 if (existsSync(join(modules, 'typescript'))) {
-  const node = isSupported(process.versions.node) ? process.execPath : installNode()
+  const isSupported = Number.parseInt(process.versions.node, 10) >= OLDEST_MAJOR
+  const node = isSupported ? process.execPath : installNode()
   // `npm ci` is for work on the repository, where every command that needs dist/ builds it.
   if (process.env.npm_command !== 'ci' && !existsSync(join(root, 'dist'))) {
     const { status, error } = spawnSync(node, [join(root, 'scripts/build.ts')], { stdio: 'inherit' })

@@ -87,7 +87,7 @@ async function types(): Promise<string> {
 const STRICT = 'not undefined or empty'
 
 async function interfaces(schema: Schema, rename: (title: string) => string): Promise<string> {
-  const text = await compile(retitled(schema, rename) as object, rename(schema.title!), {
+  const text = await compile(retitled(schema, rename), rename(schema.title!), {
     ignoreMinAndMaxItems: true,
     bannerComment: '',
     style: { semi: false, singleQuote: true, printWidth: 1000 },
@@ -116,6 +116,8 @@ async function interfaces(schema: Schema, rename: (title: string) => string): Pr
 function retitled(schema: Schema, rename: (title: string) => string): Schema {
   return mapSchemas(schema, (one) => ({
     ...one,
+    // The description names the default, so it needs no tag `@default`.
+    default: undefined,
     ...(one.title !== undefined && { title: rename(one.title) }),
     ...(one.description !== undefined && { description: [one.description, facts(one)].join(' ').trim() }),
   }))

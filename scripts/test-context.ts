@@ -1,8 +1,8 @@
 // Loaded before each test file: saves a sixth of the CPU time of a test that makes many calls.
 //
 // node:test finds the test to which a `test`, a hook or an uncaught error belongs by following every promise with async
-// hooks, up to its garbage collection. Here it gets the same answer from an AsyncLocalStorage, which costs next to nothing
-// in Node.js 24. That relies on how node:test uses `createHook` and `executionAsyncId`, so other versions are left alone.
+// hooks, up to its garbage collection. Here it gets the same answer from an AsyncLocalStorage, which costs next to nothing.
+// That relies on how node:test uses `createHook` and `executionAsyncId` in Node.js 26, so other versions are left alone.
 
 import asyncHooks, { AsyncLocalStorage, type AsyncResource, type HookCallbacks } from 'node:async_hooks'
 
@@ -10,7 +10,7 @@ import asyncHooks, { AsyncLocalStorage, type AsyncResource, type HookCallbacks }
 const isTestFile =
   process.env['NODE_TEST_CONTEXT'] !== undefined && process.env['CPU_TIMES_FILE'] !== undefined
 
-if (isTestFile && process.versions.node.startsWith('24.')) {
+if (isTestFile && process.versions.node.startsWith('26.')) {
   const { createHook, executionAsyncId } = asyncHooks
   const currentTest = new AsyncLocalStorage<number>()
 

@@ -1,5 +1,5 @@
 // Runs the suite of `npm test` on another version of Node.js, by default the oldest supported one:
-//   npm run test:node            npm run test:node -- 26
+//   npm run test:node            npm run test:node -- 26.10
 //   npm run test:node -- --platform      the tests, slow or not, that may differ there
 //   npm run test:node -- test/system/contract/contract.test.ts      the named files
 // Installs that version in a temporary directory, with npm's package `node`. dist/ must be built.
@@ -12,10 +12,10 @@ import { fileURLToPath } from 'node:url'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
 const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
-const [, major, minor] = /\^(\d+)\.(\d+)/.exec(manifest.engines.node)!
+const [, major] = />=(\d+)/.exec(manifest.engines.node)!
 const given = process.argv.slice(2)
 const isVersion = (one: string): boolean => !one.startsWith('-') && !one.includes('/')
-const version = given.find(isVersion) ?? `${major}.${minor}.0`
+const version = given.find(isVersion) ?? `${major}.0.0`
 const options = given.filter((one) => !isVersion(one)).join(' ')
 const folder = mkdtempSync(join(tmpdir(), 'concord-node-'))
 

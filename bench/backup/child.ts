@@ -67,4 +67,4 @@ for (let i = 0; i < keys; i += Math.max(1, Math.floor(keys / SAMPLES)))
   assert.equal(await db.get(keyOf(i)), valueOf(i))
 await db.close()
 const report: BackupReport = { keptBytes, fileBytes, backup, verify, restore }
-process.send?.(report, () => process.disconnect())
+process.send?.(report, () => process.disconnect?.())

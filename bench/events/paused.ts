@@ -69,4 +69,4 @@ async function measure(): Promise<PausedReport> {
   return { events, writtenMs, heldBytes: after - before, caughtUpMs: performance.now() - from }
 }
 
-process.send?.(await measure(), () => process.disconnect())
+process.send?.(await measure(), () => process.disconnect?.())

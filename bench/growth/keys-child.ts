@@ -65,4 +65,4 @@ const report: KeysReport = { measured: await interleave([put, get], plan), loade
 const stored = (await db.status()).keys
 expect(stored === keys, 'the number of keys', stored)
 await store[Symbol.asyncDispose]()
-process.send?.(report, () => process.disconnect())
+process.send?.(report, () => process.disconnect?.())

@@ -45,4 +45,4 @@ expect(lastValue === lastItem.value, 'the last value', lastValue)
 const storedKeys = (await db.status()).keys
 expect(storedKeys === keys, 'the number of keys', storedKeys)
 await store[Symbol.asyncDispose]()
-process.send?.(figures, () => process.disconnect())
+process.send?.(figures, () => process.disconnect?.())

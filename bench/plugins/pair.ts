@@ -22,7 +22,7 @@ const plan = JSON.parse(given) as Plan
 const records = strings(100)
 
 const result = await measure()
-process.send?.(result, () => process.disconnect())
+process.send?.(result, () => process.disconnect?.())
 
 async function measure(): Promise<SuiteResult> {
   await using stack = new AsyncDisposableStack()

@@ -170,4 +170,4 @@ function mapFromBytes(): number {
 
 const tasks = { load, fill, restart }
 const report = await tasks[task as keyof typeof tasks]()
-process.send?.(report, () => process.disconnect())
+process.send?.(report, () => process.disconnect?.())

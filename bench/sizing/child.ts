@@ -129,4 +129,4 @@ async function talk(): Promise<object> {
 
 const tasks = { load, restart, write, talk }
 const report = await tasks[task as keyof typeof tasks]()
-process.send?.(report, () => process.disconnect())
+process.send?.(report, () => process.disconnect?.())

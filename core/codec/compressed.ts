@@ -103,12 +103,6 @@ interface Inflated {
 }
 
 function inflate(form: number, data: Uint8Array, rawBytes: number): Inflated {
-  if (form === ZSTD && typeof zlib.zstdDecompressSync !== 'function') {
-    throw new MalformedError(
-      `compressed with zstd, which needs Node.js 22.15 or later: ${process.version}`,
-      0,
-    )
-  }
   const options = {
     info: true,
     maxOutputLength: rawBytes,

@@ -1,6 +1,6 @@
 # docker build -t concord docs/deploy
 # Debian, not Alpine: there, names with search domains, as Kubernetes has them, do not always resolve.
-FROM node:24-bookworm-slim AS packages
+FROM node:26-bookworm-slim AS packages
 WORKDIR /opt/concord
 # For backups in S3, add @aws-sdk/client-s3 and @aws-sdk/lib-storage to the packages. A node names all that it lacks.
 # Concord is not released on npm: copy a tarball of `npm pack` beside this file. Of several, the highest version is installed.
@@ -8,7 +8,7 @@ COPY concord.config.yaml concord-kv-*.tgz /tmp/
 RUN tarball=$(ls /tmp/concord-kv-*.tgz | sort -V | tail -n 1) && npm install --ignore-scripts --no-audit --no-fund --omit=dev \
     "${tarball:?copy the tarball of Concord beside the Dockerfile}" fastify@5 swagger-ui-dist@5 re2js@2
 
-FROM node:24-bookworm-slim
+FROM node:26-bookworm-slim
 ENV NODE_ENV=production \
     CONCORD_CONFIG=/etc/concord/concord.config.yaml \
     NPM_CONFIG_UPDATE_NOTIFIER=false \

@@ -4,8 +4,7 @@
  *
  *     await capture(db, new DatabaseSync('users.db'), 'users/', signal)
  *
- * Requires `plugins: { 'event-stream': true }`, and follow.ts in the same folder. Node.js 22 prints a warning that
- * node:sqlite is experimental.
+ * Requires `plugins: { 'event-stream': true }`, and follow.ts in the same folder.
  */
 import type { DatabaseSync } from 'node:sqlite'
 import type { Store } from 'concord-kv'

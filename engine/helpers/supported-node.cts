@@ -4,10 +4,6 @@
 // CommonJS, because require() on Node.js 18 can load nothing else. It has to parse there, and everything that an
 // entry point imports has to link there: exports of builtins that such a Node.js lacks are read from the namespace,
 // not imported by name.
-{
-  const parts = process.versions.node.split('.').map(Number) as [number, number]
-  const isSupported = parts[0] >= 24 || (parts[0] === 22 && parts[1] >= 18)
-  if (!isSupported) {
-    throw new Error(`Concord needs Node.js ^22.18 || >=24, and this is ${process.versions.node}.`)
-  }
+if (Number.parseInt(process.versions.node, 10) < 26) {
+  throw new Error(`Concord needs Node.js 26 or later, and this is ${process.versions.node}.`)
 }

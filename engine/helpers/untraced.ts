@@ -29,8 +29,7 @@ export const SPAN = Symbol.for('OpenTelemetry Context Key SPAN')
 
 /**
  * Stands in for `SUPPRESSED` in a process without OpenTelemetry, which may still be the client of a node that traces.
- * It lasts only until the first `await` of the work, because an `AsyncLocalStorage` would slow down every promise of
- * the application on Node.js 22.
+ * It lasts only until the first `await` of the work.
  */
 let isSuppressed = false
 

@@ -8,7 +8,7 @@ const VIRTIOFS_FRSIZE = 4096
 interface VolumeCounts {
   readonly type: number
   readonly bsize: number
-  /** The unit of the counts. Node.js 22 does not report it. */
+  /** The unit of the counts. Node.js 26.0 does not report it. */
   readonly frsize?: number | undefined
   readonly blocks: number
   readonly bavail: number

@@ -66,9 +66,6 @@ export const ALGORITHMS: Readonly<Record<Compression, Algorithm>> = {
   },
 }
 
-/** Some other runtimes, and Node.js before 22.15, do not support zstd. */
-export const hasZstd = (): boolean => typeof zlib.zstdCompress === 'function'
-
 /** A compression algorithm, and the level at which it is used. */
 export interface Method {
   readonly algorithm: Compression

@@ -1,11 +1,10 @@
 /** Options in the config under `plugins.compression`. */
-import { ConcordError, invalidArgument, optionsSchema, type Compression } from '../../engine/plugin.ts'
-import { ALGORITHMS, hasZstd, type Method } from './algorithms.ts'
+import { invalidArgument, optionsSchema, type Compression } from '../../engine/plugin.ts'
+import { ALGORITHMS, type Method } from './algorithms.ts'
 
 export interface CompressionOptions {
   /**
-   * The algorithm with which values are compressed. The default is `zstd`, or `gzip` if the runtime does not support
-   * zstd.
+   * The algorithm with which values are compressed. The default is `zstd`.
    */
   readonly algorithm?: Compression | undefined
   /**
@@ -55,8 +54,7 @@ export const options = optionsSchema<CompressionOptions, GivenOptions>({
     algorithm: {
       type: 'string',
       enum: ['zstd', 'gzip', 'zlib', 'brotli'],
-      description:
-        'The algorithm with which values are compressed. The default is `zstd`, or `gzip` if the runtime does not support zstd.',
+      description: 'The algorithm with which values are compressed. The default is `zstd`.',
       'x-env': 'CONCORD_COMPRESSION_ALGORITHM',
     },
     level: {
@@ -95,14 +93,10 @@ export function methodOf(
   at: string,
   settings: { readonly algorithm?: Compression | undefined; readonly level?: number | undefined },
 ): Method {
-  const algorithm = settings.algorithm ?? (hasZstd() ? 'zstd' : 'gzip')
+  const algorithm = settings.algorithm ?? 'zstd'
   if (!Object.hasOwn(ALGORITHMS, algorithm)) {
     const all = Object.keys(ALGORITHMS).join(', ')
     throw invalidArgument(`${at}algorithm`, algorithm, `one of ${all}`, { code, details: null })
-  }
-  if (algorithm === 'zstd' && !hasZstd()) {
-    const message = `${at}algorithm: zstd needs Node.js 22.15 or later, found ${process.version}; choose gzip`
-    throw new ConcordError(code, message)
   }
   const [min, max, defaultLevel] = ALGORITHMS[algorithm].levels
   const { level = defaultLevel } = settings

@@ -16,22 +16,16 @@ export interface CoreOptions {
   readonly storage?: 'memory' | StorageOptions
   /**
    * Lets several processes on one machine open the same data directory. One process runs the node, and the others connect to it as clients. When the process with the node ends, one of the others takes over. (default false)
-   *
-   * @default false
    */
   readonly shared?: boolean | undefined
   /**
    * Makes `open()` run the node on a worker thread, so that a busy event loop in your application does not delay the node. `concord start` ignores this option. (default false)
-   *
-   * @default false
    */
   readonly thread?: boolean | undefined
   readonly cluster?: ClusterOptions
   readonly reads?: ReadsOptions | undefined
   /**
    * How long a call may take if it does not pass its own `timeoutMs`. After this time the call rejects, so it never hangs. (default 5000; 1 to 2 147 483 647; milliseconds)
-   *
-   * @default 5000
    */
   readonly timeoutMs?: number | undefined
   readonly limits?: LimitsOptions | undefined
@@ -41,14 +35,10 @@ export interface CoreOptions {
   readonly log?: LogOptions | undefined
   /**
    * How long `close()` waits for unfinished work in total. It first waits for your callbacks that are running under a lock, and then for the store calls that are still in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
-   *
-   * @default 10000
    */
   readonly shutdownMs?: number | undefined
   /**
    * How long a plugin may take for one step of starting or stopping. The limit applies separately to each plugin, and to each of the steps `setup`, `ready`, `drain` and `close`. (default 10000; 1 to 2 147 483 647; milliseconds)
-   *
-   * @default 10000
    */
   readonly pluginTimeoutMs?: number | undefined
 }
@@ -58,8 +48,6 @@ export interface CoreOptions {
 export interface NodeOptions {
   /**
    * The name of this node, which must be unique in its cluster. A data directory can be opened only under the name with which it was created. In a cluster of several nodes, you normally have to name each node. In two setups, a node names itself. With the plugin `autopilot` and no `cluster.members`, it takes the host name at its first start, and saves that name in its data directory. With `storage.postgres`, it combines the host name and the process id. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
-   *
-   * @default "n1"
    */
   readonly id?: string | undefined
   /**
@@ -70,26 +58,18 @@ export interface NodeOptions {
 export interface StorageOptions {
   /**
    * The directory in which the node keeps its data (the log of writes and the snapshots). Only one process can use the directory at a time, unless you set `shared`. In production (`NODE_ENV=production`), you must set it. (default "./data"; not undefined or empty)
-   *
-   * @default "./data"
    */
   readonly dir?: string
   /**
    * When writes are flushed to the disk. With `always`, a write is flushed before its promise resolves. With `interval`, writes are flushed at least every `intervalMs`. With `never`, flushing is left to the operating system. In all three modes, acknowledged writes survive a crash of the process. Only `always` also protects them against a power failure. (default "always")
-   *
-   * @default "always"
    */
   readonly fsync?: 'always' | 'interval' | 'never' | undefined
   /**
    * The longest time between two flushes to the disk. It applies only if `storage.fsync` is `interval`. (default 100; 1 to 60 000; milliseconds)
-   *
-   * @default 100
    */
   readonly intervalMs?: number | undefined
   /**
    * The size of each file of the log in which the node records writes. The node creates the next file in advance, so that the disk space is allocated before it is needed. (default 67108864; 1 048 576 to 1 073 741 824; bytes)
-   *
-   * @default 67108864
    */
   readonly segmentBytes?: number | undefined
   readonly postgres?: PostgresOptions
@@ -112,14 +92,10 @@ export interface PostgresOptions {
   readonly passwordFile?: string
   /**
    * The PostgreSQL schema in which Concord keeps its tables. The schema is created if it does not exist. Its name can have at most 63 bytes. (default "concord"; not undefined or empty)
-   *
-   * @default "concord"
    */
   readonly schema?: string
   /**
    * The name of this store in the database. Several stores can use the same tables, and stores with different names do not see each other's data. (default "default"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores; not undefined or empty)
-   *
-   * @default "default"
    */
   readonly name?: string
   /**
@@ -128,20 +104,14 @@ export interface PostgresOptions {
   readonly tls?: boolean | PostgresTlsOptions
   /**
    * How often an idle process polls PostgreSQL for the writes of other processes. This matters behind a connection pooler in transaction mode, which does not pass on the notifications (`NOTIFY`) that announce writes. There, watches and `eventual` reads can lag by up to `pollMs`. A process that does receive notifications polls less often, with pauses of up to twice `pollMs`. (default 250; 10 to 10 000; milliseconds)
-   *
-   * @default 250
    */
   readonly pollMs?: number | undefined
   /**
    * How long Concord waits for PostgreSQL to respond on a connection. After this time it drops the connection and opens a new one. (default 10000; 100 to 600 000; milliseconds)
-   *
-   * @default 10000
    */
   readonly timeoutMs?: number | undefined
   /**
    * What a process does when it finds that PostgreSQL has lost writes which the process has already applied. This can happen after a failover to an asynchronous replica. With `reload`, the process loads the data that the database has now, and continues to serve. With `stop`, it stops with the error `DIVERGED`. (default "reload")
-   *
-   * @default "reload"
    */
   readonly onLostHistory?: 'reload' | 'stop' | undefined
 }
@@ -164,8 +134,6 @@ export interface PostgresTlsOptions {
   readonly servername?: string | undefined
   /**
    * Whether Concord verifies the certificate of the PostgreSQL server. With `false`, any certificate is accepted. The connection is then still encrypted, but Concord cannot tell whether it is talking to the right server. (default true)
-   *
-   * @default true
    */
   readonly verify?: boolean | undefined
 }
@@ -189,8 +157,6 @@ export interface ClusterOptions {
   readonly voters?: number | undefined
   /**
    * How long a member must be silent before a node at another address may take its place. This matters when a node loses its data and rejoins under its old `node.id`. The wait protects a running member from a second node that was given the same id by mistake. A node that rejoins at its old address does not have to wait. With the plugin `autopilot`, the default is 1000. (default 60000; 1 000 to 86 400 000; milliseconds)
-   *
-   * @default 60000
    */
   readonly replaceAfterMs?: number | undefined
   /**
@@ -203,8 +169,6 @@ export interface ClusterOptions {
   readonly tls?: PeerTlsOptions
   /**
    * The address on which this node listens for the other members. The default follows the address of this node in `cluster.advertise` or `cluster.members`. If that address is remote and you set `cluster.secret` or `cluster.tls`, the node listens at its port on all interfaces. If `cluster.members` has a loopback address, such as `127.0.0.1:4102`, the node listens there. With `autopilot` and a secret or TLS, it listens on all interfaces, at port 4100 or the port in `cluster.discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
-   *
-   * @default "127.0.0.1:4100"
    */
   readonly listen?: string | undefined
   /**
@@ -213,8 +177,6 @@ export interface ClusterOptions {
   readonly advertise?: string | undefined
   /**
    * Allows the node to listen for other members on an address other than loopback even though neither `secret` nor `tls` is set. The connections between the members are then neither authenticated nor encrypted. (default false)
-   *
-   * @default false
    */
   readonly insecure?: boolean | undefined
 }
@@ -234,8 +196,6 @@ export interface DiscoveryOptions {
   readonly dns?: string[] | undefined
   /**
    * Finds other nodes on the local network by multicast. The node announces itself to the group 239.255.41.0 on UDP port 4100, and listens for the announcements of other nodes. (default false)
-   *
-   * @default false
    */
   readonly multicast?: boolean | undefined
 }
@@ -262,8 +222,6 @@ export interface PeerTlsOptions {
 export interface ReadsOptions {
   /**
    * The consistency of a read that does not pass its own `consistency`. With `leader` and `strong`, reads are linearizable: they see every write that was acknowledged before the read began. `leader` relies on the clocks of the machines running at nearly the same speed, and `strong` does not rely on clocks at all. With `eventual`, the node answers from its own copy of the data, which may be out of date. (default "leader")
-   *
-   * @default "leader"
    */
   readonly consistency?: 'leader' | 'strong' | 'eventual' | undefined
 }
@@ -273,32 +231,22 @@ export interface ReadsOptions {
 export interface LimitsOptions {
   /**
    * The largest value that can be stored. The size is measured after the value has been encoded, and before any compression. (default 1048576; 1 024 to 16 777 216; bytes)
-   *
-   * @default 1048576
    */
   readonly valueBytes?: number | undefined
   /**
    * The maximum number of items in one call of `putMany`, `getMany`, `deleteMany` or `touchMany`. It is also the maximum number of operations in one transaction. (default 500; 1 to 10 000)
-   *
-   * @default 500
    */
   readonly batch?: number | undefined
   /**
    * The node combines concurrent writes into batches, and replicates each batch as one entry of its log. This option limits the size of a batch. A single write that is larger is still accepted, and gets an entry of its own. (default 1048576; 1 024 to 16 777 216; bytes)
-   *
-   * @default 1048576
    */
   readonly entryBytes?: number | undefined
   /**
    * An `entries()` iterator sees the data as it was when the iterator started, so the node keeps the old values of keys that change meanwhile. This option limits the memory for those old values. Above the limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. The error has a key in `details.cursor`, and you can start a new iterator after that key. Open transaction functions may keep the same amount of old values again. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
-   *
-   * @default 67108864
    */
   readonly iteratorBytes?: number | undefined
   /**
    * The maximum total size of the writes that are queued for the node's log. When this queue is full, new writes are refused with `OVERLOADED`. A plugin may have to process a write before it enters this queue. Those writes wait in a separate queue, which has the same size limit. In a cluster, it also limits the committed writes that a member has not applied yet. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
-   *
-   * @default 67108864
    */
   readonly queueBytes?: number | undefined
   /**
@@ -311,8 +259,6 @@ export interface LimitsOptions {
   readonly memoryBytes?: number | undefined
   /**
    * How many clients may be connected to the node at once. Clients on the local socket of the node and clients that use `connect()` with an HTTP URL are counted together. (default 256; 1 to 65 535)
-   *
-   * @default 256
    */
   readonly connections?: number | undefined
 }
@@ -322,14 +268,10 @@ export interface LimitsOptions {
 export interface RequestsOptions {
   /**
    * How long the store remembers the `requestId` of a write. If you retry the write with the same id within this time, it is applied only once. (default 600000; 1 000 to 86 400 000; milliseconds)
-   *
-   * @default 600000
    */
   readonly keepMs?: number | undefined
   /**
    * The maximum number of `requestId`s that the store remembers. When this number is reached, writes with a new id are refused with `REQUEST_TABLE_FULL`. The store never forgets an id early to make room. (default 100000; 1 to 1 000 000)
-   *
-   * @default 100000
    */
   readonly max?: number | undefined
 }
@@ -339,20 +281,14 @@ export interface RequestsOptions {
 export interface RaftOptions {
   /**
    * How long a node waits without hearing from a leader before it starts an election. The actual wait is a random time between this value and twice this value. The value must exceed `raft.leaseMs` by at least 15 ms. (default 1000; 50 to 60 000; milliseconds)
-   *
-   * @default 1000
    */
   readonly electionTimeoutMs?: number | undefined
   /**
    * How often the leader sends a heartbeat to the other members. While the cluster is idle, the leader may wait longer between heartbeats, up to 250 ms. Heartbeats also renew the leader's lease (`raft.leaseMs`), during which it can answer reads without asking the other members. (default 50; 5 to 10 000; milliseconds)
-   *
-   * @default 50
    */
   readonly heartbeatMs?: number | undefined
   /**
    * The length of the leader's lease. During the lease, the leader answers reads with `consistency: 'leader'` without asking the other members. Each heartbeat that a majority confirms starts a new lease, counted from when the heartbeat was sent. The value must be at least twice `raft.heartbeatMs`. (default 150; 10 to 30 000; milliseconds)
-   *
-   * @default 150
    */
   readonly leaseMs?: number | undefined
 }
@@ -362,14 +298,10 @@ export interface RaftOptions {
 export interface SnapshotOptions {
   /**
    * The node takes a new snapshot of its data when its log of writes has grown by this many bytes. If you do not set this option, a large store lets its log grow further, as far as memory and disk space allow. To keep restarts fast, it takes one earlier if the log would take longer to replay than a snapshot would take to load. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
-   *
-   * @default 67108864
    */
   readonly logBytes?: number | undefined
   /**
    * How many bytes of its log of writes a node keeps after it has taken a snapshot of its data. Older writes are deleted from the log. A member that is slightly behind can catch up from the kept writes, and does not need the whole snapshot. If loading the snapshot would be faster than replaying that many writes, a node with a data directory keeps fewer. The value must not exceed `snapshot.logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
-   *
-   * @default 16777216
    */
   readonly keepBytes?: number | undefined
 }
@@ -379,14 +311,10 @@ export interface SnapshotOptions {
 export interface LogOptions {
   /**
    * The lowest level of messages that are logged. For `concord start` and `concord dev`, the default is `info`. (default "warn")
-   *
-   * @default "warn"
    */
   readonly level?: 'trace' | 'debug' | 'info' | 'warn' | 'error' | 'fatal' | 'silent' | undefined
   /**
    * The format of log messages. `json` writes each message as one line of JSON, and `text` writes lines for people to read. `auto` uses `text` on a terminal, and `json` elsewhere. (default "auto")
-   *
-   * @default "auto"
    */
   readonly format?: 'auto' | 'json' | 'text' | undefined
 }
@@ -399,22 +327,16 @@ export interface CoreConfig {
   readonly storage: 'memory' | StorageConfig
   /**
    * Lets several processes on one machine open the same data directory. One process runs the node, and the others connect to it as clients. When the process with the node ends, one of the others takes over. (default false)
-   *
-   * @default false
    */
   readonly shared: boolean
   /**
    * Makes `open()` run the node on a worker thread, so that a busy event loop in your application does not delay the node. `concord start` ignores this option. (default false)
-   *
-   * @default false
    */
   readonly thread: boolean
   readonly cluster?: ClusterConfig
   readonly reads: ReadsConfig
   /**
    * How long a call may take if it does not pass its own `timeoutMs`. After this time the call rejects, so it never hangs. (default 5000; 1 to 2 147 483 647; milliseconds)
-   *
-   * @default 5000
    */
   readonly timeoutMs: number
   readonly limits: LimitsConfig
@@ -424,14 +346,10 @@ export interface CoreConfig {
   readonly log: LogConfig
   /**
    * How long `close()` waits for unfinished work in total. It first waits for your callbacks that are running under a lock, and then for the store calls that are still in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
-   *
-   * @default 10000
    */
   readonly shutdownMs: number
   /**
    * How long a plugin may take for one step of starting or stopping. The limit applies separately to each plugin, and to each of the steps `setup`, `ready`, `drain` and `close`. (default 10000; 1 to 2 147 483 647; milliseconds)
-   *
-   * @default 10000
    */
   readonly pluginTimeoutMs: number
 }
@@ -441,8 +359,6 @@ export interface CoreConfig {
 export interface NodeConfig {
   /**
    * The name of this node, which must be unique in its cluster. A data directory can be opened only under the name with which it was created. In a cluster of several nodes, you normally have to name each node. In two setups, a node names itself. With the plugin `autopilot` and no `cluster.members`, it takes the host name at its first start, and saves that name in its data directory. With `storage.postgres`, it combines the host name and the process id. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
-   *
-   * @default "n1"
    */
   readonly id: string
   /**
@@ -453,26 +369,18 @@ export interface NodeConfig {
 export interface StorageConfig {
   /**
    * The directory in which the node keeps its data (the log of writes and the snapshots). Only one process can use the directory at a time, unless you set `shared`. In production (`NODE_ENV=production`), you must set it. (default "./data"; not undefined or empty)
-   *
-   * @default "./data"
    */
   readonly dir: string
   /**
    * When writes are flushed to the disk. With `always`, a write is flushed before its promise resolves. With `interval`, writes are flushed at least every `intervalMs`. With `never`, flushing is left to the operating system. In all three modes, acknowledged writes survive a crash of the process. Only `always` also protects them against a power failure. (default "always")
-   *
-   * @default "always"
    */
   readonly fsync: 'always' | 'interval' | 'never'
   /**
    * The longest time between two flushes to the disk. It applies only if `storage.fsync` is `interval`. (default 100; 1 to 60 000; milliseconds)
-   *
-   * @default 100
    */
   readonly intervalMs: number
   /**
    * The size of each file of the log in which the node records writes. The node creates the next file in advance, so that the disk space is allocated before it is needed. (default 67108864; 1 048 576 to 1 073 741 824; bytes)
-   *
-   * @default 67108864
    */
   readonly segmentBytes: number
   readonly postgres?: PostgresConfig
@@ -495,14 +403,10 @@ export interface PostgresConfig {
   readonly passwordFile?: string
   /**
    * The PostgreSQL schema in which Concord keeps its tables. The schema is created if it does not exist. Its name can have at most 63 bytes. (default "concord"; not undefined or empty)
-   *
-   * @default "concord"
    */
   readonly schema: string
   /**
    * The name of this store in the database. Several stores can use the same tables, and stores with different names do not see each other's data. (default "default"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores; not undefined or empty)
-   *
-   * @default "default"
    */
   readonly name: string
   /**
@@ -511,20 +415,14 @@ export interface PostgresConfig {
   readonly tls?: boolean | PostgresTlsConfig
   /**
    * How often an idle process polls PostgreSQL for the writes of other processes. This matters behind a connection pooler in transaction mode, which does not pass on the notifications (`NOTIFY`) that announce writes. There, watches and `eventual` reads can lag by up to `pollMs`. A process that does receive notifications polls less often, with pauses of up to twice `pollMs`. (default 250; 10 to 10 000; milliseconds)
-   *
-   * @default 250
    */
   readonly pollMs: number
   /**
    * How long Concord waits for PostgreSQL to respond on a connection. After this time it drops the connection and opens a new one. (default 10000; 100 to 600 000; milliseconds)
-   *
-   * @default 10000
    */
   readonly timeoutMs: number
   /**
    * What a process does when it finds that PostgreSQL has lost writes which the process has already applied. This can happen after a failover to an asynchronous replica. With `reload`, the process loads the data that the database has now, and continues to serve. With `stop`, it stops with the error `DIVERGED`. (default "reload")
-   *
-   * @default "reload"
    */
   readonly onLostHistory: 'reload' | 'stop'
 }
@@ -547,8 +445,6 @@ export interface PostgresTlsConfig {
   readonly servername?: string | undefined
   /**
    * Whether Concord verifies the certificate of the PostgreSQL server. With `false`, any certificate is accepted. The connection is then still encrypted, but Concord cannot tell whether it is talking to the right server. (default true)
-   *
-   * @default true
    */
   readonly verify: boolean
 }
@@ -572,8 +468,6 @@ export interface ClusterConfig {
   readonly voters?: number | undefined
   /**
    * How long a member must be silent before a node at another address may take its place. This matters when a node loses its data and rejoins under its old `node.id`. The wait protects a running member from a second node that was given the same id by mistake. A node that rejoins at its old address does not have to wait. With the plugin `autopilot`, the default is 1000. (default 60000; 1 000 to 86 400 000; milliseconds)
-   *
-   * @default 60000
    */
   readonly replaceAfterMs: number
   /**
@@ -586,8 +480,6 @@ export interface ClusterConfig {
   readonly tls?: PeerTlsConfig
   /**
    * The address on which this node listens for the other members. The default follows the address of this node in `cluster.advertise` or `cluster.members`. If that address is remote and you set `cluster.secret` or `cluster.tls`, the node listens at its port on all interfaces. If `cluster.members` has a loopback address, such as `127.0.0.1:4102`, the node listens there. With `autopilot` and a secret or TLS, it listens on all interfaces, at port 4100 or the port in `cluster.discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
-   *
-   * @default "127.0.0.1:4100"
    */
   readonly listen: string
   /**
@@ -596,8 +488,6 @@ export interface ClusterConfig {
   readonly advertise?: string | undefined
   /**
    * Allows the node to listen for other members on an address other than loopback even though neither `secret` nor `tls` is set. The connections between the members are then neither authenticated nor encrypted. (default false)
-   *
-   * @default false
    */
   readonly insecure: boolean
 }
@@ -617,8 +507,6 @@ export interface DiscoveryConfig {
   readonly dns?: string[] | undefined
   /**
    * Finds other nodes on the local network by multicast. The node announces itself to the group 239.255.41.0 on UDP port 4100, and listens for the announcements of other nodes. (default false)
-   *
-   * @default false
    */
   readonly multicast: boolean
 }
@@ -645,8 +533,6 @@ export interface PeerTlsConfig {
 export interface ReadsConfig {
   /**
    * The consistency of a read that does not pass its own `consistency`. With `leader` and `strong`, reads are linearizable: they see every write that was acknowledged before the read began. `leader` relies on the clocks of the machines running at nearly the same speed, and `strong` does not rely on clocks at all. With `eventual`, the node answers from its own copy of the data, which may be out of date. (default "leader")
-   *
-   * @default "leader"
    */
   readonly consistency: 'leader' | 'strong' | 'eventual'
 }
@@ -656,32 +542,22 @@ export interface ReadsConfig {
 export interface LimitsConfig {
   /**
    * The largest value that can be stored. The size is measured after the value has been encoded, and before any compression. (default 1048576; 1 024 to 16 777 216; bytes)
-   *
-   * @default 1048576
    */
   readonly valueBytes: number
   /**
    * The maximum number of items in one call of `putMany`, `getMany`, `deleteMany` or `touchMany`. It is also the maximum number of operations in one transaction. (default 500; 1 to 10 000)
-   *
-   * @default 500
    */
   readonly batch: number
   /**
    * The node combines concurrent writes into batches, and replicates each batch as one entry of its log. This option limits the size of a batch. A single write that is larger is still accepted, and gets an entry of its own. (default 1048576; 1 024 to 16 777 216; bytes)
-   *
-   * @default 1048576
    */
   readonly entryBytes: number
   /**
    * An `entries()` iterator sees the data as it was when the iterator started, so the node keeps the old values of keys that change meanwhile. This option limits the memory for those old values. Above the limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. The error has a key in `details.cursor`, and you can start a new iterator after that key. Open transaction functions may keep the same amount of old values again. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
-   *
-   * @default 67108864
    */
   readonly iteratorBytes: number
   /**
    * The maximum total size of the writes that are queued for the node's log. When this queue is full, new writes are refused with `OVERLOADED`. A plugin may have to process a write before it enters this queue. Those writes wait in a separate queue, which has the same size limit. In a cluster, it also limits the committed writes that a member has not applied yet. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
-   *
-   * @default 67108864
    */
   readonly queueBytes: number
   /**
@@ -694,8 +570,6 @@ export interface LimitsConfig {
   readonly memoryBytes?: number | undefined
   /**
    * How many clients may be connected to the node at once. Clients on the local socket of the node and clients that use `connect()` with an HTTP URL are counted together. (default 256; 1 to 65 535)
-   *
-   * @default 256
    */
   readonly connections: number
 }
@@ -705,14 +579,10 @@ export interface LimitsConfig {
 export interface RequestsConfig {
   /**
    * How long the store remembers the `requestId` of a write. If you retry the write with the same id within this time, it is applied only once. (default 600000; 1 000 to 86 400 000; milliseconds)
-   *
-   * @default 600000
    */
   readonly keepMs: number
   /**
    * The maximum number of `requestId`s that the store remembers. When this number is reached, writes with a new id are refused with `REQUEST_TABLE_FULL`. The store never forgets an id early to make room. (default 100000; 1 to 1 000 000)
-   *
-   * @default 100000
    */
   readonly max: number
 }
@@ -722,20 +592,14 @@ export interface RequestsConfig {
 export interface RaftConfig {
   /**
    * How long a node waits without hearing from a leader before it starts an election. The actual wait is a random time between this value and twice this value. The value must exceed `raft.leaseMs` by at least 15 ms. (default 1000; 50 to 60 000; milliseconds)
-   *
-   * @default 1000
    */
   readonly electionTimeoutMs: number
   /**
    * How often the leader sends a heartbeat to the other members. While the cluster is idle, the leader may wait longer between heartbeats, up to 250 ms. Heartbeats also renew the leader's lease (`raft.leaseMs`), during which it can answer reads without asking the other members. (default 50; 5 to 10 000; milliseconds)
-   *
-   * @default 50
    */
   readonly heartbeatMs: number
   /**
    * The length of the leader's lease. During the lease, the leader answers reads with `consistency: 'leader'` without asking the other members. Each heartbeat that a majority confirms starts a new lease, counted from when the heartbeat was sent. The value must be at least twice `raft.heartbeatMs`. (default 150; 10 to 30 000; milliseconds)
-   *
-   * @default 150
    */
   readonly leaseMs: number
 }
@@ -745,14 +609,10 @@ export interface RaftConfig {
 export interface SnapshotConfig {
   /**
    * The node takes a new snapshot of its data when its log of writes has grown by this many bytes. If you do not set this option, a large store lets its log grow further, as far as memory and disk space allow. To keep restarts fast, it takes one earlier if the log would take longer to replay than a snapshot would take to load. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
-   *
-   * @default 67108864
    */
   readonly logBytes: number
   /**
    * How many bytes of its log of writes a node keeps after it has taken a snapshot of its data. Older writes are deleted from the log. A member that is slightly behind can catch up from the kept writes, and does not need the whole snapshot. If loading the snapshot would be faster than replaying that many writes, a node with a data directory keeps fewer. The value must not exceed `snapshot.logBytes`. (default 16777216; 0 to 17 179 869 184; bytes)
-   *
-   * @default 16777216
    */
   readonly keepBytes: number
 }
@@ -762,14 +622,10 @@ export interface SnapshotConfig {
 export interface LogConfig {
   /**
    * The lowest level of messages that are logged. For `concord start` and `concord dev`, the default is `info`. (default "warn")
-   *
-   * @default "warn"
    */
   readonly level: 'trace' | 'debug' | 'info' | 'warn' | 'error' | 'fatal' | 'silent'
   /**
    * The format of log messages. `json` writes each message as one line of JSON, and `text` writes lines for people to read. `auto` uses `text` on a terminal, and `json` elsewhere. (default "auto")
-   *
-   * @default "auto"
    */
   readonly format: 'auto' | 'json' | 'text'
 }

@@ -284,7 +284,7 @@ export class Link {
  * Aborts a socket with a TCP reset, so that the node at its other end gets an error.
  *
  * A socket that is still connecting is simply destroyed. So is a socket on which `end()` has been called but has not
- * finished. On Node.js 22, a reset at that moment would mark the socket as destroyed, but leave its file descriptor
+ * finished. A reset at that moment could mark the socket as destroyed, but leave its file descriptor
  * open forever.
  */
 function reset(socket: Socket): void {

@@ -63,7 +63,7 @@ function certify(
 }
 
 const keyPair = () => generateKeyPairSync('ec', { namedCurve: 'P-256' })
-const pem = (key: KeyObject) => key.export({ type: 'pkcs8', format: 'pem' }) as string
+const pem = (key: KeyObject) => key.export({ type: 'pkcs8', format: 'pem' })
 
 export function createAuthority(name: string): Authority {
   const { publicKey, privateKey } = keyPair()

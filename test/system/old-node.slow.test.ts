@@ -12,7 +12,7 @@ import { transform } from 'esbuild'
 const root = fileURLToPath(new URL('../..', import.meta.url))
 const command = join(root, 'dist/runtime/cli/concord.js')
 const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
-const range: string = manifest.engines.node
+const oldestMajor = manifest.engines.node.replace('>=', '')
 /** Without the loader of the tests, which an old Node.js cannot run. */
 const env = { ...process.env, NODE_OPTIONS: '' }
 
@@ -31,12 +31,13 @@ function oldNode(): { path: string; version: string } | undefined {
     if (!existsSync(path)) continue
     const version = spawnSync(path, ['--version'], { env, encoding: 'utf8' }).stdout?.trim().slice(1) ?? ''
     const major = Number.parseInt(version, 10)
-    if (major >= 12 && major < 22) return { path, version }
+    if (major >= 12 && major < 26) return { path, version }
   }
   return undefined
 }
 
-const sentence = (version: string) => `Concord needs Node.js ${range}, and this is ${version}.\n`
+const sentence = (version: string) =>
+  `Concord needs Node.js ${oldestMajor} or later, and this is ${version}.\n`
 
 describe('the command on an unsupported Node.js', () => {
   const old = oldNode()
@@ -49,14 +50,14 @@ describe('the command on an unsupported Node.js', () => {
     },
   )
 
-  for (const version of ['12.22.12', '20.20.2', '22.17.1', '23.11.0']) {
+  for (const version of ['12.22.12', '20.20.2', '24.21.0', '25.9.0']) {
     test(`refuses ${version}`, () => {
       const { status, stdout, stderr } = concord(process.execPath, version)
       assert.deepEqual({ status, stdout, stderr }, { status: 2, stdout: '', stderr: sentence(version) })
     })
   }
 
-  for (const version of ['22.18.0', '24.0.0', '26.1.0']) {
+  for (const version of ['26.0.0', '27.1.0']) {
     test(`accepts ${version}`, () => {
       const { status, stderr } = concord(process.execPath, version)
       assert.deepEqual({ status, stderr }, { status: 0, stderr: '' })

@@ -1,5 +1,5 @@
 # docker build -t app docs/examples/autopilot
-FROM node:24-bookworm-slim
+FROM node:26-bookworm-slim
 ENV NODE_ENV=production NPM_CONFIG_UPDATE_NOTIFIER=false
 WORKDIR /app
 # Concord is not released on npm: copy a tarball of `npm pack` beside this file. Of several, the highest version is installed.

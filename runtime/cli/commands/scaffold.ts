@@ -82,13 +82,13 @@ function manifest({ name, member }: Names): object {
     peerDependencies: { 'concord-kv': `^${VERSION}` },
     // npm would fetch a required peer from the registry, where anyone could publish a package under our name.
     peerDependenciesMeta: { 'concord-kv': { optional: true } },
-    devDependencies: { '@types/node': '^24.0.0', typescript: '^7.0.0' },
+    devDependencies: { '@types/node': '^26.0.0', typescript: '^7.0.0' },
   }
 }
 
 const TSCONFIG = `{
   "compilerOptions": {
-    "target": "es2024",
+    "target": "es2025",
     "module": "nodenext",
     "types": ["node"],
     "strict": true,

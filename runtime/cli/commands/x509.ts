@@ -137,7 +137,7 @@ function certify({ name, publicKey, issuer, issuerKey, validity, extensions }: R
 }
 
 const keyPair = () => generateKeyPairSync('ec', { namedCurve: 'P-256' })
-const pem = (key: KeyObject): string => key.export({ type: 'pkcs8', format: 'pem' }) as string
+const pem = (key: KeyObject): string => key.export({ type: 'pkcs8', format: 'pem' })
 
 /** Creates a self-signed authority. It can sign the certificates of nodes, but not those of other authorities. */
 export function createAuthority(name: string, validity: Validity): Issued {

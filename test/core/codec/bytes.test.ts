@@ -37,8 +37,8 @@ describe('writer and reader', () => {
     }
   })
 
-  test('a varint takes the fewest possible bytes, and a longer form is refused', () => {
-    fc.assert(
+  test('a varint takes the fewest possible bytes, and a longer form is refused', async () => {
+    await fc.assert(
       fc.property(fc.maxSafeNat(), (n) => {
         const writer = new Writer(16)
         writer.varint(n)

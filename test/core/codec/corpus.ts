@@ -42,7 +42,6 @@ export const scalars: readonly unknown[] = [
   ...loneSurrogates,
 ]
 
-// Without an invalid date: the assertions of Node 22 consider two of them different.
 const dates = [0, -1, 1.7e12, 8.64e15, -8.64e15].map((time) => new Date(time))
 
 const byteArrays = [new Uint8Array(), Uint8Array.of(0, 255, 128), new Uint8Array(5000).fill(7)]

@@ -26,8 +26,8 @@ describe('equality of values', () => {
     })
   })
 
-  test('any value equals its copy; values with the same bytes are equal', () => {
-    fc.assert(
+  test('any value equals its copy; values with the same bytes are equal', async () => {
+    await fc.assert(
       fc.property(anyValue, anyValue, (a, b) => {
         assert.ok(deepEqualValues(a, openStored(store(a))))
         if (encode(a).equals(encode(b))) assert.ok(deepEqualValues(a, b))

@@ -51,7 +51,7 @@ describe('keys', () => {
     }
   })
 
-  test('keys are ordered by their UTF-8 bytes', () => {
+  test('keys are ordered by their UTF-8 bytes', async () => {
     const edges = [
       'a',
       'b',
@@ -70,7 +70,7 @@ describe('keys', () => {
     for (const a of edges)
       for (const b of edges) assert.equal(Math.sign(compareKeys(a, b)), byBytes(a, b), `${a} ${b}`)
     const key = fc.array(fc.constantFrom(...edges), { maxLength: 4 }).map((parts) => parts.join(''))
-    fc.assert(
+    await fc.assert(
       fc.property(key, key, (a, b) => {
         assert.equal(Math.sign(compareKeys(a, b)), byBytes(a, b))
       }),

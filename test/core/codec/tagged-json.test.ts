@@ -33,7 +33,7 @@ describe('values as JSON', () => {
     }
   })
 
-  test('are read back unchanged, whatever their type', () => {
+  test('are read back unchanged, whatever their type', async () => {
     const scalar = fc.oneof(
       fc.constantFrom(null, true, -0, NaN, Infinity, -Infinity, '\ud800', new Date(NaN)),
       fc.double(),
@@ -57,8 +57,7 @@ describe('values as JSON', () => {
         fc.array(tie('value'), { maxLength: 3 }).map((items) => new Set(items)),
       ),
     }))
-    // Not compared by node:assert: in Node.js 22 an invalid date in a set differs from another one.
-    fc.assert(fc.property(value, (given) => deepEqualValues(again(given), given)))
+    await fc.assert(fc.property(value, (given) => deepEqualValues(again(given), given)))
   })
 
   test('have these forms', () => {

@@ -54,8 +54,8 @@ describe('values', () => {
     for (const value of values) checkRoundTrip(value)
   })
 
-  test('H68: so is any value composed of them', () => {
-    fc.assert(fc.property(anyValue, checkRoundTrip), { numRuns: 1500, seed: 68 })
+  test('H68: so is any value composed of them', async () => {
+    await fc.assert(fc.property(anyValue, checkRoundTrip), { numRuns: 1500, seed: 68 })
   })
 
   test('a string of any length is decoded equal, whatever its last character', () => {

@@ -7,8 +7,8 @@ import { addToHeap, removeFirst, replaceFirst } from '../../../core/base/heap.ts
 
 const isBefore = (a: number, b: number) => a < b
 
-test('a heap returns its items in order, also after its first item has changed', () => {
-  fc.assert(
+test('a heap returns its items in order, also after its first item has changed', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.nat(20)), fc.nat(30), (items, changed) => {
       const heap: number[] = []
       for (const item of items) addToHeap(heap, item, isBefore)

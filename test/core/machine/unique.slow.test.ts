@@ -154,7 +154,6 @@ for (const seed of [91, 92, 93, 94]) {
       again.push(...replay(restarted, [entry]))
       if (chance(10) === 0) restarted = load(snapshotBytes(restarted), [indexer])
     }
-    // Compared by the codec: for `assert` of Node.js 22 an invalid date does not equal itself.
     assert.ok(deepEqualValues(again.map(plain), results))
     assert.ok(deepEqualValues(dump(restarted), dump(log.machine)))
   })

@@ -15,7 +15,7 @@ test('H68, H69: any value survives put, get, snapshot and restart', async (t) =>
   const dir = await temporary(t)
   const values = [
     ...corpus.filter((value) => value !== undefined),
-    ...fc.sample(anyValue, { numRuns: 300, seed: 4711 }),
+    ...(await fc.sample(anyValue, { numRuns: 300, seed: 4711 })),
   ]
   const half = Math.floor(values.length / 2)
   const before = await fileNode(t, dir)

@@ -80,7 +80,7 @@ describe('the order of the plugins', () => {
     )
   })
 
-  test('is correct for any graph without a cycle, and stable', () => {
+  test('is correct for any graph without a cycle, and stable', async () => {
     const graph = fc.integer({ min: 1, max: 8 }).chain((size) =>
       fc.record({
         shuffled: fc.shuffledSubarray([...Array(size).keys()], { minLength: size }),
@@ -89,7 +89,7 @@ describe('the order of the plugins', () => {
         edges: fc.array(fc.tuple(fc.nat(size - 1), fc.nat(size - 1)), { maxLength: 12 }),
       }),
     )
-    fc.assert(
+    await fc.assert(
       fc.property(graph, ({ shuffled, edges }) => {
         const before = (i: number) => edges.filter(([a, b]) => a === i && b < i).map(([, b]) => `p${b}`)
         const asks = Object.fromEntries(shuffled.map((i) => [`p${i}`, { after: before(i) }]))

@@ -24,7 +24,7 @@ async function opened(t: TestContext, dir: string, backup: object = {}, more: Co
     storage: { dir, fsync: 'never' },
     log: { level: 'silent' },
     ...more,
-    plugins: { backup: backup as never, ...more.plugins },
+    plugins: { backup, ...more.plugins },
   })
   atEnd(t, () => db.close())
   return db

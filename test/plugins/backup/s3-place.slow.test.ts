@@ -393,7 +393,7 @@ suite('backups in a bucket', () => {
     const server = createTcpServer((socket) => {
       socket.on('error', () => undefined)
       socket.once('data', (bytes) => {
-        first.resolve(bytes)
+        first.resolve(bytes as Buffer)
         socket.destroy()
       })
     })

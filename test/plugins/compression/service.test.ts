@@ -1,9 +1,7 @@
 // `db.plugin('compression')`: what it compresses, reports and refuses; its options; its share of the threads.
 
 import assert from 'node:assert/strict'
-import { execFile } from 'node:child_process'
 import { describe, test } from 'node:test'
-import { promisify } from 'node:util'
 import { ThreadLimiter, threadsFor } from '../../../plugins/compression/threads.ts'
 import { open } from '../../../runtime/index.ts'
 import { memoryNode } from '../../support/node.ts'
@@ -124,39 +122,6 @@ describe('options', () => {
     )
     assert.match(await refused({ algorithm: 'lz4' }), /compression\.algorithm: "lz4" is not allowed/)
     assert.match(await refused({ threshold: -1 }), /compression\.threshold: expected at least 0 bytes/)
-  })
-
-  test('without zstd, gzip is the default and zstd fails clearly', async () => {
-    // In a process of its own, in which zlib lacks the functions that such a runtime does not have.
-    const script = `
-      import zlib from 'node:zlib'
-      import { syncBuiltinESMExports } from 'node:module'
-      const { zstdCompressSync } = zlib
-      for (const name of Object.keys(zlib)) if (/^zstd/.test(name)) zlib[name] = undefined
-      syncBuiltinESMExports()
-      const { open } = await import('./runtime/index.ts')
-      const { decompress } = await import('./core/codec/compressed.ts')
-      const config = { storage: 'memory', log: { level: 'silent' } }
-      const db = await open({ ...config, plugins: { compression: true } })
-      console.log(db.plugin('compression').config().algorithm)
-      await db.put('a', 'text '.repeat(1000))
-      console.log((await db.status()).reports.compression.compressed)
-      await db.close()
-      const say = ({ message }) => console.log(message)
-      await open({ ...config, plugins: { compression: { algorithm: 'zstd' } } }).catch(say)
-      try { decompress(0x14, zstdCompressSync('abc'), 3) } catch (error) { say(error) }
-    `
-    const cwd = new URL('../../..', import.meta.url)
-    const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', script], {
-      cwd,
-    })
-    const [algorithm, count, chosen, read] = stdout.trim().split('\n')
-    assert.deepEqual([algorithm, count], ['gzip', '1'])
-    assert.match(
-      chosen!,
-      /plugins\.compression\.algorithm: zstd needs Node\.js 22\.15 or later, found v.*; choose gzip/,
-    )
-    assert.match(read!, /compressed with zstd, which needs Node\.js 22\.15 or later/)
   })
 })
 

@@ -17,13 +17,13 @@ const SIGNS = { same: ' ', removed: '-', added: '+', gap: '…' }
 const shown = (before: unknown, after: unknown): string[] =>
   diffOf(before, after).map(({ kind, text }) => SIGNS[kind] + text)
 
-test('a string passes through a text area unchanged', () => {
+test('a string passes through a text area unchanged', async () => {
   const check = (value: string): void => {
     const format = formatOf(value)
     const inTextArea = textOf(value, format).replace(/\r\n?/g, '\n')
     assert.equal(JSON.parse(jsonOf(inTextArea, format)), value)
   }
-  fc.assert(fc.property(textFrom('1', '"', '\r\n', '\r', '\n', '\0', '\ud800'), check), RUNS)
+  await fc.assert(fc.property(textFrom('1', '"', '\r\n', '\r', '\n', '\0', '\ud800'), check), RUNS)
   assert.deepEqual(['1', 'a\r\nb', 'a\r\nb\n', 1].map(formatOf), ['string', 'crlf', 'json', 'json'])
 })
 
@@ -39,11 +39,11 @@ test('a new value is JSON if it is or begins like JSON, and otherwise a string',
     assert.equal(guessFormat(text), 'string', text)
 })
 
-test('keys are ordered by their bytes', () => {
+test('keys are ordered by their bytes', async () => {
   const key = textFrom('a', '1', '\uffff', '😀', '😁')
   const check = (a: string, b: string): void =>
     assert.equal(Math.sign(compareKeys(a, b)), Buffer.compare(Buffer.from(a), Buffer.from(b)))
-  fc.assert(fc.property(key, key, check), RUNS)
+  await fc.assert(fc.property(key, key, check), RUNS)
 })
 
 test('keys with invisible characters are quoted', () => {
@@ -58,7 +58,7 @@ test('keys with invisible characters are quoted', () => {
   }
 })
 
-test('a diff has exactly the lines that turn one value into the other', () => {
+test('a diff has exactly the lines that turn one value into the other', async () => {
   const lines = fc.array(fc.constantFrom('a', 'b', 'c', ''), { minLength: 1, maxLength: 4 })
   const check = (old: string[], now: string[]): void => {
     const diff = diffOf(old.join('\n'), now.join('\n'))
@@ -67,7 +67,7 @@ test('a diff has exactly the lines that turn one value into the other', () => {
     if (old.join() === now.join()) assert.deepEqual(diff, [])
     else assert.deepEqual([without('added'), without('removed')], [old, now])
   }
-  fc.assert(fc.property(lines, lines, check), RUNS)
+  await fc.assert(fc.property(lines, lines, check), RUNS)
 })
 
 test('a diff shows changes of the type, and of existence', () => {

@@ -53,9 +53,9 @@ test('the routes of the Keys view', async (t) => {
   await t.test('pages and steps of any size list exactly the readable names', async () => {
     const text = (maxLength: number) =>
       fc.string({ unit: fc.constantFrom('a', 'A', '/', ':', '0', ';', '.', '\uffff', '😀'), maxLength })
-    const keys = [...new Set(fc.sample(text(4), { seed: 1, numRuns: 150 }).map((key) => `m${key}`))].sort(
-      byBytes,
-    )
+    const keys = [
+      ...new Set((await fc.sample(text(4), { seed: 1, numRuns: 150 })).map((key) => `m${key}`)),
+    ].sort(byBytes)
     await putAll(keys)
     const grants = fc.array(text(2), { minLength: 1, maxLength: 4 })
     const check = async (granted: string[], limit: number): Promise<void> => {
@@ -75,7 +75,7 @@ test('the routes of the Keys view', async (t) => {
         )
       }
     }
-    await fc.assert(fc.asyncProperty(grants, fc.integer({ min: 1, max: 8 }), check), { seed: 1, numRuns: 12 })
+    await fc.assert(fc.property(grants, fc.integer({ min: 1, max: 8 }), check), { seed: 1, numRuns: 12 })
     await db.deleteMany(keys)
   })
 

@@ -222,7 +222,7 @@ test('a request with B3 headers continues their trace', async (t) => {
     assert.match(answer.headers.get('traceparent')!, new RegExp(`^00-${traceId}-[0-9a-f]{16}-01$`))
   }
   for (const headers of [{ b3: '0' }, { 'x-b3-sampled': '0' }]) {
-    const answer = await fetch(`${url}/api/v1/kv/a`, { headers: headers as Record<string, string> })
+    const answer = await fetch(`${url}/api/v1/kv/a`, { headers })
     assert.match(answer.headers.get('traceparent')!, /-00$/, 'not to be recorded')
   }
 })

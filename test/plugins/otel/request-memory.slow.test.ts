@@ -11,12 +11,7 @@ import { atEnd, fileNode, temporary } from '../../support/node.ts'
 
 const request = new AsyncLocalStorage<object>()
 
-/**
- * Before Node.js 24 every promise retains the context in which it was created, also those that a node keeps
- * until it closes. So the data of the request that opened the node stays as long.
- */
-const isHeld = Number(process.versions.node.split('.')[0]) < 24
-const once = { timeout: 20_000, skip: isHeld }
+const once = { timeout: 20_000 }
 
 /** Runs `work` like a request; resolves when the data that was stored for it has been collected. */
 async function collected({ signal }: TestContext, work: () => Promise<unknown>): Promise<void> {

@@ -34,8 +34,7 @@ const manifold = definePlugin({
 
 /** The processor time of the main thread in ms, which does not include the time when other processes ran. */
 const computedMs = (): number => {
-  // Node.js 22 only has the time of all threads.
-  const { user, system } = (process.threadCpuUsage ?? process.cpuUsage)()
+  const { user, system } = process.threadCpuUsage()
   return (user + system) / 1000
 }
 

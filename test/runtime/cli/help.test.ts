@@ -135,7 +135,8 @@ test('after an unknown outcome the advice is to ask the same node', () => {
   assert.equal(targetFlags, ' --endpoint https://n1:4000 --cacert ca.pem --token-file token')
   const error = new ConcordError('TIMEOUT', 'too late', { outcome: 'unknown', retryable: false })
   for (const { name } of verbs()) {
-    const [, advised] = /(npx concord-kv [^;]*)/.exec(sentenceOf(error, { verb: name, targetFlags })) ?? []
+    const sentence: string = sentenceOf(error, { verb: name, targetFlags })
+    const advised: string | undefined = /npx concord-kv [^;]*/.exec(sentence)?.[0]
     assert.ok(advised?.includes(targetFlags) ?? true, `${name}: ${advised}`)
   }
   for (const code of ['STOPPED', 'PLUGIN_UNKNOWN', 'PLUGIN_NOT_ENABLED', 'SNAPSHOT_TOO_OLD'] as const) {

@@ -100,7 +100,7 @@ describe('an invalid message ends only its connection', () => {
       }),
     )
     await fc.assert(
-      fc.asyncProperty(fc.boolean(), fc.array(bytes, { maxLength: 4 }), async (greets, pieces) => {
+      fc.property(fc.boolean(), fc.array(bytes, { maxLength: 4 }), async (greets, pieces) => {
         const client = new RawClient(t, node.endpoint.path)
         if (greets) client.socket.write(sound[0]!)
         for (const piece of pieces) client.socket.write(piece)

@@ -60,9 +60,9 @@ function plain(value: unknown): unknown {
 }
 
 for (const [name, { values, write, read }] of Object.entries(codecs)) {
-  test(`${name}: what is written is read back, and truncated input is refused`, (t) => {
+  test(`${name}: what is written is read back, and truncated input is refused`, async (t) => {
     omitStacks(t)
-    fc.assert(
+    await fc.assert(
       fc.property(values, (value) => {
         const writer = new Writer()
         write(writer, value)
@@ -78,9 +78,9 @@ for (const [name, { values, write, read }] of Object.entries(codecs)) {
     )
   })
 
-  test(`${name}: any bytes are either decoded or refused with MalformedError`, (t) => {
+  test(`${name}: any bytes are either decoded or refused with MalformedError`, async (t) => {
     omitStacks(t)
-    fc.assert(
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
         bytes[0] = 1
         try {
@@ -93,8 +93,8 @@ for (const [name, { values, write, read }] of Object.entries(codecs)) {
     )
   })
 
-  test(`H45: ${name}: an unknown format version is refused`, () => {
-    const [value] = fc.sample(values, 1)
+  test(`H45: ${name}: an unknown format version is refused`, async () => {
+    const [value] = await fc.sample(values, { numRuns: 1, seed: 1 })
     const writer = new Writer()
     write(writer, value)
     const bytes = writer.take()

@@ -63,7 +63,7 @@ for (const [name, open] of Object.entries(stores)) {
           [500_000, 200_000],
         ] as const) {
           if (offset < 0) continue
-          const found = Buffer.from(await reader.read(offset, length))
+          const found: Buffer = Buffer.from(await reader.read(offset, length))
           assert.ok(found.equals(bytes.subarray(offset, offset + length)), `${length} bytes from ${offset}`)
         }
         await reader.close()

@@ -34,12 +34,12 @@ function readAll(reader: PeerFrameReader, stream: Buffer, cuts: readonly number[
 }
 
 for (const checksums of [true, false]) {
-  test(`frames are read back as written, wherever the stream was cut (checksums: ${checksums})`, () => {
+  test(`frames are read back as written, wherever the stream was cut (checksums: ${checksums})`, async () => {
     const payload = fc.oneof(
       fc.uint8Array({ maxLength: 50 }),
       fc.uint8Array({ minLength: 3000, maxLength: 4000 }),
     )
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(payload), fc.array(fc.nat(), { maxLength: 20 }), (payloads, cuts) => {
         const stream = written(new FrameWriter(checksums), ...payloads)
         const found = readAll(new PeerFrameReader(checksums), stream, cuts)

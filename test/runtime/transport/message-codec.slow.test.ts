@@ -19,9 +19,9 @@ function encode(message: Message): Uint8Array {
 }
 
 for (const [type, values] of Object.entries(messages)) {
-  test(`${type}: is read back as written, and every shorter or longer input is refused`, (t) => {
+  test(`${type}: is read back as written, and every shorter or longer input is refused`, async (t) => {
     omitStacks(t)
-    fc.assert(
+    await fc.assert(
       fc.property(values, (message) => {
         const bytes = encode(message)
         assert.deepEqual(plain(readMessage(new Reader(bytes))), plain(message))
@@ -34,9 +34,9 @@ for (const [type, values] of Object.entries(messages)) {
     )
   })
 
-  test(`H96: ${type}: damaged bytes are decoded or refused, and a decoded message can be encoded`, (t) => {
+  test(`H96: ${type}: damaged bytes are decoded or refused, and a decoded message can be encoded`, async (t) => {
     omitStacks(t)
-    fc.assert(
+    await fc.assert(
       fc.property(
         values,
         fc.array(fc.tuple(fc.nat(), fc.nat({ max: 255 })), { maxLength: 3 }),

@@ -91,8 +91,8 @@ export function valueTests(subject: Subject, surface: Surface): void {
       return check('types/', { values, expected: everyType(returned) })
     })
 
-    test('generated values', () =>
-      check('generated/', { values: fc.sample(anyValue, { seed: 1, numRuns: 30 }) }))
+    test('generated values', async () =>
+      check('generated/', { values: await fc.sample(anyValue, { seed: 1, numRuns: 30 }) }))
 
     test('values of 64 levels', () => {
       const wraps = [

@@ -117,10 +117,6 @@ function socketFile(path: string): SocketLock {
  */
 async function replaceSocket(path: string): Promise<Server | null | undefined> {
   if (await isListening(path, mayBeListening)) return undefined
-  // Ask the permission model of Node.js before the rename. If the model denies an asynchronous rename, Node.js 22.18
-  // reports that twice, once as an unhandled rejection.
-  if (process.permission !== undefined && !process.permission.has('fs.write', path))
-    throw Object.assign(new Error(`no permission to write ${path}`), { code: 'ERR_ACCESS_DENIED' })
   const aside = temporary(path)
   try {
     await fs.promises.rename(path, aside)

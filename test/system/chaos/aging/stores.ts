@@ -122,7 +122,8 @@ async function postgres(site: Site): Promise<AgingStore> {
   const residents = [site.spawn('a'), site.spawn('b')] as const
   const [a, b] = residents
   const configOfB = await configOf('b')
-  await Promise.all([moveIn(a, await configOf('a')), moveIn(b, configOfB)])
+  const configOfA = await configOf('a')
+  await Promise.all([moveIn(a, configOfA), moveIn(b, configOfB)])
 
   /** The sum of an expression over Concord's tables, in which `name` is the name of one. */
   async function sum(expression: string, condition: string): Promise<number> {
