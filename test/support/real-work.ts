@@ -5,6 +5,7 @@
  * does not know of that "real work", and lets simulated time run on meanwhile. On a busy disk, one write can then take
  * minutes of simulated time, so deadlines pass and timers fire at other moments in each run.
  */
+import { createHook } from 'node:async_hooks'
 import crypto from 'node:crypto'
 import type { EventEmitter } from 'node:events'
 import { syncBuiltinESMExports } from 'node:module'
@@ -22,8 +23,19 @@ const FILE_REQUEST = /^FSReq|CloseReq$/
 /** The number of pending calls of zstd and scrypt. Node.js does not list these, so they are counted here. */
 let computations = 0
 
+/** The ids of pending file operations with a callback. Node.js does not list `readFile` and `writeFile`, which are among them. */
+const fileCalls = new Set<number>()
+const fileCallsHook = createHook({
+  init: (id, type) => void (type === 'FSREQCALLBACK' && fileCalls.add(id)),
+  before: (id) => void fileCalls.delete(id),
+  destroy: (id) => void fileCalls.delete(id),
+  trackPromises: false,
+})
+
 const hasRealWork = (): boolean =>
-  computations > 0 || process.getActiveResourcesInfo().some((name) => FILE_REQUEST.test(name))
+  computations > 0 ||
+  fileCalls.size > 0 ||
+  process.getActiveResourcesInfo().some((name) => FILE_REQUEST.test(name))
 
 /**
  * In all tests of the calling file, simulated time stands still while the process has real work. So real work takes no
@@ -45,17 +57,20 @@ export function holdTimeDuringRealWork(): void {
   }
 
   before(() => {
+    fileCallsHook.enable()
     wrap(Simulation.prototype, 'settled', async (settled) => {
       await settled()
       while (hasRealWork()) await setImmediate()
     })
     // The plugin `backup` keeps the functions `zstdCompress` and `zstdDecompress` when it is loaded, so it is too late
-    // to replace them. Each call of them creates a stream, and passes all its input to `end`.
+    // to replace them. Each call of them creates a stream, gives it the callback as `cb`, and listens for its errors.
     for (const { prototype } of [zlib.ZstdCompress, zlib.ZstdDecompress])
-      wrap(prototype, 'end', function (end, ...args) {
-        computations++
-        this.once('close', () => computations--)
-        return end(...args)
+      wrap(prototype, 'on', function (on, event, listener) {
+        if (event === 'error' && Reflect.get(this, 'cb') !== undefined) {
+          computations++
+          on('close', () => computations--)
+        }
+        return on(event, listener)
       })
     wrap(crypto, 'scrypt', (scrypt, ...args) => {
       const done = args.pop() as Method
@@ -69,6 +84,8 @@ export function holdTimeDuringRealWork(): void {
   })
 
   after(() => {
+    fileCallsHook.disable()
+    fileCalls.clear()
     for (const restore of restores) restore()
     syncBuiltinESMExports()
   })
