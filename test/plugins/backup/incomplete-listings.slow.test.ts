@@ -136,12 +136,12 @@ suite('a directory', { skip: process.platform !== 'linux' }, () => {
 
   test('behind a link to a volume that is missing makes a new cluster wait', async (t) => {
     const volume = join(await temporary(t), 'volume')
+    const dir = join(await temporary(t), 'backups')
     await mkdir(volume)
-    const cluster = await localCluster(t, ['a'], { plugins: { autopilot: true, backup: true } })
-    const start = async (): Promise<Concord> => {
+    await symlink(volume, dir)
+    const cluster = await localCluster(t, ['a'], { plugins: { autopilot: true, backup: { dir } } })
+    const start = (): Promise<Concord> => {
       cluster.wipe('a')
-      await mkdir(join(cluster.dir, 'a'))
-      await symlink(volume, join(cluster.dir, 'a', 'backups'))
       return cluster.start('a')
     }
     const first = await start()
