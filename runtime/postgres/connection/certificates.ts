@@ -17,6 +17,9 @@ type Field = keyof TlsTarget['files']
 /** The content of each configured file. */
 type Texts = Partial<Record<Field, string>>
 
+/** Whether a TLS handshake can name this host. It cannot name an IP address or the path of a socket. */
+export const isHostName = (host: string): boolean => /^[^/:]*[a-z][^:]*$/i.test(host)
+
 export class Certificates {
   /** Why the last `refresh` had to keep the earlier content of a file. Undefined if it had no problem. */
   problem: string | undefined
@@ -57,7 +60,8 @@ export class Certificates {
     return {
       secureContext: this.#context,
       rejectUnauthorized: verify !== 'nothing',
-      ...(servername !== undefined && { servername }),
+      // Node.js throws if this is an IP address. The check below still compares the certificate with that address.
+      ...(servername !== undefined && isHostName(servername) && { servername }),
       // Ignore the host name that the driver `pg` supplies for this check, because it can be wrong: `pg` may pass
       // "localhost" for an IP address, and it overwrites a configured `servername` for any other host.
       checkServerIdentity: (_, certificate) =>

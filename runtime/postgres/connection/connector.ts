@@ -15,7 +15,7 @@ import { missingPackage } from '../../../engine/helpers/optional-package.ts'
 import { messageOf } from '../../../core/errors.ts'
 import { adviceFor } from './advice.ts'
 import { restrictAuthentication } from './authentication.ts'
-import { Certificates } from './certificates.ts'
+import { Certificates, isHostName } from './certificates.ts'
 import { type DatabaseOptions, type Target, malformedUrl, targetOf } from './options.ts'
 import { invalidOption } from './parameters.ts'
 import { type PasswordSource, configuredPassword, passfilePassword } from './password.ts'
@@ -136,9 +136,8 @@ export class Connector {
         awaited = undefined
         // Stop if the caller has given up while the files were read. A destroyed socket would connect all the same.
         if (client.connection.stream.destroyed) return
-        // With `hostaddr`, `pg` knows only the address, so supply the server's name for the handshake. The pattern
-        // accepts a host name, but not an IP address or the path of a socket.
-        const isNamed = target.hostaddr !== undefined && /^[^/:]*[a-z][^:]*$/i.test(this.#host)
+        // With `hostaddr`, `pg` knows only the address, so supply the server's name for the handshake.
+        const isNamed = target.hostaddr !== undefined && isHostName(this.#host)
         Object.assign(ssl, isNamed && { servername: this.#host }, certificates.optionsFor(this.#host))
       }
       await connectUntraced(client)

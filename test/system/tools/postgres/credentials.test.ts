@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { createPrivateKey } from 'node:crypto'
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { chownSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, type TestContext, test } from 'node:test'
@@ -196,6 +196,26 @@ test('certificates are read for each connection, and unusable files leave the la
   write('a.key', renewed.key)
   write('ca.pem', server.ca!)
   await works(db)
+})
+
+test('tls.servername may be an IP address, for which the certificate must be valid', async (t) => {
+  const authority = createAuthority('tunnelled')
+  const { cert, key } = authority.issue('db', ['server'], '192.0.2.5')
+  // PostgreSQL refuses a key that has another owner, or that others may read.
+  const { uid, gid } = statSync(join(data, 'server.key'))
+  for (const [name, text] of Object.entries({ 'address.crt': cert, 'address.key': key })) {
+    writeFileSync(join(data, name), text, { mode: 0o600 })
+    chownSync(join(data, name), uid, gid)
+  }
+  await server.configure({ ssl_cert_file: 'address.crt', ssl_key_file: 'address.key' })
+  t.after(() => server.configure({ ssl_cert_file: null, ssl_key_file: null }))
+  const authorityFile = write('tunnelled.pem', authority.cert)
+  const openAs = (servername: string) =>
+    openWith(t, { url: server.url, tls: { ca: authorityFile, servername } })
+
+  await works(await openAs('192.0.2.5'))
+  for (const servername of ['192.0.2.6', '2001:db8::5'])
+    await assert.rejects(openAs(servername), /does not match certificate's altnames/)
 })
 
 describe('parameters of the URL', () => {
