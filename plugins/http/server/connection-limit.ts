@@ -15,7 +15,6 @@ export class ConnectionLimit {
   readonly #limit: number
   readonly #clock: Clock
   readonly #refused: () => void
-  readonly #known = new WeakSet<Socket>()
   readonly #excess = new WeakMap<Socket, Timer>()
   #open = 0
 
@@ -35,9 +34,6 @@ export class ConnectionLimit {
   }
 
   #opened(socket: Socket): void {
-    // The event fires twice for a connection if its upgrade was declined: see `declineUpgrade`.
-    if (this.#known.has(socket)) return
-    this.#known.add(socket)
     if (this.#open >= this.#limit) return this.#exceed(socket)
     this.#open++
     socket.once('close', () => this.#open--)

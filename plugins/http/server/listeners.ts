@@ -38,7 +38,7 @@ const HEADER_BYTES = 8 * 1024
 const HEADERS_MS = 10_000
 const REQUEST_MS = 30_000
 
-const LIMITS: ServerOptions & { readonly shouldUpgradeCallback: typeof isConnectUpgrade } = {
+const LIMITS: ServerOptions = {
   maxHeaderSize: HEADER_BYTES,
   headersTimeout: HEADERS_MS,
   requestTimeout: REQUEST_MS,

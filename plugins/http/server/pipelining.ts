@@ -36,7 +36,7 @@ export function answerInOrder(app: FastifyInstance, maxWaiting: number): void {
     const pipeline = { last, waiting: 0 }
     pipelines.set(socket, pipeline)
     // When the socket closes, stop counting all its waiting requests. They cannot do that themselves, because under
-    // Node.js 22 a response that has not been written yet gets no `close` event.
+    // Node.js 26.0 a response that waits behind another one gets no `close` event.
     socket.once('close', () => leave(pipeline, pipeline.waiting))
   }
 

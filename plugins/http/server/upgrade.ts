@@ -7,13 +7,12 @@
  * A client that may not connect gets an HTTP error before the endpoint allocates anything for it. Node.js gives an
  * `upgrade` listener a bare socket, so this file writes its HTTP responses by hand.
  *
- * A request for another protocol, such as HTTP/2, is given back to the HTTP server as an ordinary request. If the
- * server has another `upgrade` listener, the request is left to that listener instead.
+ * A request for another protocol, such as HTTP/2, is given back to the HTTP server as an ordinary request
+ * (declined-upgrade.ts). If the server has another `upgrade` listener, the request is left to that listener instead.
  */
-import type { EventEmitter } from 'node:events'
 import { STATUS_CODES, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import type { TLSSocket } from 'node:tls'
+import type { Duplex } from 'node:stream'
 import {
   ConcordError,
   CONNECT_PATH,
@@ -30,6 +29,7 @@ import { tokenOf } from '../routes/route-call.ts'
 import { object, timeoutMs } from '../routes/schemas.ts'
 import type { AllowedCallers } from './allowed-callers.ts'
 import type { ConnectionLimit } from './connection-limit.ts'
+import { parseAgain, serveAndClose } from './declined-upgrade.ts'
 
 /**
  * Time between checks of an open connection's token. The endpoint accepts only a limited number of clients. Without
@@ -99,20 +99,29 @@ export class Upgrades {
   /**
    * Handles a server's `upgrade` event. Never rejects.
    *
-   * @param head the bytes after the request's headers that Node.js has already read from the socket.
+   * @param stream the request's socket, or a wrapper of it if the request's body has not arrived completely.
+   * @param head the bytes after the request that Node.js has already read from the socket.
    */
-  async take(request: IncomingMessage, socket: Socket, head: Buffer): Promise<void> {
-    // In the application's own server, another listener may handle this upgrade.
-    if (!isConnectUpgrade(request) && hasOtherListeners(socket)) return
-    const destroy = (): void => void socket.destroy()
-    socket.on('error', destroy)
-    // Removes the keep-alive timeout that the HTTP server has set.
-    socket.setTimeout(0)
+  async take(request: IncomingMessage, stream: Duplex, head: Buffer): Promise<void> {
+    const { socket } = request
+    // An `error` event without a listener would end the process. A wrapper repeats the errors of its socket.
+    const destroy = (): void => void stream.destroy()
+    stream.on('error', destroy)
     try {
+      const server = socket.server as Server | null
+      const isForAnotherProtocol = server != null && !isConnectUpgrade(request)
+      // In the application's own server, another listener may handle this upgrade.
+      if (isForAnotherProtocol && server.listenerCount('upgrade') > 1) return
       this.#authorizing.add(socket)
       const isFirst = await earlierResponses(socket)
-      if (!isConnectUpgrade(request) && declineUpgrade(request, socket, head)) {
-        socket.removeListener('error', destroy)
+      // An earlier response may have closed the connection.
+      if (!socket.writable) return socket.destroySoon()
+      // Removes the keep-alive timeout that the HTTP server has set.
+      socket.setTimeout(0)
+      if (isForAnotherProtocol) {
+        if (stream !== socket) return serveAndClose(server, request, stream)
+        parseAgain(server, request, head)
+        stream.removeListener('error', destroy)
         return
       }
       if (!isFirst) throw new HttpError('INVALID_REQUEST', NOT_FIRST)
@@ -256,9 +265,6 @@ async function earlierResponses(
   return false
 }
 
-const hasOtherListeners = (socket: Socket & { readonly server?: EventEmitter }): boolean =>
-  (socket.server?.listenerCount('upgrade') ?? 0) > 1
-
 /** Writes an HTTP error response with a JSON body to the bare socket, and then closes the socket. */
 function sendError(socket: Socket, problem: Problem): void {
   if (!socket.writable) return void socket.destroy()
@@ -276,40 +282,4 @@ function sendError(socket: Socket, problem: Problem): void {
   socket.end(`HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\n${lines.join('\r\n')}\r\n\r\n${text}`, () =>
     socket.destroy(),
   )
-}
-
-/** The headers by which a client offers another protocol. `headOf` leaves them out. */
-const OFFER = new Set(['upgrade', 'connection', 'http2-settings'])
-
-/**
- * Has the HTTP server handle an upgrade request as an ordinary request. RFC 9110, 7.8 allows this, and clients that
- * offer HTTP/2 with every request rely on it.
- *
- * Node.js before 22.21 and 24.9 always hands such a connection to the `upgrade` listeners, and stops parsing it. So
- * this function puts the request back into the socket's read buffer, without `Upgrade`. It then announces the socket
- * to the server as a new connection, and the server parses the request again.
- *
- * @returns false if the server of the connection is not known.
- */
-function declineUpgrade(
-  request: IncomingMessage,
-  socket: Socket & { readonly server?: Server },
-  head: Buffer,
-): boolean {
-  const { server } = socket
-  if (server === undefined) return false
-  socket.unshift(Buffer.concat([Buffer.from(headOf(request), 'latin1'), head]))
-  server.emit((socket as TLSSocket).encrypted ? 'secureConnection' : 'connection', socket)
-  return true
-}
-
-/** Rebuilds the request line and the headers, without the offer of an upgrade. `Connection: close` is kept. */
-function headOf({ method, url, httpVersion, rawHeaders, headers }: IncomingMessage): string {
-  const lines = [`${method} ${url} HTTP/${httpVersion}`]
-  for (let at = 0; at < rawHeaders.length; at += 2) {
-    const name = rawHeaders[at]!
-    if (!OFFER.has(name.toLowerCase())) lines.push(`${name}: ${rawHeaders[at + 1]!}`)
-  }
-  if (/\bclose\b/i.test(headers.connection ?? '')) lines.push('Connection: close')
-  return `${lines.join('\r\n')}\r\n\r\n`
 }

@@ -43,7 +43,8 @@ export async function* uploadOf(
   uploading.add(socket)
   try {
     for (let result = await next(); result.done !== true; result = await next()) yield result.value
-    reply.removeHeader('connection')
+    // Keep `Connection: close` if the connection ends anyway, or the client would send its next request on it.
+    if (raw.httpVersionMajor >= 2 || reply.raw.shouldKeepAlive) reply.removeHeader('connection')
   } finally {
     uploading.delete(socket)
     // The rest can be discarded only if nothing else reads the request.

@@ -194,7 +194,7 @@ describe('connections', () => {
     const body = '{"value":"by a client that prefers HTTP/2"}'
     const offer = ['Connection: Upgrade, HTTP2-Settings', 'Upgrade: h2c', 'HTTP2-Settings: AAMAAABkAAQAAP__']
     const put = `${get('/api/v1/kv/a', ...offer, 'Content-Type: application/json', `Content-Length: ${body.length}`).replace('GET', 'PUT')}${body}`
-    // An application's own server leaves all upgrades to its listeners, on every version of Node.js.
+    // An application's own server leaves all upgrades to its listeners.
     const service = db.plugin('http')
     const server = createServer(service.handler).on('upgrade', service.upgrade).listen(0, '127.0.0.1')
     t.after(() => server.close())

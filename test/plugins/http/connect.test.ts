@@ -56,7 +56,7 @@ const upgrading = (t: TestContext, upgrades: Upgrades): Promise<string> =>
   serving(
     t,
     createServer().on('upgrade', (request, socket, head) => {
-      void upgrades.take(request, socket as Socket, head)
+      void upgrades.take(request, socket, head)
     }),
   )
 
@@ -348,6 +348,20 @@ describe('refused clients', () => {
       'GET /livez HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade, close\r\nUpgrade: h2c\r\n\r\n'
     assert.match(await responsesTo(t, url, other), /^HTTP\/1\.1 200 /)
     assert.match(await responsesTo(t, url, upgradeTo('concord-endpoint', '/api/v1/kv/a')), /^HTTP\/1\.1 400 /)
+  })
+
+  test('an upgrade with a body is refused, whether or not the body has arrived', async (t) => {
+    const { url, admin } = await withAuth(t)
+    for (const [header, body] of [
+      ['Content-Length: 5', ''],
+      ['Content-Length: 5', 'hello'],
+      ['Transfer-Encoding: chunked', '5\r\nhe'],
+    ]) {
+      const said = await responsesTo(t, url, upgradeTo('concord-endpoint', undefined, `${header}\r\n`) + body)
+      assert.match(said, /^HTTP\/1\.1 400 [^]*must not have a body/)
+    }
+    const remote = await reached(t, url, { token: admin })
+    await remote.put('a', 1)
   })
 
   test('invalid bytes after the 101 end only that connection', async (t) => {

@@ -7,7 +7,7 @@ import { type TestContext, suite, test } from 'node:test'
 import { isTimeoutOfUpload, uploadOf } from '../../../plugins/http/server/uploads.ts'
 import { ManualClock } from '../../support/clock.ts'
 
-const reply = { removeHeader() {} }
+const reply = { raw: {}, removeHeader() {} }
 
 /** A server whose time limit for a request has passed once it reads the body; what it finds, and a client that sends one. */
 async function uploading(t: TestContext, clock: ManualClock) {
