@@ -270,7 +270,7 @@ describe('parameters of the URL', () => {
       cipher: 'aes-128-cbc',
       passphrase: 'p',
     })
-    const files = `sslcert=${write('b.pem', cert)}&sslkey=${write('b.key', encrypted as string)}`
+    const files = `sslcert=${write('b.pem', cert)}&sslkey=${write('b.key', encrypted)}`
     await session('certified', `${files}&sslpassword=p`)
     await assert.rejects(session('certified', `${files}&sslpassword=q`), { code: 'CONFIG_INVALID' })
     await assert.rejects(
