@@ -1,15 +1,5 @@
 /** What a test needs of the system, if not every system has it. On Linux no test is skipped for one of these. */
-import { execSync, spawnSync } from 'node:child_process'
-import {
-  closeSync,
-  lstatSync,
-  mkdtempSync,
-  openSync,
-  readdirSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs'
+import { closeSync, lstatSync, mkdtempSync, openSync, readdirSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 
@@ -34,7 +24,7 @@ function canLink(path: string): boolean {
   return lstatSync(path).isSymbolicLink()
 }
 
-/** Wine 8 and older versions of Windows keep the name until the file is closed. */
+/** Older versions of Windows keep the name until the file is closed. */
 function canDeleteOpen(path: string): boolean {
   const fd = openSync(path, 'w')
   try {
@@ -45,15 +35,6 @@ function canDeleteOpen(path: string): boolean {
   }
 }
 
-/** The cmd.exe of Wine 8 also expands the variables that it finds in the arguments of a batch file. */
-function keepsPercentSigns(path: string): boolean {
-  writeFileSync(`${path}.cmd`, '@echo %*\r\n')
-  return execSync(`"${path}.cmd" a%NO_SUCH_VARIABLE%`, { encoding: 'utf8' }).includes('%')
-}
-
-/** The taskkill of Wine 8 refuses `/t` with exit code 1. Others report with 128 that no process has this id. */
-const canKillTree = (): boolean => spawnSync('taskkill', ['/pid', '2147483644', '/t', '/f']).status !== 1
-
 const FEATURES = {
   'a POSIX shell': isPosix,
   'deletion and renaming of open directories': isPosix,
@@ -61,10 +42,8 @@ const FEATURES = {
   FIFOs: isPosix,
   'file modes': isPosix,
   'fsync of directories': isPosix,
-  'percent signs in the arguments of batch files': (): boolean => works(keepsPercentSigns),
   signals: isPosix,
   'symbolic links': (): boolean => works(canLink),
-  'taskkill /t': (): boolean => works(canKillTree),
   'Unix sockets': isPosix,
 } as const
 
