@@ -407,7 +407,7 @@ describe('TLS', () => {
       utimesSync(files.key, 1000, 1000)
     }
     const right = readFileSync(files.key, 'utf8')
-    install(generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' }).toString())
+    install(generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' }))
     await until('the files are examined', () => /the old one stays|certificate read again/.test(log))
     assert.match(log, /n1\.key is not the key of the certificate/)
     install(right)

@@ -218,7 +218,8 @@ export function anySelection(chance: RandomInteger): Asked<Selection> {
             (prefix === undefined || key.startsWith(prefix)) &&
             (suffix === undefined || key.endsWith(suffix)) &&
             (contains === undefined || key.includes(contains)) &&
-            (pattern === undefined || new RegExp(pattern, 'u').test(key)) &&
+            // Anchored, because in Node.js 26 a search for `[^/]$` misses an emoji at the end of a key.
+            (pattern === undefined || new RegExp(`^[^]*?(?:${pattern})`, 'u').test(key)) &&
             (range === undefined || (byKey(key, range[0]) >= 0 && byKey(key, range[1]) <= 0)) &&
             (condition === undefined || condition.holds(members)),
         )
