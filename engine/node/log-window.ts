@@ -40,8 +40,10 @@ export interface Flight {
 export class LogWindow {
   readonly nowMs: () => number
   #measuredBytes = 0
-  /** The last flight with `isLeast`, or a later flight if that was quicker. */
+  /** The last flight with `isLeast`. */
   #least = { bytes: 0, tookMs: 0 }
+  /** How long the quickest flight since then has taken, that one included. */
+  #quickestMs = 0
   /** The part of a flight's time that does not depend on its size. */
   #latencyMs = 0
 
@@ -55,24 +57,29 @@ export class LogWindow {
   }
 
   /** Called when the last command of a flight has been applied. */
-  ended({ startedMs, bytes, isLeast, isAlone }: Flight): void {
+  ended(flight: Flight): void {
+    const { startedMs, bytes, isLeast, isAlone } = flight
     const tookMs = this.nowMs() - startedMs
-    const isLatencyBound = isAlone && !isLeast && this.#tookHardlyLonger(bytes, tookMs)
-    if (isLeast || tookMs < this.#least.tookMs) this.#least = { bytes, tookMs }
+    if (isLeast) this.#least = { bytes, tookMs }
+    if (isLeast || tookMs < this.#quickestMs) this.#quickestMs = tookMs
     if (bytes <= SMALL_BYTES) this.#latencyMs = LARGE_WRITE_COST * tookMs
-    else if (isLatencyBound) this.#latencyMs = this.#least.tookMs
-    // A small write may have been slow by chance.
-    const latencyMs = Math.min(this.#latencyMs, this.#least.tookMs)
-    const aimMs = Math.max(LATENCIES * latencyMs, this.#least.tookMs) + DELAY_MS
+    else if (!isLeast) this.#latencyMs = Math.max(this.#latencyMs, this.#latencyShownBy(flight, tookMs))
+    // An earlier flight may have been slow by chance.
+    const latencyMs = Math.min(this.#latencyMs, this.#quickestMs)
+    const aimMs = Math.max(LATENCIES * latencyMs, this.#quickestMs) + DELAY_MS
     const estimatedBytes = bytes * Math.min(GROWTH, aimMs / tookMs)
     // An estimate is too high if the commands before the flight had nearly arrived, so it counts only half.
     this.#measuredBytes = isAlone ? estimatedBytes : (estimatedBytes + this.#measuredBytes) / 2
   }
 
-  /** Whether a flight was larger than the least one, and took hardly longer. That reveals the latency during a burst. */
-  #tookHardlyLonger(bytes: number, tookMs: number): boolean {
-    const addedBytesShare = bytes / this.#least.bytes - 1
-    const addedTimeShare = tookMs / this.#least.tookMs - 1
-    return addedBytesShare > 0.1 && addedTimeShare < addedBytesShare / 4
+  /** Estimates the latency by comparing a larger flight with the least one, because a burst has no small writes. */
+  #latencyShownBy({ bytes, isAlone }: Flight, tookMs: number): number {
+    const least = this.#least
+    const addedBytesShare = bytes / least.bytes - 1
+    const addedTimeShare = tookMs / least.tookMs - 1
+    const tookHardlyLonger = addedBytesShare > 0.1 && addedTimeShare < addedBytesShare / 4
+    if (isAlone && tookHardlyLonger) return least.tookMs
+    // The links carry at least this flight's rate. What that rate does not explain of the least flight was latency.
+    return least.tookMs - (least.bytes * tookMs) / bytes
   }
 }
