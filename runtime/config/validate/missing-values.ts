@@ -9,10 +9,13 @@ import { CHOOSE_THE_STORE, type Environment } from '../load/environment.ts'
 import { type ConfigLayer, mergeLayers, sourceOf, type Tree, treeOf, valueAt } from '../load/layers.ts'
 import { ORIGINAL_NAMES } from '../load/original-variables.ts'
 import { alternativesTo } from '../load/vital-variables.ts'
-import type { Place } from '../marks.ts'
+import { isWithin, type Place } from '../marks.ts'
 import type { Option } from '../options.ts'
 import { type Refusal, refuseVariable } from './findings.ts'
 import { asUnset, placeOf } from './problems.ts'
+
+/** A name such as `x-api-key` or `k1`, which is too short or too plain for a generated secret. */
+const PLAIN_NAME = /^(?:[\w.-]{1,8}|[A-Z]?[a-z]+(?:[-_][A-Z]?[a-z]+)*)$/
 
 /** Returns the strict places in a config or in one of its layers, including those that are undefined. */
 type StrictPlaces = (values: Tree) => Place[]
@@ -21,7 +24,11 @@ type StrictPlaces = (values: Tree) => Place[]
  * Refuses each strict option that is undefined or empty, unless a later layer supplies it. An earlier layer does not
  * count: `env.production` must not fall back on the key that is meant for development.
  */
-export function missingValues(layers: readonly ConfigLayer[], strictIn: StrictPlaces): Refusal[] {
+export function missingValues(
+  layers: readonly ConfigLayer[],
+  strictIn: StrictPlaces,
+  secrets: readonly Place[],
+): Refusal[] {
   const refusals = new Map<string, Refusal>()
   for (const [at, { values }] of layers.entries()) {
     const places = strictIn(values).filter((place) => isMissing(partAt(values, place)))
@@ -33,7 +40,11 @@ export function missingValues(layers: readonly ConfigLayer[], strictIn: StrictPl
       const isInUse = typeof partAt(merged.values, place.slice(0, -1)) === 'object'
       if (!isMissing(value) || !isInUse || hasAlternative(merged.values, place)) continue
       const option = place.join('.')
-      const path = placeOf(option, sourceOf(merged.sources, option) ?? layers[at]!.layer)
+      // The name of an entry in a secret map may be a secret too: the variable `KEYS=c2VjcmV0=` has only a name.
+      const secretMap = secrets.find((secret) => secret.length < place.length && isWithin([secret], place))
+      const isNameShown = secretMap === undefined || PLAIN_NAME.test(place.slice(secretMap.length).join('.'))
+      const shown = isNameShown ? option : `${secretMap.join('.')}.[secret]`
+      const path = placeOf(shown, sourceOf(merged.sources, option) ?? layers[at]!.layer)
       const message = `expected a value, found ${value === '' ? 'an empty text' : 'undefined'}. Is a variable unset? To go without this option, leave it out`
       refusals.set(option, asUnset({ path, message }))
     }

@@ -147,6 +147,9 @@ test('the items of a map and an empty text are refused too', async () => {
   assert.deepEqual(await refused({ node: { id: 'n1' }, cluster: { name: 'app', members } }), [
     'cluster.members.n2',
   ])
+  assert.deepEqual(await refused({ plugins: { otel: { headers: { c2VjcmV0LXRva2Vu: '' } } } }), [
+    'plugins.otel.headers.[secret]',
+  ])
   assert.deepEqual(await refused({ plugins: { otel: { headers: { key: '' } } } }), [
     'plugins.otel.headers.key',
   ])

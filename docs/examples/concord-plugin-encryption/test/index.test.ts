@@ -113,7 +113,8 @@ test('a missing key, a changed secret and invalid options have errors without se
   for (const [options, expected] of [
     [{ keys: { k1: k2 } }, /"k1" had another secret/],
     [{ keys: { k1: k1.slice(4) } }, /keys\.k1: expected 32 bytes/],
-    [{ keys: { [k1]: '' } }, /keys: expected ids/],
+    [{ keys: { [k1]: '' } }, /keys\.\[secret\]: expected a value/],
+    [{ keys: { [k1]: 'k1' } }, /keys: expected ids/],
     [{ keys: { k1, k2 } }, /writeKey: expected one of the ids k1, k2/],
   ] as const) {
     await assert.rejects(restart(options), ({ message }: Error) => {
