@@ -100,7 +100,7 @@ for (const mode of ['keys', 'hook']) {
       get: [80, () => db.get(KEYS[0]!)],
       getMany: [10, () => db.getMany(KEYS)],
       putIf: [80, () => db.putIf(KEYS[0]!, 1, { ifAbsent: true })],
-      increment: [80, () => db.increment(KEYS[0]!)],
+      increment: [80, () => assert.rejects(db.increment(KEYS[0]!), { code: 'INVALID_VALUE' })],
       entries: [10, () => first(db.entries({ prefix }), 1)],
       sorted: [10, () => first(db.query({ prefix, order: { by: 'n' } }), 1)],
       count: [120, () => db.count({ prefix: COUNTED, where: { path: 'n', gte: 0 } })],

@@ -144,8 +144,9 @@ suite('the state of a cluster', () => {
     const done = await cluster.settle(db.plugin(keeper).restore(taken))
     await ended
     const again = db.watch({ after: revision, snapshot: true })[Symbol.asyncIterator]()
-    const { value } = await again.next()
-    assert.equal(value!.revision, done.revision)
+    let batch = (await again.next()).value!
+    while (batch.snapshot !== 'end') batch = (await again.next()).value!
+    assert.equal(batch.revision, done.revision)
     await again.return!()
   })
 
