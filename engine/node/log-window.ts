@@ -21,6 +21,11 @@ const LARGE_WRITE_COST = 3
 const SMALL_BYTES = 16 * 1024
 /** The window is at most this many times the amount that was measured last. */
 const GROWTH = 8
+/**
+ * A queue of up to this many windows is handed over whole. It delays a renewal only once, and a steady load then does not
+ * pile up behind a window that was estimated too small.
+ */
+const SHORT_QUEUE_WINDOWS = 2
 /** The least window, with which a burst begins. */
 export const LEAST_WINDOW_BYTES = 256 * 1024
 /** The least window of a cluster's only voter, whose commands cross no link. */
@@ -51,9 +56,14 @@ export class LogWindow {
     this.nowMs = nowMs
   }
 
-  /** The size of the window, if it is not to be below `leastBytes`. */
-  bytes(leastBytes: number): number {
-    return Math.max(leastBytes, this.#measuredBytes)
+  /**
+   * The size of the window, if it is not to be below `leastBytes`.
+   *
+   * @param queuedBytes all commands that are not applied yet, whether they are in flight or wait.
+   */
+  bytes(leastBytes: number, queuedBytes: number): number {
+    const bytes = Math.max(leastBytes, this.#measuredBytes)
+    return queuedBytes <= SHORT_QUEUE_WINDOWS * bytes ? Infinity : bytes
   }
 
   /** Called when the last command of a flight has been applied. */
