@@ -1,5 +1,6 @@
 // Verifications and searches that take longer than an ordinary call may.
 import assert from 'node:assert/strict'
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { type FileHandle, open, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
@@ -33,7 +34,9 @@ test('verify outlasts timeoutMs in the application, a client, HTTP and a command
   const client = await connect(join(dir, 'data'))
   atEnd(t, () => client.close())
   const { call, url } = apiOf(db)
-  await whileReading(t, () => clock.advance(3000))
+  // A timer renews the anchor, which reads the log too. If time passed in those reads, it would end unrelated calls.
+  const inTimers = new AsyncLocalStorage<true>()
+  await whileReading(t, async () => inTimers.getStore() ?? inTimers.run(true, () => clock.advance(3000)))
   assert.equal((await db.audit.verify()).result, 'intact')
   assert.equal((await client.audit.verify()).result, 'intact')
   assert.equal((await call('GET', '/api/v1/audit/verify')).body.data.result, 'intact')

@@ -227,7 +227,7 @@ describe('an event that is given up', () => {
     const cut = refusing(db)
     const emitter = createEmitter(cut.db, { onError() {} })
     cut.code = 'CONNECTION_LOST'
-    for (const rooms of [['one'], [], ['two']]) emitter.to(rooms).emit('lost')
+    for (const audience of [emitter.to('one'), emitter, emitter.to('two')]) audience.emit('lost')
     await setImmediate()
     cut.code = undefined
     emitter.of('/other').emit('end')
