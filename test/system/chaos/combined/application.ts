@@ -88,7 +88,9 @@ while (
 )
   await new Promise((resolve) => setTimeout(resolve, 100))
 
+let isClosing = false
 const workload = new Workload(db, {
+  isClosing: () => isClosing,
   name,
   isOperator,
   burstKeys,
@@ -101,7 +103,10 @@ const workload = new Workload(db, {
 const sayCounts = (): void => say({ kind: 'counts', counts: workload.counts })
 setInterval(sayCounts, 1000)
 void node?.closed.then(({ error }) => error && violation(`the node has stopped: ${error.stack}`))
-process.once('SIGTERM', () => void store.close().then(() => process.exit(0)))
+process.once('SIGTERM', () => {
+  isClosing = true
+  void store.close().then(() => process.exit(0))
+})
 process.on('message', (command: Command) => void obey(command))
 say({ kind: 'ready' })
 
