@@ -17,13 +17,12 @@ async function start(t: TestContext, options: Parameters<typeof testCluster>[0] 
 }
 
 /** Writes twice a second without waiting. Returns the least number of nodes that were ready meanwhile. */
-async function writeFor(cluster: Cluster, db: Concord, ms: number, except?: Concord): Promise<number> {
-  const counted = cluster.nodes.filter((node) => node.db !== except)
+async function writeFor(cluster: Cluster, db: Concord, ms: number): Promise<number> {
   let least = Infinity
   for (let at = 0; at < ms; at += 500) {
     db.put('at', at).catch(() => undefined)
     await cluster.advance(500)
-    const all = await Promise.all(counted.map((node) => node.db.status()))
+    const all = await Promise.all(cluster.nodes.map((node) => node.db.status()))
     least = Math.min(least, all.filter(({ ready }) => ready).length)
   }
   return least
@@ -108,15 +107,13 @@ test('a node that stalls again and again counts those stalls as lag', async (t) 
   cluster.slowDisk(name, 0)
 })
 
-test('no follower lags during a burst and a snapshot on disks that are all slow', async (t) => {
+test('no member lags during a burst and a snapshot on disks that are all slow', async (t) => {
   const cluster = await start(t)
   const { db } = await cluster.leader()
   for (const { name } of cluster.nodes) cluster.slowDisk(name, 700)
   const patient = db.with({ timeoutMs: 120_000 })
   const burst = Array.from({ length: 2000 }, (_, at) => patient.put(`k${at}`, 'x'.repeat(1000)))
   const snapshots = cluster.nodes.map((node) => node.db.cluster.snapshot({ timeoutMs: 120_000 }))
-  // The leader may lag, because the burst waits in its queue while the window of the log grows.
-  assert.equal(await writeFor(cluster, db, 12_000, db), 2)
-  await Promise.all([...burst, ...snapshots])
   assert.equal(await writeFor(cluster, db, 12_000), 3)
+  await Promise.all([...burst, ...snapshots])
 })
