@@ -31,6 +31,11 @@ test('a busy member keeps up although each of its writes needs a new segment', a
   assert.equal(outcome.failure, undefined)
 })
 
+test('a steady load of large writes does not pile up behind the window of the log', async () => {
+  const outcome = await run(drawPlan({ seed: 70004, nodes: 0, events: 0, directed: SLOW }))
+  assert.equal(outcome.failure, undefined)
+})
+
 test('the simulator detects a busy member that applies too little in each pass (S01)', () => {
   assert.equal(hunt(slownessMutants[0]!, 4, 20).invariant, 'progress')
 })
