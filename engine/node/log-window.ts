@@ -4,9 +4,11 @@
  * Mbit/s, the renewal of every lock would wait for 12 seconds. With the "window", the rest of the import stays in the
  * node's queue (proposals.ts), where a renewal can pass it.
  *
- * The window follows the time that commands take. Some of that time does not depend on the amount, as with a distant
- * leader or a busy event loop, and a smaller window would only cost throughput. So the window aims at the time that the
- * least amount takes, plus a tolerated delay.
+ * A "flight" is a group of commands that are handed over together. After each flight, the window is resized so that a
+ * full one would take a certain time, the "aim". On a narrow link, the aim is the time of a small flight plus 750 ms.
+ *
+ * Part of a flight's time does not depend on its size, as with a distant leader, a slow disk or a busy event loop. That
+ * part is the "latency". A smaller window cannot shorten it, and would only cost throughput. So the aim grows with it.
  */
 
 /** How much longer a command may take because others are in flight before it. */
@@ -18,6 +20,7 @@ const DELAY_MS = 750
 const LATENCIES = 3
 /** A write that makes the log grow needs up to this many times the disk operations of a small one. */
 const LARGE_WRITE_COST = 3
+/** A flight up to this size is so small that all its time is latency. */
 const SMALL_BYTES = 16 * 1024
 /** The window is at most this many times the amount that was measured last. */
 const GROWTH = 8
@@ -89,7 +92,8 @@ export class LogWindow {
     const addedTimeShare = tookMs / least.tookMs - 1
     const tookHardlyLonger = addedBytesShare > 0.1 && addedTimeShare < addedBytesShare / 4
     if (isAlone && tookHardlyLonger) return least.tookMs
-    // The links carry at least this flight's rate. What that rate does not explain of the least flight was latency.
+    // Suppose that this flight moved 600 KB a second, and the least one took 1.5 s for 300 KB. Its bytes then needed at
+    // most 0.5 s, so the other second was latency.
     return least.tookMs - (least.bytes * tookMs) / bytes
   }
 }
